@@ -377,6 +377,7 @@ fn plan_revision(
         version: manifest.version.clone(),
         description: manifest.description.clone(),
         reserve: manifest.reserve,
+        record: manifest.record,
         manifest: digest,
         by: by.to_owned(),
         at: at.to_owned(),

@@ -32,6 +32,7 @@ pub mod placement;
 pub mod platform;
 pub mod policy;
 pub mod record;
+pub mod recording;
 pub mod revision;
 pub mod rollout;
 pub mod schema;

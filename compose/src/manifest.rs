@@ -51,6 +51,8 @@ pub struct Manifest {
     pub description: Option<String>,
     /// Slots for root calls that each host reserves for the app; `None` for a fair share.
     pub reserve: Option<u32>,
+    /// Which calls are recorded.
+    pub record: Option<crate::recording::RecordPolicy>,
     /// How a new revision takes over.
     pub rollout: Option<Strategy>,
     /// Actors by their name in the app.
@@ -196,6 +198,7 @@ impl Manifest {
             version: None,
             description: None,
             reserve: None,
+            record: None,
             rollout: None,
             actors: BTreeMap::new(),
             providers: BTreeMap::new(),

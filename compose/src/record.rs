@@ -45,6 +45,9 @@ pub struct AppRecord {
     /// Slots for root calls that each host reserves for the app; `None` for a fair share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserve: Option<u32>,
+    /// Which calls are recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<crate::recording::RecordPolicy>,
     /// The sha256 of the manifest's canonical text, in hexadecimal digits.
     pub manifest: String,
     /// The user who deployed the app.

@@ -25,6 +25,8 @@ use crate::yaml::write::{Keys, Yaml};
 const STEPS_MAX: usize = 100;
 /// The allowed duration of a step. The minimum is 1 s because hosts are polled for their counts twice a second.
 const EACH: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
+/// The number of recordings that a rehearsal can replay on one host, which stores no more.
+pub const REHEARSE: RangeInclusive<u64> = 1..=2_000;
 const P99: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(1);
 /// The number of bad calls needed to fail a step early. Smaller numbers are judged only at the end of the step.
 const EARLY_VERDICT_MIN: u64 = 10;
@@ -135,6 +137,9 @@ pub struct Strategy {
     pub max_p99_ms: Option<u64>,
     /// The mechanism that keeps a client on one revision.
     pub affinity: Affinity,
+    /// The number of recordings that each host replays on the new revision before it gets calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearse: Option<u64>,
 }
 
 impl Default for Strategy {
@@ -145,6 +150,7 @@ impl Default for Strategy {
             max_errors: Percent(100),
             max_p99_ms: None,
             affinity: Affinity::default(),
+            rehearse: None,
         }
     }
 }
@@ -186,6 +192,11 @@ pub(crate) static KEYS: Object = Object {
              `cookie`.",
             Shape::Text { len_max: 80 },
         ),
+        optional(
+            "rehearse",
+            "Number of recordings that each host replays on a new revision before it gets calls. Default: none.",
+            Shape::Count(REHEARSE),
+        ),
     ],
 };
 
@@ -220,6 +231,9 @@ impl Strategy {
                 .unwrap_or(defaults.max_errors),
             max_p99_ms: max_p99.and_then(|time| u64::try_from(time.as_millis()).ok()),
             affinity: reader.parsed_field(&fields, "affinity").unwrap_or_default(),
+            rehearse: fields
+                .get("rehearse")
+                .and_then(|count| reader.count(count, &REHEARSE)),
         })
     }
 
@@ -234,6 +248,9 @@ impl Strategy {
         }
         if let Some(time) = self.max_p99() {
             keys.plain("maxP99", duration_text(time));
+        }
+        if let Some(count) = self.rehearse {
+            keys.plain("rehearse", count);
         }
         match &self.affinity {
             Affinity::Cookie => {}
@@ -352,6 +369,12 @@ pub struct RolloutRecord {
     pub paused: bool,
     /// The reason for the rollback.
     pub reason: Option<String>,
+    /// The report of the rehearsal, line by line, once it has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rehearsal: Vec<String>,
+    /// Whether the rehearsal has found a call that succeeded before and fails now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub breaks_calls: bool,
     /// Identifies the manifest with its components.
     pub digest: String,
     /// The number of records that the manifest is stored in.
@@ -365,6 +388,12 @@ pub struct RolloutRecord {
 }
 
 impl RolloutRecord {
+    /// Whether the rollout has a rehearsal whose result is not known yet.
+    #[must_use]
+    pub fn awaits_rehearsal(&self) -> bool {
+        self.phase == Phase::Probing && self.strategy.rehearse.is_some() && self.rehearsal.is_empty()
+    }
+
     /// Whether two revisions run.
     #[must_use]
     pub fn is_active(&self) -> bool {

@@ -85,6 +85,9 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &PUSH_SUBJECTS,
         &PUSH_MESSAGES,
         &PUSH_CLOSED,
+        &RECORDINGS,
+        &RECORDINGS_SIZE,
+        &REHEARSED,
     ];
     metrics.into_iter().map(|metric| metric.name)
 }

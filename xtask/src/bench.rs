@@ -24,6 +24,7 @@ mod placement;
 mod postgres;
 mod probe;
 mod process;
+mod record;
 mod regions;
 mod shop;
 mod telemetry;
@@ -60,7 +61,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `commits` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -86,6 +87,8 @@ enum Part {
     Peers,
     /// A handler with JSON, key-value reads and a call of another actor
     Handler,
+    /// The cost of recording that handler
+    Record,
     /// The templates for JavaScript and Python against workerd, Node and uvicorn, and the time from a save to its answer
     Interpreters,
     /// Durable calls on Postgres, compared with Graphile Worker
@@ -232,6 +235,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Wasi0_3 => wasi_0_3::measure(&subjects, &mut rows),
             Part::Peers => peers::measure(&subjects, &mut rows),
             Part::Handler => handler::measure(&subjects, &mut rows),
+            Part::Record => record::measure(&subjects, &mut rows),
             Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
             Part::Jobs => jobs::measure(project, &subjects, &mut rows),
             Part::Web => web::measure(project, &subjects, &mut rows),

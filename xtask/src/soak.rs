@@ -72,7 +72,7 @@ enum Part {
     Architectures,
     /// The SDKs for JavaScript and Python, and 45 packages; writes the table of packages in the docs
     Sdk,
-    /// The example Conduit on both databases, and in two browsers
+    /// The example Conduit on both databases and in two browsers, and 1,000 replays of it and of the shop
     Conduit,
     /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
     Foreign,
@@ -170,7 +170,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             }
             Part::Conduit => {
                 let passed = test::conduit(project)? == ExitCode::SUCCESS;
-                vec![Finding::new("Conduit", "1 test", "it passes", passed)]
+                vec![Finding::new("Conduit", "2 tests", "both pass", passed)]
             }
             Part::Foreign => vec![foreign::run(project)?],
             Part::Access => {

@@ -103,9 +103,12 @@ pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
     )
 }
 
-/// Builds the example Conduit, and tests it on both databases and in a browser.
+/// Builds the example Conduit, and tests it on both databases, in a browser and in replays.
 pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
-    run(project, &["--", "--ignored", "web::conduit"].map(str::to_owned))
+    run(
+        project,
+        &["--", "--ignored", "web::conduit", "replay::conduit"].map(str::to_owned),
+    )
 }
 
 /// Runs only the simulations, which need no server.

@@ -47,6 +47,12 @@ impl Canary {
             &manifest_of(parts.iter().copied())?,
         )
         .ok()?;
+        Self::of(manifest, first.revision, &first.by, first.digest.clone())
+    }
+
+    /// Creates the records of a manifest whose components are named by their digests.
+    #[must_use]
+    pub fn of(manifest: Manifest, revision: u64, by: &str, digest: String) -> Option<Self> {
         let records = desired::actors(
             &manifest,
             &BTreeMap::new(),
@@ -54,10 +60,10 @@ impl Canary {
         );
         let mut actors = BTreeMap::new();
         for mut record in records.into_values() {
-            record.revision = first.revision;
+            record.revision = revision;
             actors.insert(record.name.clone(), (record, Vec::new()));
         }
-        for link in desired::links(&manifest, &first.by).into_values() {
+        for link in desired::links(&manifest, by).into_values() {
             actors.get_mut(&link.actor)?.1.push(link);
         }
         let servers = manifest
@@ -66,9 +72,9 @@ impl Canary {
             .filter(|provider| is_server(&provider.backend.value));
         Some(Self {
             servers: servers.map(crate::manifest::Provider::record).collect(),
-            revision: first.revision,
+            revision,
             manifest,
-            digest: first.digest.clone(),
+            digest,
             actors,
         })
     }
@@ -175,6 +181,8 @@ pub fn begin(
         step: 0,
         paused,
         reason: None,
+        rehearsal: Vec::new(),
+        breaks_calls: false,
         digest,
         parts: parts.first().map_or(0, |part| part.parts),
         providers: providers.filter(is_new).collect(),

@@ -85,6 +85,7 @@ impl CurrentApp {
             version: app.version.clone(),
             description: app.description.clone(),
             reserve: app.reserve,
+            record: app.record,
             rollout: app.rollout.clone(),
             actors,
             providers: providers.collect(),

@@ -56,6 +56,11 @@ pub(crate) static MANIFEST: Object = Object {
             "Number of slots in each host's instance pool that are reserved for requests to the app. Default: a fair share.",
             Shape::Count(range::RESERVE),
         ),
+        optional(
+            "record",
+            "Calls that are recorded for `weft replay`: `failures`, or the failures and a share of all calls, such as `1%`. Default: `off`.",
+            Shape::Text { len_max: 16 },
+        ),
         optional("actors", "Actors of the app, by name.", Shape::Named(&ACTOR)),
         optional(
             "providers",

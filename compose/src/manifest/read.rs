@@ -107,6 +107,15 @@ impl Reader {
             .and_then(|e| self.count(e, &crate::limits::RESERVE))
             .map(narrow);
         let rollout = fields.get("rollout").and_then(|e| Strategy::read(self, e));
+        let record = self.parsed_field(&fields, "record");
+        if let Some(entry) = fields.get("rollout")
+            && rollout.as_ref().is_some_and(|rollout| rollout.rehearse.is_some())
+            && record.and_then(crate::recording::RecordPolicy::share).is_none()
+        {
+            let text = "`rehearse` needs recordings of calls that succeeded: give the app a share, such as `record: 1%`";
+            self.faults
+                .push(entry.key_span, || FaultKind::Found(text.to_owned()));
+        }
 
         let (actors, providers) = (
             self.entries(fields.get("actors")),
@@ -135,6 +144,7 @@ impl Reader {
             version,
             description,
             reserve,
+            record,
             rollout,
             actors,
             providers,

@@ -20,6 +20,7 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
         version,
         description,
         reserve,
+        record,
         rollout,
         actors,
         providers,
@@ -39,6 +40,9 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
     }
     if let Some(places) = reserve {
         keys.put("reserve", Raw(places.to_string()));
+    }
+    if let Some(record) = record {
+        keys.text("record", &record.to_string());
     }
     if let Some(rollout) = rollout {
         keys.put("rollout", Map(rollout.write().0));

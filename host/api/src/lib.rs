@@ -28,6 +28,7 @@ mod problem;
 mod profile;
 mod provider;
 mod quota;
+mod recording;
 mod revision;
 mod rollout;
 mod schedule;
@@ -74,6 +75,10 @@ pub use provider::{
     Provider, ProviderQuery, Providers,
 };
 pub use quota::{DeleteQuota, PutQuota, Quota, Quotas, Refused};
+pub use recording::{
+    RecordedArtifactQuery, RecordedParts, RecordingFile, RecordingQuery, RecordingSummary, Recordings,
+    RecordingsQuery, Rehearsal, RehearsalFinding, Rehearse, RehearseHere,
+};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};
 pub use rollout::{
     BaselineCalls, ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,

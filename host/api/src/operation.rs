@@ -303,6 +303,33 @@ pub fn operations() -> Vec<Operation> {
                 .about("Requires the permission to see payloads, and is recorded as an event.")
                 .query::<SpyQuery>()
         },
+        get("/v1/recordings", "Lists the recorded calls on all hosts")
+            .query::<crate::RecordingsQuery>()
+            .answers::<crate::Recordings>("The recordings, without their payloads."),
+        get("/v1/recording", "Reads the recordings of a request")
+            .about("Requires the permission to see payloads, and is recorded as an event.")
+            .query::<crate::RecordingQuery>()
+            .answers::<crate::RecordingFile>("The file that `weft replay` reads."),
+        Operation {
+            answers: Content::Bytes("application/wasm"),
+            response_description: "The artifact.",
+            ..get("/v1/recording/artifact", "Reads a component that a replay needs")
+                .about("Requires the permission to see payloads.")
+                .query::<crate::RecordedArtifactQuery>()
+        },
+        post("/v1/rehearse", "Replays recent recordings on a manifest, without deploying it")
+            .about("It is recorded as an event.")
+            .takes::<crate::Rehearse>()
+            .answers::<crate::Rehearsal>("The result on all hosts."),
+        post("/v1/recordings/read", "Reads a recording of this host for another host")
+            .takes::<crate::RecordingQuery>()
+            .answers::<crate::RecordingFile>("The recording."),
+        post("/v1/recordings/parts", "Returns the nested calls that this host has run for another host")
+            .takes::<crate::RecordedParts>()
+            .answers::<crate::RecordingFile>("The nested calls."),
+        post("/v1/recordings/rehearse", "Rehearses a manifest on the recordings of this host, for the leader")
+            .takes::<crate::RehearseHere>()
+            .answers::<crate::Rehearsal>("The result on this host."),
         get("/v1/profile", "Samples the stacks of an actor's guests on all hosts for a second")
             .query::<ProfileQuery>()
             .answers::<Profile>("The samples."),

@@ -20,6 +20,9 @@ pub struct Rollout {
     pub percent: f64,
     /// Why the rollout was rolled back; null if it was not.
     pub reason: Option<String>,
+    /// The report of the rehearsal, line by line, once it has ended on all hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rehearsal: Vec<String>,
     /// The sender that deployed the revision.
     pub by: String,
     /// When the revision was deployed, as in RFC 3339.
@@ -37,6 +40,9 @@ pub struct RolloutHost {
     pub waiting: Option<String>,
     /// The probe that the new revision failed; null if none failed.
     pub failed: Option<String>,
+    /// The result of the rehearsal on this host, once it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<crate::Rehearsal>,
     /// Number of completed calls that this host sent to the new revision.
     pub calls: u64,
     /// Number of completed calls that failed.

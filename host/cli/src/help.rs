@@ -24,6 +24,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 4] = [
             "up",
             "run",
             "call",
+            "replay",
             "inspect",
             "validate",
             "schema",

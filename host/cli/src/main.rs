@@ -24,7 +24,7 @@ use weft_runtime::component::compile::{CHILD_REFUSES, run_child};
 
 use self::args::ProfileArg;
 use self::commands::deploy::{artifacts, delete, link, plan, push, revision, rollout, secret};
-use self::commands::develop::{call, completions, import, inspect, preinitialize, project, validate};
+use self::commands::develop::{call, completions, import, inspect, preinitialize, project, replay, validate};
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
     actor, controller, cordon, drain, fault, jobs, lattice, messages, policy, provider, quota, schedule,
@@ -167,6 +167,8 @@ enum Command {
     Push(push::Push),
     /// List the components that a host stores, or delete unused ones.
     Artifacts(artifacts::ArtifactsArgs),
+    /// Run a recorded request again on this machine, without any store or network.
+    Replay(replay::Replay),
     /// Check manifests and their components, without a host.
     Validate(validate::Validate),
     /// Print the JSON Schema of manifests, for editors.
@@ -251,6 +253,10 @@ fn main() -> ExitCode {
         }
         Command::Run(command) => match run::run(command) {
             Ok(code) => return code,
+            Err(failure) => Err(failure),
+        },
+        Command::Replay(command) => match replay::run(&command, output) {
+            Ok(exit) => return ExitCode::from(exit as u8),
             Err(failure) => Err(failure),
         },
         Command::Up(up) => up::run(*up, output),

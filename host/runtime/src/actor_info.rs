@@ -35,6 +35,8 @@ pub struct ActorInfo {
     pub cpu_bound: CpuBound,
     /// Permits for outgoing requests. A request is rejected if no permit is free.
     pub outgoing: Arc<Semaphore>,
+    /// Whether its invocations are replays, which stay out of the log and of `weft spy`.
+    pub(crate) is_replayed: bool,
     failure_log: Rate,
     guest_log: Rate,
     guest_log_cut: Rate,
@@ -43,7 +45,17 @@ pub struct ActorInfo {
 impl ActorInfo {
     /// An actor's identity, limits and metrics.
     pub fn new(name: ActorName, limits: Limits, metrics: Arc<ActorMetrics>) -> Arc<Self> {
+        Self::with(name, limits, metrics, false)
+    }
+
+    /// An actor whose invocations are replays.
+    pub fn replayed(name: ActorName, limits: Limits, metrics: Arc<ActorMetrics>) -> Arc<Self> {
+        Self::with(name, limits, metrics, true)
+    }
+
+    fn with(name: ActorName, limits: Limits, metrics: Arc<ActorMetrics>, is_replayed: bool) -> Arc<Self> {
         Arc::new(Self {
+            is_replayed,
             caller: name.as_str().into(),
             name,
             limits,
@@ -58,7 +70,7 @@ impl ActorInfo {
 
     /// Whether another failure may be logged. The rate is limited so that a client cannot fill the log with failures.
     pub fn may_log_failure(&self) -> bool {
-        self.failure_log.take(1, FAILURES_LOGGED_PER_S)
+        !self.is_replayed && self.failure_log.take(1, FAILURES_LOGGED_PER_S)
     }
 
     /// Bytes of the guest's log lines that are logged per second, over all invocations.

@@ -24,6 +24,7 @@ mod sockets;
 pub(crate) mod spin;
 pub mod sql;
 pub(crate) mod stdio;
+mod waits;
 
 use std::borrow::Cow;
 
@@ -55,6 +56,7 @@ pub fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceStat
     linker.allow_shadowing(true);
     sockets::add_to_linker(&mut linker)?;
     descriptors::add_to_linker(&mut linker)?;
+    waits::add_to_linker(&mut linker)?;
     linker.allow_shadowing(false);
     Ok(linker)
 }
@@ -68,6 +70,7 @@ pub(crate) fn async_linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker
     http_client::add_to_async_linker(&mut linker)?;
     sockets::add_to_async_linker(&mut linker)?;
     descriptors::add_to_async_linker(&mut linker)?;
+    waits::add_to_async_linker(&mut linker)?;
     linker.allow_shadowing(false);
     Ok(linker)
 }

@@ -12,6 +12,7 @@ pub mod failure;
 mod handled;
 mod observed;
 pub mod remote;
+mod taped;
 mod typed;
 
 use std::future::poll_fn;
@@ -42,6 +43,7 @@ use crate::rollout::CanaryCall;
 use crate::spy::{Capture, json_of_val, json_of_value};
 use crate::step::Step;
 use crate::store::{InstanceState, current_call};
+use crate::tape::json::{Out, Put as _, With};
 use crate::value::wire::{LazySignature, Signature, WireError};
 use crate::value::{ValueError, val_of, value_of};
 use weft_lattice::codec::{Type, Value};
@@ -74,6 +76,14 @@ struct Reflected<'a> {
 
 impl Step for Reflected<'_> {
     type Output = Option<Val>;
+
+    fn put_arguments(&self, out: &mut Out) {
+        self.params.put(out);
+    }
+
+    fn put_result(result: &Self::Output, out: &mut Out) {
+        result.put(out);
+    }
 
     fn answer(result: &Self::Output) -> Answer {
         Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
@@ -126,6 +136,14 @@ pub struct ByValue {
 impl Step for ByValue {
     type Output = Option<Val>;
 
+    fn put_arguments(&self, out: &mut Out) {
+        self.params.put(out);
+    }
+
+    fn put_result(result: &Self::Output, out: &mut Out) {
+        result.put(out);
+    }
+
     fn answer(result: &Self::Output) -> Answer {
         Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
     }
@@ -162,6 +180,14 @@ pub struct RemoteStep {
 impl Step for RemoteStep {
     /// The result, if there is one.
     type Output = Vec<Value>;
+
+    fn put_arguments(&self, out: &mut Out) {
+        self.args.put(out);
+    }
+
+    fn put_result(result: &Self::Output, out: &mut Out) {
+        result.first().put(out);
+    }
 
     fn answer(result: &Self::Output) -> Answer {
         Answer::of_result(matches!(result.first(), Some(Value::Result(Err(_)))))
@@ -302,10 +328,17 @@ async fn call<S: SerializableStep>(
     signature: &LazySignature,
     step: S,
 ) -> wasmtime::Result<S::Output> {
-    let result = match caller.links(Import::actor(at.import)).handling(at.import) {
-        None => attempt(&caller, at, signature, step, caller.deadline).await,
-        // Boxing keeps the future of a plain call small.
-        Some(handling) => Box::pin(handled::call(&caller, handling, at, signature, step)).await,
+    let recorded = caller.active_tape().map(|tape| (tape, step.clone()));
+    let real = pin!(async {
+        match caller.links(Import::actor(at.import)).handling(at.import) {
+            None => attempt(&caller, at, signature, step, caller.deadline).await,
+            // Boxing keeps the future of a plain call small.
+            Some(handling) => Box::pin(handled::call(&caller, handling, at, signature, step)).await,
+        }
+    });
+    let result = match recorded {
+        None => real.await,
+        Some((tape, step)) => taped::call(tape, (&caller, at), signature, step, real).await,
     };
     result.map_err(wasmtime::Error::new)
 }
@@ -357,6 +390,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
     };
     let state = &caller.state;
     observed.callee = Some(state.info(linked.callee()));
+    caller.note_callee(&state.info(linked.callee()).name, &observed.span);
     let (linked, canary) = choose_revision(caller, at, linked)?;
     let remote = match linked {
         Linked::Remote(at) => Some(state.remote(at)),
@@ -568,6 +602,9 @@ async fn instantiate_and_step<S: Step>(
         .functions
         .get(function)
         .ok_or_else(|| wasmtime::format_err!("the called actor does not export the requested function"))?;
+    if let Some(tape) = &record.call.tape {
+        taped::input(tape, &record.call, function, &step);
+    }
     let instance = live.instantiate(&component).await?;
     drop(component);
     record.started = Some(record.call.arrived.elapsed());
@@ -581,6 +618,9 @@ async fn instantiate_and_step<S: Step>(
     }
     let result = step.run(&mut live.store, &instance, &export).await?;
     record.answer = S::answer(&result);
+    if let Some(tape) = &record.call.tape {
+        tape.output(&With(|out| S::put_result(&result, out)));
+    }
     if let Some(capture) = &record.capture {
         capture.edit().result = S::show_result(&result);
     }

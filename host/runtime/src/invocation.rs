@@ -17,9 +17,11 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use weft_compose::ActorName;
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
+use weft_secrets::Secret;
 
 pub use self::causes::Causes;
 pub(crate) use self::guest_spans::GuestSpans;
@@ -32,6 +34,7 @@ use crate::engine::EPOCH_TICK;
 use crate::error::{CallError, ErrorKind};
 use crate::link::{Import, Links, SelectedLinks};
 use crate::snapshot::{ActorState, Snapshot};
+use crate::tape::{Origin, Tape};
 
 /// The longest allowed chain of calls between actors. Real chains have three or four calls. A much longer chain means
 /// that actors call each other in a loop, and each call occupies an instance.
@@ -64,6 +67,8 @@ pub struct RemoteCall {
     pub hops: u8,
     /// The caller's deadline. The callee's own timeout applies if it ends earlier.
     pub deadline: Instant,
+    /// The id of the caller's span, if it is known.
+    pub parent: Option<u64>,
     /// Its span, which started when it arrived here.
     pub span: Span,
 }
@@ -97,6 +102,8 @@ pub struct Invocation {
     pub jobs: JobContext,
     /// The number of bytes that the guest has written to bodies and that have not been read yet.
     pub unread_bytes: AtomicUsize,
+    /// Its tape, if it is recorded or replayed.
+    pub tape: Option<Arc<Tape>>,
     /// The spans that its guest records itself.
     pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
     /// The invocation that runs the instance, if this request shares its instance with other requests.
@@ -111,12 +118,78 @@ pub struct Invocation {
 impl Invocation {
     /// A root call of the actor at `at`, which arrived when its span started.
     pub fn root(state: Arc<Snapshot>, at: ActorIndex, span: Span) -> Arc<Self> {
-        Arc::new(Self::new(state, at, None, span))
+        Arc::new(Self {
+            tape: Self::new_tape(state.actor(at), &span, |_| Origin::Outside),
+            ..Self::new(state, at, None, span)
+        })
+    }
+
+    /// A replay of an invocation of the actor at `at`, whose calls `tape` answers.
+    pub fn replay(state: Arc<Snapshot>, at: ActorIndex, tape: Arc<Tape>) -> Arc<Self> {
+        let actor = &state.actor(at).actor.info.caller;
+        let span = Tracer::default().start(
+            None.into(),
+            Kind::Internal,
+            actor,
+            Name::Event("replay".into()),
+            Instant::now(),
+        );
+        Arc::new(Self {
+            tape: Some(tape),
+            ..Self::new(state, at, None, span)
+        })
+    }
+
+    /// Starts a tape if `target` is recorded. `origin` gets the prefix of the names in its app.
+    #[inline]
+    fn new_tape(target: &ActorState, span: &Span, origin: impl FnOnce(&str) -> Origin) -> Option<Arc<Tape>> {
+        let recorder = target.links.recorder.as_ref().filter(|_| !span.is_probe())?;
+        Some(Tape::record(
+            recorder,
+            origin(target.actor.info.name.app_prefix()),
+            span,
+        ))
+    }
+
+    /// The tape on which the invocation's calls are recorded or replayed.
+    #[inline]
+    pub(crate) fn active_tape(&self) -> Option<&Arc<Tape>> {
+        self.tape.as_ref().filter(|tape| tape.is_active())
+    }
+
+    /// Like [`Tape::allows_unrecorded`], but also for an invocation without a tape.
+    pub(crate) fn allows_unrecorded(&self, reason: &'static str) -> bool {
+        self.tape
+            .as_ref()
+            .is_none_or(|tape| tape.allows_unrecorded(reason))
+    }
+
+    /// Notes that the invocation calls `callee` within `span`, so that their tapes can be joined.
+    #[inline]
+    pub(crate) fn note_callee(&self, callee: &ActorName, span: &Span) {
+        if let Some(tape) = self
+            .active_tape()
+            .filter(|_| callee.app_prefix() == self.actor.name.app_prefix())
+        {
+            tape.calls_within(span);
+        }
+    }
+
+    /// The secret that the actor knows as `key`, or the reason why it has no value.
+    pub(crate) fn secret(&self, key: &str) -> Option<&Result<Secret, String>> {
+        let secret = self.target().links.secrets.get(key)?;
+        self.tape.as_ref().inspect(|tape| tape.read_secret(key));
+        Some(secret)
     }
 
     /// A call of the actor at `at` from another host.
     pub fn remote(state: Arc<Snapshot>, at: ActorIndex, from: RemoteCall) -> Arc<Self> {
         Arc::new(Self {
+            tape: Self::new_tape(state.actor(at), &from.span, |app| {
+                from.parent
+                    .filter(|_| from.caller.starts_with(app))
+                    .map_or(Origin::Outside, Origin::Remote)
+            }),
             hops: from.hops,
             caller: Some(Caller::Remote(from.caller.into())),
             ..Self::new(state, at, Some(from.deadline), from.span)
@@ -197,6 +270,12 @@ impl Invocation {
         );
         Ok(Arc::new(Self {
             hops,
+            tape: Self::new_tape(self.state.actor(at), &span, |app| match self.active_tape() {
+                Some(tape) if app == self.actor.name.app_prefix() => {
+                    Origin::Local(tape.clone(), parent.at().span_id)
+                }
+                _ => Origin::Outside,
+            }),
             caller: Some(Caller::Actor(self.actor.clone())),
             ..Self::new(self.state.clone(), at, due, span)
         }))
@@ -221,6 +300,7 @@ impl Invocation {
             arrived,
             deadline: due.map_or(own_deadline, |due| due.min(own_deadline)),
             span,
+            tape: None,
             guest_spans: OnceLock::new(),
             instance: OnceLock::new(),
             new_calls: NewCalls::default(),
@@ -500,6 +580,7 @@ impl<F: Future> Future for Metered<F> {
             (&this.call, Pin::new_unchecked(&mut this.future), &mut this.nested)
         };
         let _entered = call.span.enter();
+        let _tape = call.active_tape().map(Tape::enter);
         call.cpu.start_poll();
         let polled = future.poll(cx);
         nested.poll(&call.new_calls, polled.is_ready(), cx);

@@ -7,6 +7,7 @@
 //! - [`platform`], [`system`], [`memory`], [`engine`]: the operating system, the memory of guests, and wasmtime.
 //! - [`component`]: reads, checks, describes and compiles components.
 //! - [`provider`], [`quota`]: open backends of capabilities, and how much of them each namespace may use.
+//! - [`tape`]: records an invocation, and plays it back.
 //! - [`link`], [`routes`], [`rollout`], [`group`]: the targets of imports and requests, and where actors run.
 //! - [`admission`], [`invocation`]: the slots of the pool, and one invocation from start to end.
 //! - [`store`], [`bindings`]: the host's data for an instance, and the interfaces that the instance imports.
@@ -53,6 +54,7 @@ pub mod spy;
 pub mod step;
 pub mod store;
 pub mod system;
+pub mod tape;
 pub mod trace_context;
 pub mod value;
 pub mod web_route;

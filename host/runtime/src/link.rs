@@ -11,6 +11,7 @@ pub mod handling;
 mod http;
 pub mod queue;
 mod selected;
+mod taped;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
@@ -34,6 +35,7 @@ use crate::component::description::{Description, Interface};
 use crate::provider::custom::Custom;
 use crate::provider::{Backend, Provider};
 use crate::quota::{Quota, Quotas};
+use crate::tape::Recorder;
 
 /// The prefix of configuration keys by which an actor reads its own links.
 const LINK_KEYS: &str = "weft.link.";
@@ -64,6 +66,10 @@ pub struct LinkTable {
     pub faults: Vec<Arc<Fault>>,
     /// The queues of the actor's links.
     pub(crate) queues: Vec<Arc<QueueLink>>,
+    /// Whether these are the links of a replay whose original had queues.
+    pub(crate) replays_queues: bool,
+    /// Set if the actor's invocations are recorded.
+    pub(crate) recorder: Option<Arc<Recorder>>,
 }
 
 /// The targets of imports under one link name.

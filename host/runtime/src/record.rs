@@ -12,6 +12,7 @@ use crate::error::{CallError, ErrorKind};
 use crate::invocation::{Caller, Invocation};
 use crate::spy::Capture;
 use crate::store::InstanceState;
+use crate::tape::format::Ending;
 
 /// Measurements of one invocation, recorded when it ends, even if it is dropped.
 pub struct Record {
@@ -29,6 +30,8 @@ pub struct Record {
     pub capture: Option<Arc<Capture>>,
     /// The kind of answer that it gave.
     pub answer: Answer,
+    /// The causes of its failure, if it has a tape.
+    detail: Option<Box<str>>,
     written: bool,
 }
 
@@ -61,6 +64,7 @@ impl Record {
             instance: None,
             peak_memory: None,
             answer: Answer::Other,
+            detail: None,
             written: false,
         }
     }
@@ -82,6 +86,12 @@ impl Record {
                 self.call.actor.metrics.shed(reason);
             }
             error.set_cause_of(&self.call.span);
+            // The cause of a callee's failure belongs to the callee's tape, which may be in another app.
+            let is_own = error
+                .source
+                .as_ref()
+                .is_some_and(|source| !source.is::<CallError>());
+            self.detail = (is_own && self.call.tape.is_some()).then(|| error.detail().into());
             log_failure(&self.call, error.kind, &error.detail());
         }
         self.write(
@@ -135,6 +145,24 @@ impl Record {
         }
         if let Some(capture) = &self.capture {
             capture.end(outcome, result, total.duration);
+        }
+        if let Some(tape) = &call.tape {
+            let job = call.jobs.current();
+            let job_failure = job.as_ref().and_then(|_| call.jobs.failure());
+            let returned_error = self.answer == Answer::Error;
+            let ending = Ending {
+                outcome: outcome.as_str().into(),
+                failed: outcome.is_failure() || self.answer == Answer::Failure || job_failure.is_some(),
+                returned_error,
+                cause: self.detail.take().map(String::from).or(job_failure).into(),
+                duration_us: nanos(total.duration) / 1_000,
+                job,
+            };
+            // Nobody handles an error that a schedule's function returns.
+            tape.end(
+                ending,
+                result == CallResult::Failed || returned_error && call.caller.is_none(),
+            );
         }
         self.call.actor.metrics.record(&InvocationRecord {
             outcome,

@@ -98,7 +98,7 @@ impl Drop for Spy {
 impl Capture {
     /// A capture of `call`, if a spy wants it.
     pub(crate) fn of(call: &Invocation) -> Option<Arc<Self>> {
-        if !HAS_TAPS.load(Relaxed) {
+        if !HAS_TAPS.load(Relaxed) || call.actor.is_replayed {
             return None;
         }
         let reserve = |tap: &Arc<Tap>| {

@@ -6,11 +6,16 @@ use wasmtime::component::{ComponentExportIndex, Instance};
 
 use crate::record::Answer;
 use crate::store::InstanceState;
+use crate::tape::format::FUNCTION;
+use crate::tape::json::{Out, Put as _};
 
 /// The action that a call performs on an instance of the callee.
 pub trait Step: Send {
     /// The result of the call.
     type Output: Send;
+
+    /// The name of this kind of input in a recording.
+    const KIND: &str = FUNCTION;
 
     /// Calls the function `export` of `instance`.
     fn run(
@@ -23,6 +28,16 @@ pub trait Step: Send {
     /// The kind of answer that a result is.
     fn answer(_: &Self::Output) -> Answer {
         Answer::Other
+    }
+
+    /// Writes the arguments for a recording.
+    fn put_arguments(&self, out: &mut Out) {
+        ().put(out);
+    }
+
+    /// Writes the result for a recording.
+    fn put_result(_: &Self::Output, out: &mut Out) {
+        ().put(out);
     }
 
     /// The arguments, for an operator who is capturing the call.

@@ -39,6 +39,7 @@ mod policies;
 pub mod problem;
 mod profile;
 mod quotas;
+mod recordings;
 mod revisions;
 mod rights;
 mod rollouts;
@@ -110,6 +111,8 @@ pub(crate) struct Services {
     pub(crate) leader: Leader,
     /// Has the key that secrets are sealed to.
     pub(crate) vault: Arc<Vault>,
+    /// Stores and rehearses recordings.
+    pub(crate) recordings: Arc<crate::recording::Recordings>,
     /// Starts spans and retains the recent ones.
     pub(crate) tracer: Tracer,
     /// The host's periodic measurements.
@@ -351,6 +354,17 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::GET, "/v1/traces", traces::list),
         route(Method::GET, "/v1/trace", traces::gather),
         route(Method::GET, "/v1/spy", spy::follow),
+        route(Method::GET, "/v1/recordings", recordings::list),
+        route(Method::GET, "/v1/recording", recordings::read),
+        route(Method::GET, "/v1/recording/artifact", recordings::artifact),
+        route(Method::POST, "/v1/rehearse", recordings::rehearse),
+        route(Method::POST, "/v1/recordings/read", recordings::read_for_host),
+        route(Method::POST, "/v1/recordings/parts", recordings::parts),
+        route(
+            Method::POST,
+            "/v1/recordings/rehearse",
+            recordings::rehearse_for_host,
+        ),
         route(Method::POST, "/v1/events/access", rights::record),
         route(Method::GET, "/v1/profile", profile::sample),
         route(Method::POST, "/v1/stores", stores::operate),

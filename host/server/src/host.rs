@@ -27,6 +27,7 @@ use weft_runtime::error::CallError;
 use self::control::{ControlPlane, Records};
 pub use self::error::HostError;
 use self::guests::Guests;
+pub use self::guests::replayer;
 use self::lattice::{CATCH_UP_MAX, Joining};
 use self::listeners::{ClientListeners, OperatorListeners, address_of};
 use crate::admin::{self, Services};
@@ -402,6 +403,7 @@ fn start_services(
         backups: plane.backups.clone(),
         leader: plane.leader.clone(),
         vault: plane.vault.clone(),
+        recordings: plane.recordings.clone(),
         tracer: setup.telemetry.tracer(),
         monitoring: Arc::new(monitoring),
         commands: plane.commands.clone(),

@@ -39,6 +39,7 @@ pub mod panics;
 mod policy;
 mod progress;
 mod reconcile;
+pub mod recording;
 mod schedule_state;
 mod secret;
 pub mod shutdown;

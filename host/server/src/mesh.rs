@@ -63,7 +63,7 @@ pub(crate) use self::controllers::silence;
 pub use self::details::Details;
 pub(crate) use self::details::{
     KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_POLICIES, KNOWS_PREINITIALIZE,
-    KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB, LEVEL,
+    KNOWS_RECORDING, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB, LEVEL,
 };
 use self::homes::Homes;
 pub use self::identity::DuplicateHost;

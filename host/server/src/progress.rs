@@ -156,6 +156,7 @@ pub(crate) struct CanaryStatus {
 pub(crate) struct Probes {
     pub(crate) waiting: Option<String>,
     pub(crate) failed: Option<String>,
+    pub(crate) rehearsal: Option<weft_api::Rehearsal>,
     /// Set while a server that the revision's providers name has not responded.
     pub(crate) untried: Option<String>,
     /// A secret or a provider that the revision lacks. While this is set, failed probes do not count against the
@@ -194,6 +195,7 @@ impl CanaryStatus {
             baseline: BaselineCalls { calls, errors, slow },
             counters: self.id,
             failed: probes.failed.clone(),
+            rehearsal: probes.rehearsal.clone(),
             calls: counts.calls,
             errors: counts.errors,
             slow: counts.slow,

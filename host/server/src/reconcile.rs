@@ -20,6 +20,7 @@ mod handling;
 mod migrations;
 mod placing;
 mod probes;
+mod recorders;
 mod rollouts;
 mod routes;
 mod scope;
@@ -69,6 +70,7 @@ use crate::ingress::invoker::Invoker;
 use crate::ingress::triggers::{Context, Triggers};
 use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
 use crate::progress::{Condition, Progress};
+use crate::recording::Recordings;
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
@@ -131,6 +133,7 @@ pub(crate) struct Reconciler {
     commands: Option<Arc<ProviderProcesses>>,
     mesh: Option<Arc<Mesh>>,
     secrets: OpenSecrets,
+    recordings: Arc<Recordings>,
     /// When the reconciler started, in seconds since 1970.
     started: u64,
 }
@@ -163,6 +166,8 @@ pub(crate) struct Parts {
     pub vault: Arc<Vault>,
     /// Runs probes.
     pub invoker: Invoker,
+    /// Stores and rehearses recordings.
+    pub recordings: Arc<Recordings>,
 }
 
 impl Reconciler {
@@ -183,6 +188,7 @@ impl Reconciler {
             vault,
             invoker,
             http,
+            recordings,
         } = parts;
         let reconciler = Self {
             control,
@@ -210,6 +216,7 @@ impl Reconciler {
             commands,
             mesh,
             secrets: OpenSecrets::new(vault),
+            recordings,
             started: seconds_now(),
         };
         (reconciler, follow)
@@ -353,6 +360,8 @@ impl Reconciler {
             self.retire(provider);
         }
         self.close_unused(&desired).await;
+        let applied = self.progress.borrow().desired.clone();
+        self.recordings.forget_deleted(&applied, &desired).await;
 
         let succeeded = found.is_empty();
         let index = desired.index;
@@ -718,13 +727,8 @@ impl Reconciler {
         let digest = record.component.parse().map_err(|error| error_chain(&error))?;
         let files = record.files.as_deref().map(str::parse).transpose();
         let files = files.map_err(|error| error_chain(&error))?;
-        let mut component = self.components.get(digest).await;
-        if record.preinitialize
-            && let Ok(original) = component
-        {
-            component = self.components.preinitialized(original, record, files).await;
-        }
-        let component = component.map_err(|error| error_chain(&error))?;
+        let loaded = self.components.of_actor(record, digest, files).await;
+        let (component, files) = loaded.map_err(|error| error_chain(&error))?;
         let metrics = self.metrics.actor(record.name.as_str());
         let info = ActorInfo::new(record.name.clone(), record.limits.clone(), metrics);
         let mut actor = Actor::new(
@@ -734,14 +738,7 @@ impl Reconciler {
             self.pool_slots.clone(),
             self.reusable_slots.clone(),
         );
-        if let Some(digest) = files {
-            actor.files = Some(
-                self.components
-                    .files(digest)
-                    .await
-                    .map_err(|error| error_chain(&error))?,
-            );
-        }
+        actor.files = files;
         Ok(actor)
     }
 

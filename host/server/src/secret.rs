@@ -95,6 +95,11 @@ impl Vault {
         self.keys.load().newest().map(|key| key.recipient().clone())
     }
 
+    /// The root keys.
+    pub(crate) fn keys(&self) -> std::sync::Arc<Keyring> {
+        self.keys.load_full()
+    }
+
     /// Decrypts a sealed value. If the key is unknown, rereads the key file (which blocks) in case the key was added.
     ///
     /// # Errors

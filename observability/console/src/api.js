@@ -30,7 +30,7 @@ export function search(query) {
 }
 
 /** @param {string} address @param {RequestInit} options */
-async function request(address, options) {
+async function send(address, options) {
   const headers = { "weft-console-key": localStorage.getItem("key") ?? "" };
   const response = await fetch(address, { ...options, headers }).catch((error) => {
     if (error.name === "TimeoutError") throw new ApiError(0, "deadline", "The lattice does not answer");
@@ -40,6 +40,19 @@ async function request(address, options) {
     const problem = await response.json().catch(() => ({}));
     throw new ApiError(response.status, problem.code, problem.detail ?? response.statusText);
   }
+  return response;
+}
+
+/** Saves an answer as a file. It is not parsed, because that would round large numbers. @param {string} address @param {string} name */
+export async function download(address, name) {
+  const href = URL.createObjectURL(await (await send(address, { signal: AbortSignal.timeout(TIMEOUT_MS) })).blob());
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(URL.revokeObjectURL, TIMEOUT_MS, href);
+}
+
+/** @param {string} address @param {RequestInit} options */
+async function request(address, options) {
+  const response = await send(address, options);
   if (!address.startsWith("/v1/logs")) return response.json();
   return (await response.text())
     .split("\n")

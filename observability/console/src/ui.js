@@ -96,6 +96,9 @@ export const heading = (title, ...controls) =>
     ${controls}
   </div>`;
 
+/** Shows a message at the top of the page. */
+export const notify = (/** @type {string} */ detail) => dispatchEvent(new CustomEvent("refresh", { detail }));
+
 /**
  * A button that asks for confirmation and then posts a change.
  * @param {string} label
@@ -104,7 +107,6 @@ export const heading = (title, ...controls) =>
  * @param {object} body
  */
 export function action(label, question, path, body, method = "POST") {
-  const notify = (/** @type {string} */ detail) => dispatchEvent(new CustomEvent("refresh", { detail }));
   const run = () => {
     if (!confirm(`${question}?`)) return;
     notify(`${question} …`);

@@ -20,6 +20,7 @@ async function post(http) {
         {
           version,
           description: MARKUP,
+          record: "failures",
           providers: {
             events: { capability: "messaging", backend: "jetstream", config: { url: NATS, maxDeliver: 1 } },
             counts: { capability: "key-value", backend: "memory" },
@@ -221,6 +222,17 @@ const SCENARIOS = {
       assert.equal(await page.locator("main img, main i, [role=status] p").count(), 0, view);
     }
     assert(await page.getByText(MARKUP).isVisible());
+  },
+
+  async recording() {
+    await post((await host("eu-1")).http);
+    const page = await signIn();
+    await page.goto(`/?view=trace&id=${(await deadMessage()).root_id}`);
+    const [download] = await Promise.all([
+      page.waitForEvent("download"),
+      page.getByRole("button", { name: "Download" }).click(),
+    ]);
+    await assert.rejects(weft("replay", await download.path()), { stdout: /it fails like the original, with trap/ });
   },
 
   async large() {

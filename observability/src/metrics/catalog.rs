@@ -59,6 +59,15 @@ catalog! {
         TLS_RELOAD: Counter, count("{reload}"), "weft.tls.reload", [WEFT_OUTCOME],
             "Reloads of certificates: `ok`, or `failed`, after which the previous ones stay in use.";
     }
+    "Recording" {
+        RECORDINGS: Counter, count("{recording}"), "weft.recordings", [WEFT_APP, WEFT_OUTCOME],
+            "Recordings that were `stored`, stored although they are `incomplete`, `skipped` because they arrived too fast, or \
+             lost because writing them `failed`.";
+        RECORDINGS_SIZE: Gauge, Unit::Bytes, "weft.recordings.size", [WEFT_APP],
+            "Size of an app's recordings on the host's disk.";
+        REHEARSED: Counter, count("{recording}"), "weft.rehearsed", [WEFT_APP, WEFT_OUTCOME],
+            "Recordings that a rehearsal has replayed: `same`, `differs`, `broken` or `not-judged`.";
+    }
     "Push" {
         PUSH_CONNECTIONS: Gauge, count("{connection}"), "weft.push.connections", [WEFT_APP],
             "WebSockets, event streams and long polls that the host holds for an app.";

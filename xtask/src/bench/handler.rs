@@ -1,12 +1,14 @@
 //! Measures a typical handler, which parses JSON, reads three keys, calls another actor and returns JSON. The baseline
 //! composes both actors into one component, and runs it under `wasmtime serve` with an in-memory store.
 
+use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::http::{self, Request};
+use super::http::{self, Load, Request};
 use super::process::{Kind, Server, TUNED, get, send, wasmtime_serve};
 use super::{Row, Subjects};
 use crate::hosts::free_address;
@@ -20,6 +22,35 @@ const REQUEST: Request = Request {
 };
 /// The expected end of the response from both servers.
 const TOTAL: &str = r#""total_cents":57865}"#;
+
+/// The manifest of the handler.
+pub(super) fn app(subjects: &Subjects) -> Value {
+    let (quote, pricing) = (subjects.guest("bench-quote"), subjects.guest("pricing"));
+    let links = json!({ "wasi:keyvalue": { "provider": "prices", "bucket": "prices" }, "shop:api/pricing": { "actor": "pricing" } });
+    json!({
+        "apiVersion": "weft/v1",
+        "name": "quote",
+        "actors": { "quote": { "component": quote, "links": links }, "pricing": { "component": pricing } },
+        "providers": { "prices": { "capability": "key-value", "backend": "memory" } },
+        "routes": [{ "actor": "quote" }],
+    })
+}
+
+/// Starts a server with the handler, checks its answer, and measures it.
+pub(super) fn load(
+    subjects: &Subjects,
+    kind: Kind,
+    command: &mut Command,
+    address: SocketAddr,
+) -> anyhow::Result<Load> {
+    let server = Server::run(kind, command, address)?;
+    for (product, cents) in PRICES {
+        get(address, &format!("/fill?product={product}&cents={cents}"))?;
+    }
+    let answer = send(address, "POST", REQUEST.path, REQUEST.body.as_bytes())?;
+    ensure!(answer.ends_with(TOTAL), "{} answered {answer}", kind.name());
+    http::load_with(subjects, &server, CONNECTIONS, REQUEST)
+}
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     eprintln!(
@@ -39,15 +70,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         .arg("-o")
         .arg(&composed);
     sh::read(Duration::from_secs(60), &mut plug)?;
-    let links = json!({ "wasi:keyvalue": { "provider": "prices", "bucket": "prices" }, "shop:api/pricing": { "actor": "pricing" } });
-    let app = json!({
-        "apiVersion": "weft/v1",
-        "name": "quote",
-        "actors": { "quote": { "component": quote, "links": links }, "pricing": { "component": pricing } },
-        "providers": { "prices": { "capability": "key-value", "backend": "memory" } },
-        "routes": [{ "actor": "quote" }],
-    });
-    std::fs::write(&manifest, app.to_string())?;
+    std::fs::write(&manifest, app(subjects).to_string())?;
 
     let (mut weft, mut baseline) = (Vec::new(), Vec::new());
     for _ in 0..subjects.rounds() {
@@ -66,13 +89,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
                 &mut weft,
             ),
         ] {
-            let server = Server::run(kind, &mut command, address)?;
-            for (product, cents) in PRICES {
-                get(address, &format!("/fill?product={product}&cents={cents}"))?;
-            }
-            let answer = send(address, "POST", REQUEST.path, REQUEST.body.as_bytes())?;
-            ensure!(answer.ends_with(TOTAL), "{} answered {answer}", kind.name());
-            loads.push(http::load_with(subjects, &server, CONNECTIONS, REQUEST)?);
+            loads.push(load(subjects, kind, &mut command, address)?);
         }
     }
     let ratio = http::ratio(&weft, &baseline);

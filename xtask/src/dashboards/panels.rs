@@ -657,6 +657,29 @@ fn stores() -> Vec<Vec<Panel>> {
                 "For `failed` and `limit`, `weft get conditions` shows the cause.",
             ),
         ],
+        vec![
+            graph(
+                "Recordings",
+                "ops",
+                "{{weft_app}} {{weft_outcome}}",
+                &rate("weft_app, weft_outcome", "weft_recordings_total{JOB}"),
+                "For `failed`, the host's log has the cause. For `incomplete`, `weft get recordings` has it.",
+            ),
+            graph(
+                "Size of recordings",
+                "bytes",
+                "{{weft_app}}",
+                "sum by (weft_app) (weft_recordings_size_bytes{JOB})",
+                "A host deletes the oldest recordings when it reaches its limits.",
+            ),
+            graph(
+                "Rehearsed recordings",
+                "none",
+                "{{weft_app}} {{weft_outcome}}",
+                "sum by (weft_app, weft_outcome) (weft_rehearsed_total{JOB})",
+                "A `broken` recording stops its rollout. `weft get rollouts` names the recording.",
+            ),
+        ],
     ]
 }
 

@@ -116,7 +116,7 @@ fn combine_components(bare: Vec<Deployment>) -> Result<Deployment, Failure> {
     })
 }
 
-fn is_manifest(file: &Path) -> bool {
+pub(crate) fn is_manifest(file: &Path) -> bool {
     let is = |known: &str| {
         file.extension()
             .is_some_and(|own| own.eq_ignore_ascii_case(known))

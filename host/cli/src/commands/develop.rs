@@ -6,4 +6,5 @@ pub(crate) mod import;
 pub(crate) mod inspect;
 pub(crate) mod preinitialize;
 pub(crate) mod project;
+pub(crate) mod replay;
 pub(crate) mod validate;

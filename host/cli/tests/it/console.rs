@@ -56,6 +56,11 @@ fn alerts_link_to_runbooks_that_are_up_to_date() {
 }
 
 #[test]
+fn offers_the_recording_of_a_failed_trace() {
+    run(&["pages.js", "recording"]);
+}
+
+#[test]
 fn names_a_slow_database() {
     run(&["faults.js", "slow", &Postgres::start().url()]);
 }

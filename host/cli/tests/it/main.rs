@@ -27,6 +27,7 @@ mod proxies;
 mod readme;
 mod registries;
 mod released;
+mod replay;
 mod restore;
 mod reuse;
 mod support;

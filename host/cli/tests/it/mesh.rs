@@ -31,6 +31,7 @@ mod preinitialize;
 mod processes;
 mod profile;
 mod prometheus;
+mod recordings;
 mod recovery;
 mod released;
 mod resilience;

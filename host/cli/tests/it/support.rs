@@ -62,6 +62,7 @@ pub(crate) mod guests {
     pub(crate) const POSTGRES: &str = "postgres";
     pub(crate) const PUSHER: &str = "pusher";
     pub(crate) const REPLY: &str = "reply";
+    pub(crate) const RAFFLE: &str = "raffle";
     pub(crate) const RESILIENT: &str = "resilient";
     pub(crate) const SECRET: &str = "secret";
     pub(crate) const SERVICE: &str = "service";

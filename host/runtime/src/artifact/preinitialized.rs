@@ -69,6 +69,26 @@ impl Components {
         Ok(made)
     }
 
+    /// Returns the component that `actor` runs, which is preinitialized if the actor says so, and the actor's files.
+    ///
+    /// # Errors
+    /// [`ArtifactError`].
+    pub async fn of_actor(
+        self: &Arc<Self>,
+        actor: &ActorRecord,
+        digest: Digest,
+        files: Option<Digest>,
+    ) -> Result<(Arc<LazyComponent>, Option<Files>), ArtifactError> {
+        let mut component = self.get(digest).await?;
+        if actor.preinitialize {
+            component = self.preinitialized(component, actor, files).await?;
+        }
+        Ok(match files {
+            Some(files) => (component, Some(self.files(files).await?)),
+            None => (component, None),
+        })
+    }
+
     /// Loads a preinitialized component, from its machine code if that is cached.
     pub(super) async fn load_preinitialized(
         self: &Arc<Self>,

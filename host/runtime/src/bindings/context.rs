@@ -57,7 +57,10 @@ impl Wasi {
         if INHERITS_STDIO.load(Relaxed) {
             builder.inherit_stdio();
         }
-        if target.actor.component.preinitialized.is_some() {
+        let is_preinitialized = target.actor.component.preinitialized.is_some();
+        if let Some(tape) = call.active_tape() {
+            tape.configure(&mut builder, WALL_TIME_MAX * u32::from(is_preinitialized));
+        } else if is_preinitialized {
             builder.monotonic_clock(AfterInitialization(Instant::now()));
         }
         for (name, value) in &target.links.env {

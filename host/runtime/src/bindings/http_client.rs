@@ -162,20 +162,29 @@ impl WasiHttpHooks for HttpHooks {
         let _ = request.body().is_end_stream();
         // The guest may select another link before the future is polled.
         let selected = call.selected.of(import.0);
-        Box::new(async move {
-            let table = &call.target().links;
-            let links =
-                linked::links_of_host(table, import, request.uri()).unwrap_or_else(|| table.by(selected));
-            let response = match &links.http_routes[import.1] {
-                route if route.actor.is_none() && route.handling.is_none() => {
-                    let to = request.uri().clone();
-                    let sent = attempt(&call, links, request, options, None).await;
-                    sent.map_err(|error| denied_or_failed(&call, &to, error))?
-                }
-                route => Box::pin(linked::send(&call, links, route, request, options)).await?,
-            };
-            Ok((response, Box::new(async { Ok(()) }) as Done))
-        })
+        let tape = call.active_tape().cloned();
+        let send = move |request: Request<WasiBody>| {
+            async move {
+                let table = &call.target().links;
+                let links =
+                    linked::links_of_host(table, import, request.uri()).unwrap_or_else(|| table.by(selected));
+                let response = match &links.http_routes[import.1] {
+                    route if route.actor.is_none() && route.handling.is_none() => {
+                        let to = request.uri().clone();
+                        let sent = attempt(&call, links, request, options, None).await;
+                        sent.map_err(|error| denied_or_failed(&call, &to, error))?
+                    }
+                    route => Box::pin(linked::send(&call, links, route, request, options)).await?,
+                };
+                Ok(response)
+            }
+            .boxed()
+        };
+        let sent = match tape {
+            Some(tape) => tape.send(request, send),
+            None => send(request),
+        };
+        Box::new(sent.map_ok(|response| (response, Box::new(async { Ok(()) }) as Done)))
     }
 }
 

@@ -11,7 +11,7 @@ use wasmtime::StoreContextMut;
 use wasmtime::component::types::{ComponentInstance, ComponentItem, Type};
 use wasmtime::component::{ComponentType, Lift, Linker, LinkerInstance, Lower, Resource, ResourceType};
 use weft_capabilities::key_value::{Bucket, KeyValue, KeyValueError, Page, Swap};
-use weft_compose::{Capability, platform};
+use weft_compose::{Capability, DEFAULT_LINK, platform};
 use weft_observability::metrics::Operation;
 
 use super::operation::on_provider;
@@ -19,6 +19,7 @@ use super::spin;
 use crate::invocation::Invocation;
 use crate::link::{Import, Links, NameIndex};
 use crate::store::{InstanceState, current_call};
+use crate::tape::stores::Taped;
 
 const STORE: Import = Import::of_platform("wasi:keyvalue/store");
 const ATOMICS: Import = Import::of_platform("wasi:keyvalue/atomics");
@@ -72,11 +73,19 @@ impl OpenBucket {
     /// Creates the bucket that a notification passes to the guest: the bucket of the changed key in the watched store.
     pub fn for_notification(store: Arc<dyn KeyValue>, bucket: Bucket, name: &str) -> Self {
         Self {
-            at: Some(BucketRef { store, bucket }),
+            at: Some(BucketRef {
+                store: Taped::new(store, DEFAULT_LINK),
+                bucket,
+            }),
             name: name.to_owned(),
             link: NameIndex::DEFAULT,
             is_notification: true,
         }
+    }
+
+    /// The name by which the guest knows the bucket.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// Whether the same call would open the same bucket in another invocation.

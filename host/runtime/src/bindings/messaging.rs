@@ -185,7 +185,10 @@ where
                 }
             })?;
             if let Some(quota) = &link.quota {
-                quota.try_message().map_err(SendError::Quota)?;
+                quota.try_message().map_err(|reason| {
+                    call.allows_unrecorded("a message exceeded the quota of its namespace");
+                    SendError::Quota(reason)
+                })?;
             }
             message.headers.extend(trace_headers(&running.span));
             add_baggage(&mut message, &running.span);

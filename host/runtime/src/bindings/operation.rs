@@ -42,17 +42,19 @@ pub(super) async fn on_provider<T, E: Display + Injectable>(
 /// Applies the faults of the operation's capability. The end of a transaction is exempt, because a backend may already have
 /// begun it.
 pub(super) async fn inject<E: Injectable>(call: &Invocation, operation: Operation) -> Result<(), E> {
+    let mut injected = Ok(());
     for fault in &call.target().links.faults {
-        if fault.is_for_capability(operation.capability())
+        if injected.is_ok()
+            && fault.is_for_capability(operation.capability())
             && !matches!(operation, Operation::SqlCommit | Operation::SqlRollback)
         {
             // Boxing keeps the timer out of the future of every operation.
-            Box::pin(fault.apply(call.span.fault_marks()))
-                .await
-                .map_err(E::injected)?;
+            injected = Box::pin(fault.apply(call.span.fault_marks())).await;
         }
     }
-    Ok(())
+    call.active_tape()
+        .map_or(injected, |tape| tape.fault(operation, injected))
+        .map_err(E::injected)
 }
 
 /// A database server that a guest has named by its address, instead of using a provider.

@@ -40,9 +40,10 @@ pub(super) fn add(interface: &mut Interface<'_>) -> wasmtime::Result<()> {
         "hash",
         plain,
         |context, call, (password, algorithm): (Vec<u8>, Algorithm)| {
+            let salt = call.active_tape().map_or_else(rand::random, |tape| tape.salt());
             let job = check_len(&password).and_then(|()| {
                 Ok((algorithm.cost(stored::HASH_LEN)?, move || {
-                    stored::hash(&password, algorithm)
+                    stored::hash(&password, algorithm, salt)
                 }))
             });
             start(&context, call, Operation::PasswordsHash, job)

@@ -2,7 +2,6 @@
 //!
 //! A handle belongs to the invocation that got it, so that a reused instance sees secrets that were changed meanwhile.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use wasmtime::component::{ComponentType, Lift, Lower};
@@ -98,13 +97,13 @@ pub(super) fn add_labelled(interface: &mut Interface<'_>, key: &str) -> wasmtime
 
 async fn get(call: &Invocation, key: String) -> Result<Secret, GetError> {
     observed(call, Operation::SecretsGet, async {
-        find(&call.target().links.secrets, key)
+        find(call.secret(&key), key)
     })
     .await
 }
 
-fn find(secrets: &BTreeMap<String, Result<Secret, String>>, key: String) -> Result<Secret, GetError> {
-    match secrets.get(&key) {
+fn find(secret: Option<&Result<Secret, String>>, key: String) -> Result<Secret, GetError> {
+    match secret {
         Some(Ok(secret)) => Ok(secret.clone()),
         Some(Err(reason)) => Err(GetError::NoValue {
             key,
@@ -132,15 +131,16 @@ mod tests {
     #[test]
     fn guests_learn_which_secret_has_no_value_and_operators_why() {
         let reason = "failed to read db in the folder of secrets: No such file or directory (os error 2)";
-        let secrets = BTreeMap::from([("password".to_owned(), Err(reason.to_owned()))]);
-        let error = find(&secrets, "password".to_owned()).err().unwrap();
+        let error = find(Some(&Err(reason.to_owned())), "password".to_owned())
+            .err()
+            .unwrap();
         assert!(error.to_string().contains(reason), "{error}");
         let for_guest = Error::from(error);
         assert!(
             matches!(&for_guest, Error::Upstream(text) if text.contains("`password`") && !text.contains("folder")),
             "{for_guest:?}"
         );
-        let other = find(&secrets, "other".to_owned()).err().unwrap();
+        let other = find(None, "other".to_owned()).err().unwrap();
         assert!(matches!(Error::from(other), Error::NotFound));
     }
 }

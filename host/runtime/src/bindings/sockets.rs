@@ -23,6 +23,9 @@ use crate::engine::Abi;
 use crate::invocation::Invocation;
 use crate::link::{HttpLink, NameIndex};
 use crate::store::InstanceState;
+use crate::tape::Tape;
+
+const USES_SOCKETS: &str = "it uses raw sockets, which are not recorded";
 
 /// The most names that one invocation can resolve, because each datagram's address is compared with all of them.
 const NAMES_MAX: usize = 256;
@@ -31,6 +34,7 @@ const NAMES_MAX: usize = 256;
 pub(super) struct SocketPolicy {
     actor: Arc<ActorInfo>,
     link: HttpLink,
+    tape: Option<Arc<Tape>>,
     names: Mutex<BTreeMap<String, Vec<IpAddr>>>,
 }
 
@@ -45,6 +49,7 @@ impl SocketPolicy {
                 Arc::new(Self {
                     actor: call.actor.clone(),
                     link: link.clone(),
+                    tape: call.active_tape().cloned(),
                     names: Mutex::default(),
                 })
             })
@@ -55,6 +60,13 @@ impl SocketPolicy {
     }
 
     pub(super) fn allows(&self, address: SocketAddr, purpose: SocketAddrUse) -> bool {
+        if self
+            .tape
+            .as_ref()
+            .is_some_and(|tape| !tape.allows_unrecorded(USES_SOCKETS))
+        {
+            return false;
+        }
         let scheme = match purpose {
             // Allow only binding to an ephemeral port, which is how the system binds a client's socket.
             SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => return address.port() == 0,
@@ -103,6 +115,9 @@ fn lookup(
     Ok(Box::pin(async move {
         if let Ok(address) = name.trim_matches(['[', ']']).parse() {
             return Ok(vec![address]);
+        }
+        if !call.allows_unrecorded(USES_SOCKETS) {
+            return Err(ErrorCode::PermanentResolverFailure);
         }
         let found = async {
             let Some(policy) = policy.filter(|policy| {
@@ -202,6 +217,7 @@ mod tests {
             "*://*:*",
         ];
         let policy = SocketPolicy {
+            tape: None,
             actor: ActorInfo::new(
                 "default/a/a".parse().unwrap(),
                 Default::default(),

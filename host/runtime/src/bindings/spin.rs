@@ -195,7 +195,7 @@ fn variable(call: &Invocation, name: &str) -> Result<String, (&'static str, Stri
     if let Ok(at) = links.config.binary_search_by(|(key, _)| key.as_str().cmp(name)) {
         return Ok(links.config[at].1.clone());
     }
-    let secret = links.secrets.get(name).ok_or_else(|| {
+    let secret = call.secret(name).ok_or_else(|| {
         (
             "undefined",
             format!(

@@ -3,21 +3,39 @@
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use wasmtime_wasi::I32Exit;
+use weft_compose::ActorRecord;
 
+use crate::component::description::Description;
 use crate::record::Answer;
 use crate::step::Step;
 use crate::store::InstanceState;
+use crate::tape::format::COMMAND;
+use crate::tape::json::{Out, Put as _};
 
 /// The interface of commands.
 pub const INTERFACE: &str = "wasi:cli/run";
 /// The function that runs a command.
 pub const FUNCTION: &str = "run";
 
+/// The command line of an actor, which begins with its name. An actor that is no command has none unless it sets `args`.
+pub fn arguments(actor: &ActorRecord, component: &Description) -> Vec<String> {
+    if actor.args.is_empty() && component.export(INTERFACE, FUNCTION).is_none() {
+        return Vec::new();
+    }
+    [&[actor.name.name().to_owned()], &actor.args[..]].concat()
+}
+
 /// A call of a command. Its result is the exit code.
 pub struct RunCommand;
 
 impl Step for RunCommand {
     type Output = i32;
+
+    const KIND: &str = COMMAND;
+
+    fn put_result(result: &Self::Output, out: &mut Out) {
+        result.put(out);
+    }
 
     fn answer(result: &Self::Output) -> Answer {
         if *result == 0 {

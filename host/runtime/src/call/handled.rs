@@ -158,11 +158,14 @@ async fn enqueue<S: SerializableStep>(
     let name = caller.actor.caller.clone();
     if let Some(transaction) = caller.jobs.transaction(&queue.database) {
         // The transaction reports a failure to the guest.
-        let _ = running
+        let stored = running
             .run(called_by(name, async {
                 transaction.store(queue, job.await).await
             }))
             .await;
+        if stored.is_err() {
+            caller.allows_unrecorded("a durable call could not be stored in its transaction");
+        }
         return Ok(());
     }
     let stored = called_by(name, async { store(caller, queue, job.await?).await });

@@ -22,6 +22,7 @@ use crate::record::Answer;
 use crate::spy::json_of_value;
 use crate::step::Step;
 use crate::store::{InstanceState, current_call};
+use crate::tape::json::{Out, Put as _};
 use crate::value::ValueError;
 use crate::value::wire::{LazySignature, Signature, WireError};
 use conversion::CodecValues;
@@ -47,6 +48,14 @@ where
     R: ComponentNamedList + Lift + CodecValues + Send + Sync + 'static,
 {
     type Output = R;
+
+    fn put_arguments(&self, out: &mut Out) {
+        self.params.clone().into_values().put(out);
+    }
+
+    fn put_result(result: &Self::Output, out: &mut Out) {
+        result.clone().into_values().first().put(out);
+    }
 
     fn answer(result: &Self::Output) -> Answer {
         Answer::of_result(result.is_err())

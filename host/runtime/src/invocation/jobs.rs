@@ -13,6 +13,7 @@ use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue}
 
 use super::Invocation;
 use crate::link::queue::{QueueLink, QueueState};
+pub use crate::tape::format::CurrentJob;
 
 /// The state is allocated only if the invocation uses durable calls.
 #[derive(Default)]
@@ -27,17 +28,6 @@ struct Known {
     failure: Option<String>,
 }
 
-/// The job that an invocation runs.
-#[derive(Debug, Clone)]
-pub struct CurrentJob {
-    /// Its id.
-    pub id: String,
-    /// The number of this attempt, from 1.
-    pub attempt: u32,
-    /// Whether the job becomes dead if this attempt fails.
-    pub is_last: bool,
-}
-
 impl JobContext {
     fn edit<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
         change(&mut self.0.get_or_init(Box::default).lock())
@@ -49,7 +39,11 @@ impl JobContext {
     }
 
     pub(crate) fn current(&self) -> Option<CurrentJob> {
-        self.edit(|known| known.current.clone())
+        self.0.get()?.lock().current.clone()
+    }
+
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.0.get()?.lock().failure.clone()
     }
 
     pub(crate) fn fail(&self, reason: String) {
@@ -91,8 +85,12 @@ impl Invocation {
         &self,
         database: &Arc<dyn Sql>,
     ) -> Result<Box<dyn SqlTransaction>, SqlError> {
-        let queues = &self.target().links.queues;
-        let Some(queue) = queues.iter().find(|queue| Arc::ptr_eq(&queue.database, database)) else {
+        let links = &self.target().links;
+        let Some(queue) = links
+            .queues
+            .iter()
+            .find(|queue| Arc::ptr_eq(&queue.database, links.backend_of(database)))
+        else {
             return database.begin(Some(self.deadline)).await;
         };
         // The table must exist first, because SQLite allows one writer. If it can't be created, only transactions that store
@@ -107,7 +105,7 @@ impl Invocation {
             known.transactions.retain(|(_, shared)| shared.strong_count() > 0);
             known
                 .transactions
-                .push((database.clone(), Arc::downgrade(&shared)));
+                .push((queue.database.clone(), Arc::downgrade(&shared)));
         });
         Ok(Box::new(JobTransaction(shared)))
     }

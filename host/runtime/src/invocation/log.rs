@@ -20,6 +20,9 @@ pub struct LogLine<'a> {
 impl LogLine<'_> {
     /// Logs it with the identity of `call`.
     pub(crate) fn emit(self, call: &Invocation) {
+        if let Some(tape) = call.tape.as_ref().filter(|tape| tape.is_replay()) {
+            return tape.print(self.source, self.message);
+        }
         let _entered = call.span.enter();
         macro_rules! event {
             ($level:expr) => {

@@ -202,7 +202,7 @@ pub(super) async fn deploy(
     finish(&scope, &by, "deploy", deployed)
 }
 
-async fn deploy_manifest(
+pub(super) async fn deploy_manifest(
     admin: &Admin,
     scope: &Scope,
     request: Deploy,

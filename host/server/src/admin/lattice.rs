@@ -72,6 +72,7 @@ pub(super) async fn forward_to_controller(
         None => {
             !matches!(*request.method(), Method::GET | Method::HEAD)
                 && !["/v1/call", "/v1/stores", "/v1/schema"].contains(&path)
+                && !path.starts_with("/v1/recordings/")
                 && !super::backups::PATHS.iter().any(|start| path.starts_with(start))
         }
     };

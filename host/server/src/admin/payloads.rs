@@ -1,26 +1,8 @@
 //! Redacts sensitive fields in the payloads of calls and messages.
 
 use serde_json::{Map, Value, json};
+use weft_runtime::tape::http::CREDENTIALS;
 
-/// A field whose name contains one of these words is always hidden.
-const CREDENTIALS: [&str; 16] = [
-    "accesskey",
-    "apikey",
-    "authorization",
-    "cardnumber",
-    "cookie",
-    "credential",
-    "cvc",
-    "cvv",
-    "jwt",
-    "passphrase",
-    "passw",
-    "privatekey",
-    "secret",
-    "session",
-    "signature",
-    "token",
-];
 const HIDDEN: &str = "***";
 /// The longest text that is shown, in bytes.
 const TEXT_LEN_MAX: usize = 1_024;

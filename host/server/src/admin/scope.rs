@@ -115,6 +115,9 @@ pub(super) fn is_open(method: &Method, path: &str) -> bool {
         ) => true,
         // The handlers of these routes check the permissions for app data.
         ("GET", "/v1/spy" | "/v1/messages/dead") | ("POST", "/v1/stores") => true,
+        ("GET", "/v1/recordings" | "/v1/recording" | "/v1/recording/artifact") | ("POST", "/v1/rehearse") => {
+            true
+        }
         ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace" | "/v1/profile")
         | ("POST", "/v1/messages/retry") => true,
         ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,

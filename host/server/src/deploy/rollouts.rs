@@ -19,8 +19,8 @@ use weft_runtime::provider::health::HealthState;
 use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
 use crate::desired::Desired;
 use crate::mesh::{
-    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RESILIENCE,
-    KNOWS_WASI_0_3, KNOWS_WEB,
+    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RECORDING,
+    KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB,
 };
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
@@ -103,6 +103,10 @@ impl Deployer {
                     "custom providers or external messaging providers",
                 )
                 .map_err(DeployError::refused)?;
+            }
+            if manifest.record.is_some() {
+                mesh.check_level_from(KNOWS_RECORDING, "the settings `record` and `rehearse`")
+                    .map_err(DeployError::refused)?;
             }
             if manifest.actors.values().any(|actor| actor.preinitialize) {
                 mesh.check_level_from(KNOWS_PREINITIALIZE, "the actor setting `preinitialize`")

@@ -20,6 +20,8 @@ use crate::mesh::OwnRecords;
 use crate::migration::Migrator;
 use crate::progress::Progress;
 use crate::reconcile::{Parts, Reconciler};
+use crate::recording::Recordings;
+use crate::recording::replay::Replayer;
 use crate::secret::Vault;
 use crate::stored_records;
 
@@ -69,6 +71,7 @@ impl Records {
 
 /// The parts that change the records and apply them.
 pub(super) struct ControlPlane {
+    pub(super) recordings: Arc<Recordings>,
     pub(super) vault: Arc<Vault>,
     pub(super) commands: Option<Arc<ProviderProcesses>>,
     pub(super) progress: watch::Receiver<Progress>,
@@ -98,7 +101,21 @@ impl ControlPlane {
         )?;
         let vault = Arc::new(vault);
         let commands = provider_processes(setup, &vault)?;
-        let (reconciler, progress) = reconciler(setup, guests, records, &vault, commands.clone());
+        let replayer = Replayer::new(
+            guests.components.clone(),
+            guests.invoker.tasks.clone(),
+            guests.invoker.slots.clone(),
+        );
+        let recordings = Recordings::new(data, vault.clone(), replayer);
+        let (reconciler, progress) = reconciler(
+            setup,
+            guests,
+            records,
+            &vault,
+            commands.clone(),
+            recordings.clone(),
+        );
+        shutdown.spawn_until_end(recordings.clone().run(mesh.clone(), progress.clone()));
         let (replacements, to_replace) = mpsc::channel(1);
         let backups = Backups::start(
             data.host_id(),
@@ -145,6 +162,7 @@ impl ControlPlane {
         }
         Ok(Self {
             vault,
+            recordings,
             commands,
             progress,
             reconciling,
@@ -192,10 +210,12 @@ fn reconciler(
     records: &Records,
     vault: &Arc<Vault>,
     commands: Option<Arc<ProviderProcesses>>,
+    recordings: Arc<Recordings>,
 ) -> (Reconciler, watch::Receiver<Progress>) {
     let invoker = &guests.invoker;
 
     Reconciler::new(Parts {
+        recordings,
         http: http_client(setup),
         control: records.control(),
         components: guests.components.clone(),

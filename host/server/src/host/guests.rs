@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use weft_observability::HostMetrics;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::{Components, Residency};
@@ -29,6 +30,7 @@ use crate::ingress::invoker::Invoker;
 use crate::ingress::listener::Ingress;
 use crate::ingress::push::hub::Hub;
 use crate::ingress::workers::Workers;
+use crate::recording::replay::Replayer;
 
 /// Limit on the cached machine code of a development host, in bytes. It fits ten JavaScript or Python actors.
 const DEVELOPMENT_CODE_BYTES_MAX: u64 = 384 << 20;
@@ -115,6 +117,34 @@ impl Guests {
             shutdown.abort.clone(),
         ))
     }
+}
+
+/// Prepares to replay recordings without a host. Nothing is opened except `data`. The threads end when the guard is dropped.
+///
+/// # Errors
+/// If the engine, the folder of components or the threads cannot be created.
+pub fn replayer(data: &DataDir) -> Result<(Replayer, DropGuard), HostError> {
+    /// Replays run one at a time, but a composed component takes several slots.
+    const SLOTS: u32 = 32;
+    let (system, metrics) = (SystemFacts::read(), HostMetrics::default());
+    let engine = Engine::new(Default::default(), Some(SLOTS), &system)?;
+    let (loader, residency) = (
+        loader(&engine, data, Purpose::Test, &metrics)?,
+        Residency::of(&system, Residency::IDLE),
+    );
+    let components = Components::open(loader, data.artifacts(), *data.host_key(), residency, metrics)
+        .map_err(HostError::Artifacts)?;
+    let stop = CancellationToken::new();
+    let tasks = GuestTasks {
+        tracker: Default::default(),
+        shared: tokio::runtime::Handle::current(),
+        busy: BusyThreads::start(1, stop.clone()).map_err(HostError::Threads)?,
+        abort: stop.clone(),
+    };
+    Ok((
+        Replayer::new(components, tasks, PoolSlots::of_pool(engine.slots())),
+        stop.drop_guard(),
+    ))
 }
 
 fn open_components(

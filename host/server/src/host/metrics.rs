@@ -65,7 +65,13 @@ pub(super) fn observe(
     let (host, parts) = (status.clone(), services.clone());
     metrics.observe_lifecycle(move || lifecycle(&host, &parts));
     let monitoring = services.monitoring.clone();
-    metrics.observe(move |readings| monitoring.report(&system, readings));
+    let parts = services.clone();
+    metrics.observe(move |readings| {
+        monitoring.report(&system, readings);
+        parts
+            .recordings
+            .report(&parts.deployer.progress().desired, readings);
+    });
     let ingress = status.ingress.clone();
     metrics.observe_connections(move || u64::from(ingress.connections()));
     let components = services.deployer.components().clone();

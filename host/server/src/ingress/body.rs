@@ -308,7 +308,9 @@ impl ResponseBody {
 impl Drop for ResponseBody {
     fn drop(&mut self) {
         // hyper drops a body that says it has ended without polling for the end. The client has not left in that case.
-        if self.guest.as_ref().is_some_and(|guest| guest.cancel.is_some()) && self.inner.is_end_stream() {
+        if self.guest.as_ref().is_some_and(|guest| guest.cancel.is_some())
+            && (self.inner.is_end_stream() || self.inner.size_hint().exact() == Some(0))
+        {
             self.detach_guest();
         }
     }

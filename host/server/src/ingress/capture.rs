@@ -1,4 +1,4 @@
-//! Captures HTTP requests and responses for `weft spy`. Bodies are copied as they pass, and are not delayed.
+//! Captures HTTP requests and responses for `weft spy` and for recordings. Bodies are copied as they pass, and are not delayed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,14 +10,61 @@ use http::{HeaderMap, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
+use wasmtime_wasi_http::WasiBody;
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
+use weft_runtime::record::Record;
 use weft_runtime::spy::{Capture, Captured, PAYLOAD_LEN_MAX, json_of_bytes};
+use weft_runtime::tape::Tape;
+
+use super::body::RequestBody;
 
 /// Limits on the number of headers that are shown, and on the size of each in bytes.
 const HEADERS_MAX: usize = 64;
 const HEADER_LEN_MAX: usize = 1_024;
 
-pub(super) fn request<B>(capture: &Arc<Capture>, request: Request<B>) -> Request<Tee<B>> {
+/// The operators and the tape that want the request and the response of one invocation.
+#[derive(Clone)]
+pub(super) struct Observers {
+    capture: Option<Arc<Capture>>,
+    tape: Option<Arc<Tape>>,
+}
+
+impl Observers {
+    pub(super) fn of(record: &Record) -> Self {
+        Self {
+            capture: record.capture.clone(),
+            tape: record.call.tape.clone(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.capture.is_none() && self.tape.is_none()
+    }
+
+    pub(super) fn request(&self, scheme: &Scheme, observed: Request<RequestBody>) -> Request<WasiBody> {
+        let observed = match &self.tape {
+            Some(tape) => tape.request(matches!(scheme, Scheme::Https), observed),
+            None => observed.map(WasiBody::new),
+        };
+        match &self.capture {
+            Some(capture) => request(capture, observed).map(WasiBody::new),
+            None => observed,
+        }
+    }
+
+    pub(super) fn response(&self, mut observed: Response<HyperOutgoingBody>) -> Response<HyperOutgoingBody> {
+        if let Some(tape) = &self.tape {
+            observed = tape.response(observed);
+        }
+        match &self.capture {
+            Some(capture) => response(capture, observed),
+            None => observed,
+        }
+    }
+}
+
+fn request<B>(capture: &Arc<Capture>, request: Request<B>) -> Request<Tee<B>> {
     let (head, body) = request.into_parts();
     let mut captured = capture.edit();
     captured.function = format!("{} {}", head.method, head.uri.path());
@@ -36,10 +83,7 @@ pub(super) fn request<B>(capture: &Arc<Capture>, request: Request<B>) -> Request
     Request::from_parts(head, body)
 }
 
-pub(super) fn response(
-    capture: &Arc<Capture>,
-    response: Response<HyperOutgoingBody>,
-) -> Response<HyperOutgoingBody> {
+fn response(capture: &Arc<Capture>, response: Response<HyperOutgoingBody>) -> Response<HyperOutgoingBody> {
     let (head, body) = response.into_parts();
     capture.edit().result =
         Some(json!({ "status": head.status.as_u16(), "headers": headers(&head.headers) }));
@@ -72,7 +116,7 @@ fn form(text: &[u8]) -> Value {
 }
 
 /// A body that copies the bytes read from it, and adds them to a capture when it is dropped.
-pub(super) struct Tee<B> {
+struct Tee<B> {
     body: B,
     len: usize,
     read: Vec<u8>,

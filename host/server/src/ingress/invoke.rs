@@ -25,7 +25,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
-use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
+use wasmtime_wasi_http::{Error, WasiHttpView as _};
 use weft_runtime::admission::Permit;
 use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::engine::{Abi, EPOCH_TICK};
@@ -34,11 +34,10 @@ use weft_runtime::instance::{LiveInstance, watch_threads};
 use weft_runtime::invocation::{COMPUTED_LONG, Invocation, Metered};
 use weft_runtime::record::{Answer, Record, classify};
 use weft_runtime::service::{self, shared};
-use weft_runtime::spy::Capture;
 
 use super::body::{RequestBody, ResponseBody, may_have_content};
 use super::busy::{BusyThreads, GuestFuture};
-use super::capture;
+use super::capture::Observers;
 
 /// Runs guests after their response's head, and ends them when the host stops.
 #[derive(Clone)]
@@ -150,11 +149,8 @@ struct CellState {
 }
 
 impl ResponseCell {
-    fn put(&self, capture: Option<&Arc<Capture>>, response: Result<Response<HyperOutgoingBody>, impl Debug>) {
-        let response = match capture {
-            Some(capture) => response.map(|response| capture::response(capture, response)),
-            None => response,
-        };
+    fn put(&self, observers: &Observers, response: Result<Response<HyperOutgoingBody>, impl Debug>) {
+        let response = response.map(|response| observers.response(response));
         let refusal = match &response {
             Ok(response) if response.status().is_informational() => Some(format!(
                 "the handler responded with the informational status {} instead of a final status",
@@ -551,8 +547,8 @@ async fn run_shared(
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> Result<(), CallError> {
-    let capture = record.capture.clone();
-    let request = service_request(capture.as_ref(), &scheme, *request);
+    let observers = Observers::of(&record);
+    let request = service_request(&observers, &scheme, *request);
     let spawn = |shared::InstanceTask { call, future, unused }| {
         let (end, future) = (
             call.deadline,
@@ -570,13 +566,7 @@ async fn run_shared(
             unused,
         );
     };
-    let served = shared::serve(
-        &mut record,
-        request,
-        |answer| cell.put(capture.as_ref(), answer),
-        spawn,
-    )
-    .await;
+    let served = shared::serve(&mut record, request, |answer| cell.put(&observers, answer), spawn).await;
     record.answer = cell.answer();
     record.finish(served.and_then(|()| {
         if cell.is_answered() {
@@ -588,19 +578,17 @@ async fn run_shared(
 }
 
 fn service_request(
-    capture: Option<&Arc<Capture>>,
+    observers: &Observers,
     scheme: &Scheme,
     request: Request<RequestBody>,
 ) -> service::Request {
+    let request = observers.request(scheme, request);
     let scheme = if matches!(scheme, Scheme::Https) {
         http::uri::Scheme::HTTPS
     } else {
         http::uri::Scheme::HTTP
     };
-    match capture {
-        Some(capture) => (scheme, capture::request(capture, request).map(WasiBody::new)),
-        None => (scheme, request.map(WasiBody::new)),
-    }
+    (scheme, request)
 }
 
 async fn handle(
@@ -611,13 +599,13 @@ async fn handle(
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> wasmtime::Result<()> {
-    let capture = record.capture.clone();
+    let observers = Observers::of(record);
     if component.service.is_some() {
         // Boxed, so that this branch does not enlarge the future of WASI 0.2 requests.
         return Box::pin(async {
-            let request = service_request(capture.as_ref(), &scheme, *request);
+            let request = service_request(&observers, &scheme, *request);
             service::serve(live, component, record, request, |answer| {
-                cell.put(capture.as_ref(), answer)
+                cell.put(&observers, answer)
             })
             .await
         })
@@ -626,12 +614,13 @@ async fn handle(
     let (handler, store) = live.http(component).await?;
     record.started = Some(record.call.arrived.elapsed());
     let mut http = store.data_mut().http();
-    let request = match &capture {
-        Some(capture) => http.new_incoming_request(scheme, capture::request(capture, *request))?,
-        None => http.new_incoming_request(scheme, *request)?,
+    let request = if observers.is_empty() {
+        http.new_incoming_request(scheme, *request)?
+    } else {
+        http.new_incoming_request(scheme.clone(), observers.request(&scheme, *request))?
     };
     let outparam =
-        http.new_response_outparam_from_callback(move |response| cell.put(capture.as_ref(), response))?;
+        http.new_response_outparam_from_callback(move |response| cell.put(&observers, response))?;
     handler
         .wasi_http_incoming_handler()
         .call_handle(store, request, outparam)

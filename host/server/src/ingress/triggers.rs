@@ -8,6 +8,8 @@ mod run;
 mod subscription;
 mod watch;
 
+pub(crate) use self::watch::handle::Notify;
+
 use weft_compose::Trigger;
 use weft_runtime::actor::Actor;
 use weft_runtime::bindings::messaging::handler;

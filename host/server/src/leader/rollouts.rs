@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep};
-use weft_api::{Rollout, RolloutHost, Rollouts};
+use weft_api::{Rehearsal, Rollout, RolloutHost, Rollouts};
 use weft_compose::rollout::{Counts, Phase, RolloutRecord};
 use weft_compose::{ActorName, AppName, HostName};
 use weft_lattice::control::CommitError;
@@ -200,6 +200,7 @@ impl Leader {
             paused: record.paused,
             percent: record.share().as_f64(),
             reason: record.reason.clone(),
+            rehearsal: record.rehearsal.clone(),
             by: record.by.clone(),
             at: record.at.clone(),
             hosts: if record.is_active() {
@@ -258,6 +259,26 @@ fn decide(
         .and_then(RolloutHost::obstacle)
     {
         return fail(reason);
+    }
+    if record.breaks_calls {
+        let first = record.rehearsal.get(1).map_or("", String::as_str);
+        return fail(format!(
+            "the rehearsal found calls that succeeded before and are now {first}"
+        ));
+    }
+    if record.awaits_rehearsal() && hosts.iter().all(|host| host.obstacle().is_none()) {
+        // The report is stored before the rollout continues or ends, so that it outlasts the rollout.
+        let all = hosts
+            .iter()
+            .filter_map(|host| host.rehearsal.clone())
+            .fold(Rehearsal::default(), Rehearsal::merged);
+        let next = RolloutRecord {
+            rehearsal: all.lines(),
+            breaks_calls: all.broken > 0,
+            ..record.clone()
+        };
+        let why = next.rehearsal[0].clone();
+        return Some((Transition::Update(Box::new(next)), why));
     }
     let duration = if record.phase == Phase::Probing {
         Duration::ZERO
@@ -326,6 +347,8 @@ mod tests {
                 step: 0,
                 paused,
                 reason: None,
+                rehearsal: Vec::new(),
+                breaks_calls: false,
                 digest: String::new(),
                 parts: 1,
                 providers: Vec::new(),

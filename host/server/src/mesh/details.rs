@@ -29,8 +29,10 @@ pub(crate) const KNOWS_WEB: u32 = 10;
 pub(crate) const KNOWS_PREINITIALIZE: u32 = 11;
 /// The feature level that added custom providers and external messaging providers.
 pub(crate) const KNOWS_CUSTOM_PROVIDERS: u32 = 12;
+/// The feature level that added `record` and `rehearse`.
+pub(crate) const KNOWS_RECORDING: u32 = 13;
 /// The level of this version.
-pub(crate) const LEVEL: u32 = KNOWS_CUSTOM_PROVIDERS;
+pub(crate) const LEVEL: u32 = KNOWS_RECORDING;
 
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

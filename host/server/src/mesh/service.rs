@@ -272,6 +272,11 @@ impl HostService {
             caller: invocation.caller.clone(),
             hops: invocation.hops,
             deadline: invocation.deadline.into_std(),
+            parent: invocation
+                .trace
+                .as_ref()
+                .and_then(|trace| trace.span)
+                .map(|(_, span)| span),
             span: self.span_of(invocation, &state.actor(at).actor.info.caller, name),
         };
         Invocation::remote(state, at, from)

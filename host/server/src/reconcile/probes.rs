@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use weft_api::Rehearsal;
 use weft_capabilities::Backoff;
 use weft_compose::ActorRecord;
 use weft_compose::deploy::rollout::Canary;
@@ -18,8 +20,14 @@ const FAILURES_MAX: usize = 5;
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// Probes each actor that runs here until it passes or has failed. The leader ends a rollout that waits for too long.
-pub(super) async fn probe(invoker: Invoker, canary: Arc<Canary>, status: Arc<CanaryStatus>) {
+/// Probes each actor that runs here until it passes or has failed, and then runs the `rehearsal`. The leader ends a rollout
+/// that waits for too long.
+pub(super) async fn probe(
+    invoker: Invoker,
+    canary: Arc<Canary>,
+    status: Arc<CanaryStatus>,
+    rehearsal: Option<BoxFuture<'static, Rehearsal>>,
+) {
     for (record, _) in canary.actors.values() {
         if let Err(reason) = probe_actor(&invoker, canary.revision, record, &status).await {
             tracing::warn!(
@@ -34,6 +42,11 @@ pub(super) async fn probe(invoker: Invoker, canary: Arc<Canary>, status: Arc<Can
             };
             return;
         }
+    }
+    if let Some(rehearsal) = rehearsal {
+        status.set_waiting("recorded calls are being rehearsed".to_owned());
+        let rehearsal = rehearsal.await;
+        status.lock().rehearsal = Some(rehearsal);
     }
     status.stats.set_ready();
     status.lock().waiting = None;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures::FutureExt as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use weft_compose::deploy::rollout::Canary;
@@ -272,7 +273,7 @@ impl Reconciler {
     }
 
     /// Starts the probes of new revisions. The current snapshot must have them.
-    pub(super) fn probe_canaries(&mut self, desired: &Desired) {
+    pub(super) fn probe_canaries(&mut self, desired: &Arc<Desired>) {
         for running in self.rollouts.canaries.values() {
             running.probed.store(match &running.servers {
                 Some(servers) => Arc::new(self.snapshot(desired, &servers.providers, &mut Vec::new())),
@@ -289,7 +290,14 @@ impl Reconciler {
                     state: running.probed.clone(),
                     ..self.invoker.clone()
                 };
-                let probes = probe(invoker, running.canary.clone(), running.status.clone());
+                let rollout = desired.rollouts.get(&running.revision.app);
+                let rehearsal = rollout.filter(|rollout| rollout.awaits_rehearsal()).map(|_| {
+                    self.recordings
+                        .clone()
+                        .rehearse(running.canary.clone(), desired.clone())
+                        .boxed()
+                });
+                let probes = probe(invoker, running.canary.clone(), running.status.clone(), rehearsal);
                 AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(probes))
             });
         }

@@ -18,6 +18,7 @@ use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
 
 use super::placing::Hosts;
+use super::recorders::Recorders;
 use super::rollouts::SideRevision;
 use super::scope::allowed_links;
 use super::{NewCondition, Reconciler, link_subject};
@@ -70,9 +71,14 @@ impl Reconciler {
             remotes: &remote_index,
             quotas: &self.quotas,
         };
-        let states = self.actors.iter().map(|(name, (record, actor))| ActorState {
-            elsewhere: remote(record, Some(actor)),
-            ..self.linked(desired, (record, desired.links_of(name)), actor, &targets, found)
+        let recorders = Recorders::new(self, desired);
+        let states = self.actors.iter().map(|(name, (record, actor))| {
+            let links = desired.links_of(name);
+            let state = ActorState {
+                elsewhere: remote(record, Some(actor)),
+                ..self.linked(desired, (record, links), actor, &targets, found)
+            };
+            recorders.add_to(state, record, links, &targets)
         });
         let states = states.collect();
         let routes = self.routes(
@@ -196,15 +202,19 @@ impl Reconciler {
             remotes: &remotes,
             ..*current
         };
-        let states = here().map(|(own, actor)| ActorState {
-            elsewhere: self.remote(
-                (&own.record, revision.number),
-                Some(actor),
-                own.hosts.clone(),
-                Some(revision.number),
-            ),
-            app_revision: revision.number,
-            ..self.linked(desired, (&own.record, &own.links), actor, &targets, found)
+        let recorders = Recorders::new(self, desired);
+        let states = here().map(|(own, actor)| {
+            let state = ActorState {
+                elsewhere: self.remote(
+                    (&own.record, revision.number),
+                    Some(actor),
+                    own.hosts.clone(),
+                    Some(revision.number),
+                ),
+                app_revision: revision.number,
+                ..self.linked(desired, (&own.record, &own.links), actor, &targets, found)
+            };
+            recorders.add_to(state, &own.record, &own.links, &targets)
         });
         state.add_actors(states.collect());
         state
@@ -253,14 +263,7 @@ impl Reconciler {
                 Err(fault) => found.push(failed(format!("secrets of {name}"), fault)),
             }
         }
-        let is_command = actor
-            .component
-            .description
-            .export(command::INTERFACE, command::FUNCTION)
-            .is_some();
-        if is_command || !record.args.is_empty() {
-            links.args = [&[name.name().to_owned()], &record.args[..]].concat();
-        }
+        links.args = command::arguments(record, &actor.component.description);
         let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
         found.extend(missing.map(|fault| failed(format!("secrets of {name}"), fault.clone())));
         ActorState {

@@ -179,7 +179,7 @@ impl OpenSecrets {
         Secret::new(text.into_bytes()).map_err(|error| error.to_string())
     }
 
-    fn get(&self, app: &AppName, source: &SecretSource) -> Value {
+    pub(crate) fn get(&self, app: &AppName, source: &SecretSource) -> Value {
         let value = match name_of(app, source) {
             Some(name) => match self.sealed.get(&name) {
                 Some((_, value)) => value.clone().map_err(|reason| format!("{name}: {reason}")),

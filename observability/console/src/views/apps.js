@@ -4,6 +4,7 @@ import { appOf, clock, count, percent, seconds, sender, short, size, span } from
 import { map } from "../map.js";
 import { problemsOf } from "../problems.js";
 import { charts } from "../charts.js";
+import { recordingsOf } from "./recordings.js";
 import {
   action,
   badge,
@@ -128,6 +129,7 @@ export async function app(reader, params) {
     { actors },
     problems,
     policies,
+    recordings,
   ] = await Promise.all([
     reader.stats(windowS(), name),
     reader.history(name),
@@ -142,6 +144,7 @@ export async function app(reader, params) {
     problemsOf(reader, name),
     // A host of an older version has no policies.
     reader.get("/v1/policies", { name: name.split("/")[0] }, 10).catch(() => undefined),
+    recordingsOf(reader, "Latest recorded failures", { name, failed: true, limit: 5 }),
   ]);
   const own = providers
     .filter((one) => appOf(one.name) === name && matches(one.name))
@@ -156,6 +159,9 @@ export async function app(reader, params) {
     map(app, links, subscriptions, stats, { actors, conditions }),
     section("Releases", [
       rollouts.map(rollout),
+      rollouts.map(({ revision, rehearsal }) =>
+        rehearsal?.map((line) => html`<p class="muted">Revision ${revision}: ${prose(line)}</p>`),
+      ),
       table(
         "revisions",
         revisions.toSorted((a, b) => b.revision - a.revision),
@@ -168,6 +174,7 @@ export async function app(reader, params) {
         5,
       ),
     ]),
+    recordings,
     app.routes.length ? section("Routes", routeTable(app.routes, stats)) : "",
     pushTable(stats),
     section("Actors", actorTable(stats)),

@@ -4,6 +4,7 @@ import { clock, duration, short } from "../format.js";
 import { badge, heading, input, link, matches, named, section, select, table } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 import { logTable } from "./logs.js";
+import { recordingsOf } from "./recordings.js";
 
 /** Deeper spans are not indented further. */
 const INDENT_MAX = 12;
@@ -72,9 +73,10 @@ export async function traces(reader, params) {
 
 /** @type {View} */
 export async function trace(reader, { id }) {
-  const [{ spans, corrections, is_truncated }, lines] = await Promise.all([
+  const [{ spans, corrections, is_truncated }, lines, recordings] = await Promise.all([
     reader.get("/v1/trace", { id }, 60),
     reader.get("/v1/logs", { invocation: id, hosts: true, tail: 1000 }, 60),
+    recordingsOf(reader, "Recordings", { id }),
   ]);
   const start = Math.min(...spans.map((span) => span.start_us));
   const length = Math.max(1, ...spans.map((span) => span.start_us + span.duration_us - start));
@@ -105,6 +107,7 @@ export async function trace(reader, { id }) {
           <p>${span.cause ?? span.outcome}</p>
         </article>`,
     ),
+    recordings,
     table("spans", spans, [
       [
         "Span",

@@ -1,24 +1,11 @@
 // The example Conduit: on the embedded stores, and then on Postgres and three hosts with two browsers.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
-import { cpSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { newPage, run } from "../browser.js";
 import { FOLDER, threeHosts, until, WEFT, weft } from "../lattice.js";
+import { inProject, project } from "./project.js";
 
-const project = `${FOLDER}/conduit`;
-cpSync("../../../actors/examples/conduit", project, {
-  recursive: true,
-  filter: (path) => !/\/(node_modules|build|\.weft.*)$/.test(path),
-});
-
-/** @param {string[]} command */
-const inProject = ([program, ...args], env = {}) =>
-  execFileSync(program, args, {
-    cwd: project,
-    stdio: "inherit",
-    env: { ...process.env, WEFT_CACHE_DIR: process.env.TEST_CACHE, ...env },
-  });
 /** @param {number} delay */
 const release = (delay) =>
   weft(

@@ -3,14 +3,16 @@
 use std::path::PathBuf;
 
 use http::Method;
-use weft_api::Changed;
+use serde_json::json;
+use weft_api::{Changed, Rehearsal, Rehearse};
 
 use super::apply;
 use crate::app::overrides::Overrides;
 use crate::app::source::RegistryArgs;
 use crate::client::admin::{Answer, HostArgs};
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, with_progress};
+use crate::table::text;
 
 /// The exit code of `--exit-code` if something would change. It matches `git diff --exit-code`.
 pub(crate) const CHANGES: u8 = 1;
@@ -29,6 +31,9 @@ pub(crate) struct Plan {
     /// Exit with code 1 if something would change.
     #[arg(long)]
     pub(crate) exit_code: bool,
+    /// Also replay recent recordings on the new revision. The exit code is 1 if a call that succeeded now fails.
+    #[arg(long)]
+    rehearse: bool,
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
@@ -43,24 +48,46 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     let mut request = apply::request(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
     request.dry_run = true;
     let planning = || client.send(Method::POST, "/v1/deploy", &request);
-    let answer: Answer<Changed> = with_progress("planning", output, planning)?;
+    let mut answer: Answer<Changed> = with_progress("planning", output, planning)?;
     let planned = answer.read()?;
+    match output {
+        Output::Json => {}
+        Output::Text if planned.changed => show(&planned)?,
+        Output::Text => print("no changes")?,
+    }
+    let rehearsing = || client.send(Method::POST, "/v1/rehearse", &Rehearse { deploy: request });
+    let rehearsal: Option<Rehearsal> = plan
+        .rehearse
+        .then(|| with_progress("rehearsing", output, rehearsing))
+        .transpose()?;
+    if let Some(rehearsal) = &rehearsal {
+        match output {
+            Output::Json => answer.json["rehearsal"] = json!(rehearsal),
+            Output::Text => print(&String::from_iter(
+                rehearsal.lines().iter().map(|line| format!("\n{}", text(line))),
+            ))?,
+        }
+    }
     if output == Output::Json {
         print_json(&answer.json)?;
-        return Ok(planned.changed);
     }
-    if !planned.changed {
-        print("no changes")?;
-        return Ok(false);
+    if rehearsal.is_some_and(|rehearsal| rehearsal.broken > 0) {
+        let text = format!(
+            "the new revision breaks recorded calls: `weft replay ID --with {}` shows how",
+            plan.file.display()
+        );
+        return Err(Failure::text(Exit::Failed, text));
     }
-    show(&planned)?;
-    if let Some(index) = planned.app_index {
+    if let Some(index) = planned
+        .app_index
+        .filter(|_| planned.changed && output == Output::Text)
+    {
         // Print only the flag, because a complete command would have to repeat all flags of this command.
         print(&format!(
             "\nto make `weft deploy` fail if the app changes after this plan, add: --expect {index}"
         ))?;
     }
-    Ok(true)
+    Ok(planned.changed)
 }
 
 /// Prints the diff of the manifests, followed by a summary.

@@ -119,6 +119,7 @@ pub(crate) fn follow(
         Output::Text => print(&format!("revision {revision} of {app} {what}")),
     };
     let (began, mut reported) = (Instant::now(), None::<(String, Instant)>);
+    let mut shows_rehearsal = output == Output::Text;
     let promoted_by = loop {
         sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX));
         let mut known: Rollouts = client.get_with_retries(&format!("/v1/rollouts?hosts=true&name={app}"))?;
@@ -137,6 +138,9 @@ pub(crate) fn follow(
                 ));
             }
         };
+        if !rollout.rehearsal.is_empty() && std::mem::take(&mut shows_rehearsal) {
+            rollout.rehearsal.iter().try_for_each(|line| print(&text(line)))?;
+        }
         let reason = rollout.reason.as_deref().unwrap_or_default();
         match rollout.phase {
             Phase::Promoted => break known.index,

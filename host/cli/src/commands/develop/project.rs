@@ -26,6 +26,7 @@ mod sources;
 mod test;
 mod wit;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -92,6 +93,17 @@ impl ProjectArgs {
             Failure::text(Exit::Usage, text)
         })
     }
+}
+
+/// The variables in the `.env` file of the project with this manifest, or else of the current project, if there is one.
+pub(super) fn local_variables(manifest: Option<&Path>) -> Result<BTreeMap<String, String>, Failure> {
+    let found = ProjectArgs {
+        file: manifest.map(Path::to_owned),
+    }
+    .find();
+    host::read_env(&found.unwrap_or_else(|_| Project {
+        manifest: MANIFEST.into(),
+    }))
 }
 
 struct Project {

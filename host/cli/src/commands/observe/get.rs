@@ -1,6 +1,7 @@
 //! `weft get`: lists what is deployed, and its state.
 
 mod lifecycle;
+mod recordings;
 mod routes;
 
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ pub(crate) struct Get {
     /// With `traces`: list the operations of the control plane, such as deploys and backups, instead of requests.
     #[arg(long, conflicts_with_all = ["actor", "name"])]
     control: bool,
-    /// With `traces`: list only failed requests.
+    /// With `traces` or `recordings`: list only failed requests.
     #[arg(long)]
     failed: bool,
     /// With `traces`: list only requests that took longer than this, such as 100ms.
@@ -69,7 +70,7 @@ pub(crate) struct Get {
     /// their failures. This access is recorded in `weft events`.
     #[arg(long)]
     payloads: bool,
-    /// With `traces`, `messages` or `jobs`: maximum number of entries, up to 1000. Default: 50.
+    /// With `traces`, `recordings`, `messages` or `jobs`: maximum number of entries, up to 1000. Default: 50.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -134,6 +135,9 @@ pub(crate) enum Kind {
     /// Traces of recent requests, and of older requests that failed or were slow.
     #[value(alias = "trace")]
     Traces,
+    /// Recorded calls, which `weft replay` runs again. A name selects the recordings of one app.
+    #[value(alias = "recording")]
+    Recordings,
     /// Dead messages, whose handler failed too often.
     #[value(alias = "message")]
     Messages,
@@ -177,9 +181,14 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
     );
     for (is_given, fits, flags) in [
         (
-            get.failed || get.over.is_some(),
+            get.failed,
+            traces || get.kind == Kind::Recordings,
+            "--failed applies only to `weft get traces` and `weft get recordings`",
+        ),
+        (
+            get.over.is_some(),
             traces,
-            "--failed and --over apply only to `weft get traces`",
+            "--over applies only to `weft get traces`",
         ),
         (get.control, traces, "--control applies only to `weft get traces`"),
         (
@@ -193,9 +202,14 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             "--state applies only to `weft get jobs`",
         ),
         (
-            get.actor.is_some() || get.limit.is_some(),
+            get.actor.is_some(),
             traces || messages,
-            "--actor and --limit apply only to `weft get traces`, `weft get messages` and `weft get jobs`",
+            "--actor applies only to `weft get traces`, `weft get messages` and `weft get jobs`",
+        ),
+        (
+            get.limit.is_some(),
+            traces || messages || get.kind == Kind::Recordings,
+            "--limit applies only to traces, recordings, messages and jobs",
         ),
     ] {
         if is_given && !fits {
@@ -221,6 +235,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 output,
             )
         }
+        Kind::Recordings => recordings::list(get, output),
         Kind::Messages => crate::commands::operate::messages::list(
             &get.host,
             &DeadMessageQuery {

@@ -3,7 +3,7 @@
 mod flame_graph;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use weft_api::{Profile, ProfileQuery};
@@ -55,20 +55,7 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
         output,
         || (0..args.seconds).try_for_each(|_| client.get(&path).map(|second| profile.merge(second))),
     )?;
-    let mut stacks = Stacks::new();
-    for (stack, count) in &profile.stacks {
-        // The stack is empty while an instance is being created, for example.
-        let stack = if stack.is_empty() {
-            "(no function of the guest)"
-        } else {
-            stack
-        };
-        let names = stack
-            .lines()
-            .map(|name| text(&format!("{:#}", rustc_demangle::demangle(name))));
-        *stacks.entry(names.collect()).or_default() += count;
-    }
-    let samples: u64 = stacks.values().sum();
+    let samples: u64 = profile.stacks.values().sum();
     if output == Output::Text {
         print_unanswered(&profile.unanswered, "samples");
     }
@@ -84,22 +71,42 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
         .to
         .clone()
         .unwrap_or_else(|| format!("{}.svg", label_from(actor)).into());
-    let content = if file.extension().is_some_and(|extension| extension == "folded") {
-        folded(&stacks)
-    } else {
-        flame_graph::svg(actor, &stacks)
-    };
-    std::fs::write(&file, content).map_err(Failure::io("write", &file))?;
+    let summary = write(actor, &profile.stacks, &file)?;
     match output {
         Output::Json => print_json(
             &json!({ "file": file.to_string_lossy(), "samples": samples, "unanswered": profile.unanswered }),
         ),
-        Output::Text => print(&format!(
-            "{}wrote {} ({samples} samples)",
-            busiest(&stacks, samples),
-            file.display()
-        )),
+        Output::Text => print(&summary),
     }
+}
+
+/// Writes the samples of a profiler to `file`, and returns a summary.
+pub(crate) fn write(title: &str, sampled: &BTreeMap<String, u64>, file: &Path) -> Result<String, Failure> {
+    let mut stacks = Stacks::new();
+    for (stack, count) in sampled {
+        // The stack is empty while an instance is being created, for example.
+        let stack = if stack.is_empty() {
+            "(no function of the guest)"
+        } else {
+            stack
+        };
+        let names = stack
+            .lines()
+            .map(|name| text(&format!("{:#}", rustc_demangle::demangle(name))));
+        *stacks.entry(names.collect()).or_default() += count;
+    }
+    let content = if file.extension().is_some_and(|extension| extension == "folded") {
+        folded(&stacks)
+    } else {
+        flame_graph::svg(title, &stacks)
+    };
+    std::fs::write(file, content).map_err(Failure::io("write", file))?;
+    let samples = stacks.values().sum();
+    Ok(format!(
+        "{}wrote {} ({samples} samples)",
+        busiest(&stacks, samples),
+        file.display()
+    ))
 }
 
 fn folded(stacks: &Stacks) -> String {

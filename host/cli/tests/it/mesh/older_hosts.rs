@@ -55,6 +55,13 @@ async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
                 ),
                 "`preinitialize`",
             ),
+            (
+                &format!(
+                    "record: failures\nactors: {{ a: {{ component: {} }} }}",
+                    component(HELLO)
+                ),
+                "`record`",
+            ),
         ] {
             let app = AppFile::new(&format!("apiVersion: weft/v1\nname: new\n{part}"));
             let output = lattice.hosts[0].try_cli(&["deploy", &app.arg()]).await;

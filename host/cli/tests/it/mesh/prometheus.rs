@@ -177,7 +177,7 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
     work.write(
         &fs::read_to_string(work.arg())
             .unwrap()
-            .replace("routes: [{ actor: front }]", ""),
+            .replace("routes: [{ actor: front }]", "record: 1%"),
     );
     lattice.cli(&["deploy", &work.arg()]);
     // The monitor has no keys at this path, which is a condition.

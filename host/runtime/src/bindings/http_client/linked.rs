@@ -212,6 +212,7 @@ async fn to_actor(
         Running::start(call, Operation::HttpRequest),
         service_name(actor.name.as_str()),
     );
+    call.note_callee(&actor.name, &running.span);
     running.span.inject(request.headers_mut());
     running.span.set_attributes([
         (

@@ -11,6 +11,8 @@ use crate::record::Answer;
 use crate::spy::json_of_bytes;
 use crate::step::Step;
 use crate::store::InstanceState;
+use crate::tape::format::MESSAGE;
+use crate::tape::json::{Out, Put as _};
 
 /// The usual interface.
 pub const HANDLER: &str = "wasmcloud:messaging/handler@0.2.0";
@@ -51,6 +53,16 @@ pub struct Handle(pub Message, pub Form);
 
 impl Step for Handle {
     type Output = Result<(), String>;
+
+    const KIND: &str = MESSAGE;
+
+    fn put_arguments(&self, out: &mut Out) {
+        self.0.put(out);
+    }
+
+    fn put_result(result: &Self::Output, out: &mut Out) {
+        result.put(out);
+    }
 
     fn answer(result: &Self::Output) -> Answer {
         if result.is_ok() {

@@ -17,9 +17,8 @@ const PBKDF2_NAMES: [(&str, Digest); 4] = [
     ("pbkdf2-sha512", Digest::Sha512),
 ];
 
-/// Hashes `password` with a random salt.
-pub(super) fn hash(password: &[u8], algorithm: Algorithm) -> Result<String, String> {
-    let salt: [u8; 16] = rand::random();
+/// Hashes `password` with `salt`, which must be random.
+pub(super) fn hash(password: &[u8], algorithm: Algorithm, salt: [u8; 16]) -> Result<String, String> {
     let head = match algorithm {
         Algorithm::Bcrypt(_) if password.len() > BCRYPT_PASSWORD_LEN_MAX => {
             return Err(format!(
@@ -161,7 +160,8 @@ mod tests {
             Algorithm::Scrypt(Scrypt { log_n: 4, r: 2, p: 2 }),
         ];
         for algorithm in pbkdf2.into_iter().chain(others) {
-            let [first, second] = [(); 2].map(|()| hash("pä$s".as_bytes(), algorithm).unwrap());
+            let [first, second] =
+                [(); 2].map(|()| hash("pä$s".as_bytes(), algorithm, rand::random()).unwrap());
             assert_ne!(first, second);
             assert_eq!(
                 (verify("pä$s", &first), verify("pä$S", &first)),
@@ -170,7 +170,7 @@ mod tests {
             );
         }
         assert!(
-            hash(&[b'a'; 73], Algorithm::Bcrypt(4))
+            hash(&[b'a'; 73], Algorithm::Bcrypt(4), rand::random())
                 .unwrap_err()
                 .contains("first 72 bytes")
         );

@@ -36,6 +36,9 @@ pub(super) async fn addresses(
         log_denial(&call.actor, &named());
         return Err(Unreachable::Denied(named()));
     };
+    if !call.allows_unrecorded("it connects to a database by its address, which is not recorded") {
+        return Err(Unreachable::Denied(named()));
+    }
     let mut found = link.client.resolve(host).await.map_err(Unreachable::Unknown)?;
     found.sort();
     let found = found.into_iter().map(|address| SocketAddr::new(address, port));

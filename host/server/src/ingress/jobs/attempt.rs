@@ -185,6 +185,7 @@ async fn call(
     let from = RemoteCall {
         caller: queue.state.app.to_string(),
         hops: 0,
+        parent: None,
         deadline: now + options.timeout().unwrap_or(info.limits.timeout),
         span: context.tracer.start(
             parent_of_stored(&job.trace),

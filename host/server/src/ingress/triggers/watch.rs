@@ -2,7 +2,7 @@
 //!
 //! Where a backend notifies every host of every change, this module decides which host handles a key.
 
-mod handle;
+pub(super) mod handle;
 
 use std::sync::{Arc, Weak};
 

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use heck::ToShoutySnakeCase as _;
 use http::Method;
 use weft_api::{Apps, Changed, Conditions, DeleteSecret, Deploy, Providers, Secrets};
+use weft_compose::recording::RecordPolicy;
+use weft_compose::rollout::Percent;
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
 use weft_host::config::Deployment;
@@ -45,6 +47,8 @@ pub(super) struct LocalHost {
     /// The secret values that were stored on the host, keyed by the full name of each secret.
     secrets: BTreeMap<String, String>,
     last_good: Option<Deploy>,
+    /// The `record` setting of an app that does not turn recording off.
+    record: Option<RecordPolicy>,
 }
 
 struct LogThread(Option<JoinHandle<()>>);
@@ -118,6 +122,7 @@ impl LocalHost {
             lattice,
             secrets: BTreeMap::new(),
             last_good: None,
+            record: (purpose != "test").then_some(RecordPolicy::Share(Percent::ALL)),
         };
         // The host prints one line to stdout when it is ready. If it fails to start, it prints the error to stderr.
         let ready = host
@@ -146,6 +151,9 @@ impl LocalHost {
     ) -> Result<Changed, Failure> {
         let manifest = &mut deployment.manifest;
         manifest.rollout = None;
+        if manifest.record != Some(RecordPolicy::Off) {
+            manifest.record = self.record.or(manifest.record);
+        }
         if self.lattice.is_some() {
             lattice::adapt(project, manifest);
         } else if lattice::is_needed_by(manifest) {
@@ -298,7 +306,7 @@ fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {
     sealed.collect()
 }
 
-fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
+pub(super) fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
     let file = project.path(ENV_FILE);
     if !file.is_file() {
         return Ok(BTreeMap::new());

@@ -99,7 +99,11 @@ fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
         read.ok()?;
     }
     let cause = log::reason(&stderr).or_else(|| span.cause.clone())?;
-    Some(text(&format!("  cause in {}: {cause}", actor(span))))
+    Some(text(&format!(
+        "  cause in {}: {cause}  (request {:.8})",
+        actor(span),
+        span.root_id
+    )))
 }
 
 fn actor(span: &Span) -> &str {

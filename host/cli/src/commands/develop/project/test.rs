@@ -4,7 +4,7 @@ use std::env;
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
@@ -14,11 +14,14 @@ use weft_compose::injection::DURATION_MAX;
 
 use super::build::build_all;
 use super::fakes::Fakes;
-use super::host::LocalHost;
+use super::host::{LocalHost, read_env};
 use super::process::{Process, catch_signals};
 use super::sources::Scanner;
 use super::{Project, ProjectArgs};
+use crate::app::files;
 use crate::app::overrides::Overrides;
+use crate::app::source::RegistryArgs;
+use crate::commands::develop::replay;
 use crate::commands::operate::fault::Effect;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
@@ -28,7 +31,8 @@ use crate::output::{Output, print_stderr};
     after_help = "Examples:\n  weft test\n  weft test -- pytest -k orders\n  weft test --fake pricing=tests/pricing.wave --fake key-value=tests/carts.json\n  weft test --fault api wasi:keyvalue --fail 20% --delay 50ms\n\n\
         Builds the project, serves it on a free port, and runs the test command. WEFT_URL contains the\n\
         app's address, and WEFT_DATA points other `weft` commands at the test host. The exit code is the\n\
-        exit code of the test command."
+        exit code of the test command.\n\n\
+        Before that, it replays the recordings that `weft replay --save` has written to tests/."
 )]
 pub(crate) struct Test {
     /// Command that runs the tests; by default `pytest`, `cargo test`, `npm test`, `go test` or the scripts
@@ -53,12 +57,27 @@ pub(crate) struct Test {
 
 pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let (project, started) = (test.project.find()?, Instant::now());
-    let mut command = command(&project, &test.command)?;
+    let recordings = replay::saved_in(&project.path("tests"))?;
+    let command = command(&project, &test.command);
+    if command.is_none() && recordings.is_empty() {
+        return Err(Failure::text(
+            Exit::Usage,
+            "no tests were found: pass the test command, as in `weft test -- ./check.sh`",
+        ));
+    }
     let faults = faults(test)?;
     catch_signals()?;
     let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
     test.fakes.isolate(&mut manifest)?;
     build_all(&project, &manifest, &mut Scanner::new(&project), false)?;
+    let replayed = if recordings.is_empty() || replay(test, &project, &recordings, output)? {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    };
+    let Some(mut command) = command else {
+        return Ok(replayed);
+    };
     let deployment = test.fakes.deployment(&project, manifest.clone(), &text)?;
 
     let data = tempfile::Builder::new()
@@ -90,10 +109,28 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
         command.process_group(0);
     }
     let status = Process::start(&mut command)?.wait()?;
+    if replayed != ExitCode::SUCCESS {
+        print_stderr("weft: a saved recording has failed; its replay is above the output of the other tests");
+    }
+    if status.success() {
+        return Ok(replayed);
+    }
     Ok(status
         .code()
         .and_then(|code| u8::try_from(code).ok())
         .map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+/// Replays saved recordings on the real actors. They need no fakes, because they contain the results of all calls.
+fn replay(test: &Test, project: &Project, recordings: &[PathBuf], output: Output) -> Result<bool, Failure> {
+    build_all(
+        project,
+        &test.overrides.apply(&project.manifest)?.0,
+        &mut Scanner::new(project),
+        false,
+    )?;
+    let (deployment, _) = files::one(&project.manifest, &test.overrides, &RegistryArgs::from_env())?;
+    replay::run_tests(recordings, deployment, read_env(project)?, output)
 }
 
 fn faults(test: &Test) -> Result<Vec<PutFault>, Failure> {
@@ -111,7 +148,7 @@ fn faults(test: &Test) -> Result<Vec<PutFault>, Failure> {
         .collect()
 }
 
-fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
+fn command(project: &Project, given: &[OsString]) -> Option<Command> {
     /// The end of a test file's name, a file of the project that implies the runner, and the runner's command.
     const RUNNERS: [(&str, Option<&str>, &[&str]); 5] = [
         (".rs", Some("Cargo.toml"), &["cargo", "test"]),
@@ -131,7 +168,7 @@ fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
     if let Some((program, args)) = given.split_first() {
         let mut command = Command::new(program);
         command.args(args);
-        return Ok(command);
+        return Some(command);
     }
     let tests: Vec<_> = project
         .path("tests")
@@ -149,15 +186,10 @@ fn command(project: &Project, given: &[OsString]) -> Result<Command, Failure> {
             .iter()
             .find(|(_, file, _)| file.is_some_and(|file| project.path(file).exists()))
     };
-    let (.., words) = by_tests.or_else(by_project).ok_or_else(|| {
-        Failure::text(
-            Exit::Usage,
-            "no tests were found: pass the test command, as in `weft test -- ./check.sh`",
-        )
-    })?;
+    let (.., words) = by_tests.or_else(by_project)?;
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).current_dir(project.path("."));
-    Ok(command)
+    Some(command)
 }
 
 fn set_environment(command: &mut Command, project: &Project, url: &str, data: &Path) {

@@ -35,6 +35,7 @@ const FILES: &[(&str, &str)] = files![
     "/views/logs.js",
     "/views/overview.js",
     "/views/provider.js",
+    "/views/recordings.js",
     "/views/traces.js",
 ];
 

@@ -17,19 +17,32 @@ use weft_runtime::snapshot::Snapshot;
 use weft_runtime::spy::json_of_bytes;
 use weft_runtime::step::Step;
 use weft_runtime::store::InstanceState;
+use weft_runtime::tape::format::CHANGE;
+use weft_runtime::tape::json::{Fields, Out, Put as _};
 
 use super::{ON_DELETE, ON_SET, WATCHERS, WatchSource, position};
 use crate::ingress::triggers::run::{Context, Removed, redelivery_delay, retry_until_admitted};
 
 /// A call of `on-set`, or of `on-delete` if there is no value.
-struct Notify {
-    bucket: OpenBucket,
-    key: String,
-    value: Option<Bytes>,
+pub(crate) struct Notify {
+    pub(crate) bucket: OpenBucket,
+    pub(crate) key: String,
+    pub(crate) value: Option<Bytes>,
 }
 
 impl Step for Notify {
     type Output = ();
+
+    const KIND: &str = CHANGE;
+
+    fn put_arguments(&self, out: &mut Out) {
+        Fields(&[
+            ("bucket", &self.bucket.name()),
+            ("key", &self.key),
+            ("value", &self.value),
+        ])
+        .put(out);
+    }
 
     fn show_arguments(&self) -> Vec<Value> {
         vec![

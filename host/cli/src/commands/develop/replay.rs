@@ -1,0 +1,190 @@
+//! `weft replay`: runs recordings again in this process.
+//!
+//! [`source`] reads recordings and their components, [`changes`] applies `--with` and `--header`, [`player`] runs the result,
+//! [`show`] prints it, and [`save`] writes recordings to files.
+
+mod changes;
+mod player;
+mod save;
+mod show;
+mod source;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use weft_host::config::Deployment;
+use weft_host::recording::replay::Report;
+use weft_host::recording::verdict::Verdict;
+
+use self::player::Player;
+use self::source::Source;
+pub(super) use self::source::saved_in;
+use crate::app::files;
+use crate::client::admin::HostArgs;
+use crate::commands::observe::profile;
+use crate::failure::{Exit, Failure};
+use crate::output::{Output, print, print_json, print_stderr};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  weft replay 5d0c3c1a\n  weft replay 5d0c3c1a --with api.wasm       try a fix\n  weft replay 5d0c3c1a --save tests/         make `weft test` run it\n  weft replay 5d0c3c1a --download incident/\n  weft replay incident/ --with app.yaml\n\n\
+        The app must set `record` in its manifest. `weft get recordings` lists the recordings. The values of\n\
+        secrets come from the project's .env file or from the environment.\n\n\
+        The exit code is 0 if the request succeeds as before or no longer fails, 1 if it fails or its result\n\
+        has changed, and 3 if it can't be judged."
+)]
+pub(crate) struct Replay {
+    /// Id of a request, a trace or a recording (8 digits are enough), or a file or a folder with recordings.
+    #[arg(required = true, value_name = "ID|FILE")]
+    targets: Vec<PathBuf>,
+    /// Run this component instead of the recorded one, or all components of this manifest.
+    #[arg(long, value_name = "[ACTOR=]FILE")]
+    with: Vec<String>,
+    /// Replace the credential in a header of the request, as in 'authorization: Bearer TOKEN'.
+    #[arg(long, value_name = "NAME: VALUE")]
+    header: Vec<String>,
+    /// Save the recording in this folder as a test, with placeholders instead of its credentials.
+    #[arg(long, value_name = "FOLDER", group = "writes", conflicts_with = "profile")]
+    save: Option<PathBuf>,
+    /// Write the recording and its components to this folder, instead of replaying it.
+    #[arg(long, value_name = "FOLDER", group = "writes", conflicts_with_all = ["with", "header", "profile"])]
+    download: Option<PathBuf>,
+    /// With --save or --download: write the credentials of the request as plain text.
+    #[arg(long, requires = "writes")]
+    keep_credentials: bool,
+    /// Open the sealed credentials in a file with this key, instead of asking a host.
+    #[arg(long, value_name = "FILE")]
+    root_key: Option<PathBuf>,
+    /// Write a flame graph of the guests' processor time. If the name ends in .folded, write folded stacks.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "replay.svg")]
+    profile: Option<PathBuf>,
+    /// Print only the verdict of each recording.
+    #[arg(long, short)]
+    quiet: bool,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
+    let mut source = Source::new(Some(&args.host));
+    let opens = args.download.is_none() || args.keep_credentials;
+    let mut recordings = source.read(&args.targets, opens)?;
+    if opens {
+        source.open_credentials(&mut recordings, args.root_key.as_deref())?;
+    }
+    if let Some(folder) = &args.download {
+        return save::download(&recordings, &mut source, folder, output).map(|()| Exit::Ok);
+    }
+    let given = changes::replace_credentials(&mut recordings, &args.header)?;
+    let originals = args.save.as_ref().map(|folder| (folder, recordings.clone()));
+    for with in &args.with {
+        source.provide(changes::apply(with, &mut recordings)?);
+    }
+    let manifest = args
+        .with
+        .iter()
+        .map(Path::new)
+        .find(|file| files::is_manifest(file));
+    let mut player = Player::new(source, super::project::local_variables(manifest)?, output)?;
+    let saved = originals.map(|(folder, originals)| {
+        save::as_tests(originals, &mut player, folder, |credential| {
+            args.keep_credentials || given.contains(credential)
+        })
+    });
+    let saved = saved.transpose()?.unwrap_or_default();
+
+    let (mut exit, mut replays, mut counts) = (Exit::Ok, Vec::new(), BTreeMap::<_, usize>::new());
+    for recording in &recordings {
+        let report = player.replay(recording)?;
+        *counts.entry(report.verdict).or_default() += 1;
+        if exit != Exit::Failed && exit_of(&report) != Exit::Ok {
+            exit = exit_of(&report);
+        }
+        match (output, args.quiet) {
+            (Output::Json, true) => replays.push(json!(Report {
+                invocations: Vec::new(),
+                ..report
+            })),
+            (Output::Json, false) => replays.push(json!(report)),
+            (Output::Text, true) => print(&show::summary(&report))?,
+            (Output::Text, false) => print(&show::details(&report))?,
+        }
+    }
+    if let Some(file) = &args.profile {
+        print_stderr(&profile::write("replay", &player.profile(&recordings)?, file)?);
+    }
+    if output == Output::Json {
+        print_json(&json!({ "replays": replays, "saved": saved }))?;
+    } else {
+        if recordings.len() > 1 {
+            let counts = Vec::from_iter(
+                counts
+                    .iter()
+                    .map(|(verdict, count)| format!("{count} {}", verdict.as_str())),
+            );
+            print(&format!(
+                "replayed {} recordings: {}",
+                recordings.len(),
+                counts.join(", ")
+            ))?;
+        }
+        for file in &saved {
+            print(&format!(
+                "saved {file}; it contains the data of the request, so read it before you commit it"
+            ))?;
+        }
+    }
+    // Saving a failure is what `--save` is for.
+    Ok(if saved.is_empty() { exit } else { Exit::Ok })
+}
+
+fn exit_of(report: &Report) -> Exit {
+    match report.verdict {
+        Verdict::NotJudged => Exit::Input,
+        Verdict::Same | Verdict::Fixed if !report.fails => Exit::Ok,
+        Verdict::Continues => Exit::Ok,
+        _ => Exit::Failed,
+    }
+}
+
+/// Replays the saved recordings in `files` on a project's components. Returns whether all of them pass.
+pub(super) fn run_tests(
+    files: &[PathBuf],
+    deployment: Deployment,
+    variables: BTreeMap<String, String>,
+    output: Output,
+) -> Result<bool, Failure> {
+    let mut source = Source::new(None);
+    let mut recordings = source.read(files, false)?;
+    let app = deployment.manifest.app.value.clone();
+    if recordings
+        .iter()
+        .any(|recording| recording.app.app() == app.app())
+    {
+        for other in recordings.extract_if(.., |recording| recording.app.app() != app.app()) {
+            print_stderr(&format!(
+                "weft: warning: recording {} is not run, because it belongs to {}",
+                crate::table::text(&other.id),
+                other.app
+            ));
+        }
+    }
+    source.provide(changes::use_app(deployment, &mut recordings)?);
+    let (mut player, mut failed) = (Player::new(source, variables, output)?, 0);
+    for recording in &recordings {
+        let report = player.replay(recording)?;
+        let passes = exit_of(&report) == Exit::Ok;
+        failed += usize::from(!passes);
+        print_stderr(&if passes {
+            show::summary(&report)
+        } else {
+            show::details(&report)
+        });
+    }
+    print_stderr(&format!(
+        "recordings: {} passed, {failed} failed",
+        recordings.len() - failed
+    ));
+    Ok(failed == 0)
+}

@@ -1,0 +1,185 @@
+//! Changes the components or the credentials with which recordings are replayed.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::{Value as Json, json};
+use weft_compose::deploy::rollout::Canary;
+use weft_compose::{ActorRecord, LinkRecord};
+use weft_host::config::Deployment;
+use weft_host::recording::hidden;
+use weft_runtime::component::ComponentBytes;
+use weft_runtime::tape::format::{Call, Credentials, HTTP, Recording, Setup};
+
+use crate::app::source::{self, RegistryArgs};
+use crate::app::{files, generate};
+use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
+
+/// Applies one `--with`, and returns its components.
+pub(super) fn apply(with: &str, recordings: &mut [Recording]) -> Result<Vec<ComponentBytes>, Failure> {
+    let registries = RegistryArgs::from_env();
+    if files::is_manifest(Path::new(with)) {
+        return use_app(
+            files::one(Path::new(with), &Default::default(), &registries)?.0,
+            recordings,
+        );
+    }
+    let named = with.split_once('=').filter(|_| !Path::new(with).exists());
+    let file = named.map_or(with, |(_, file)| file);
+    let component = source::component(Path::new(file), &registries.registries([file])?)?;
+    let setups = Vec::from_iter(
+        recordings
+            .iter_mut()
+            .flat_map(|recording| recording.actors.values_mut()),
+    );
+    let actors = BTreeSet::from_iter(setups.iter().map(|setup| setup.actor.name.clone()));
+    let label = format!("-{}", generate::label(Path::new(file)));
+    let matching = Vec::from_iter(actors.iter().filter(|actor| match named {
+        Some((name, _)) => format!("/{actor}").ends_with(&format!("/{name}")),
+        None => actors.len() == 1 || label.ends_with(&format!("-{}", actor.name())),
+    }));
+    let [actor] = matching[..] else {
+        let names = Vec::from_iter(actors.iter().map(|actor| actor.name())).join(", ");
+        return Err(Failure::text(
+            Exit::Usage,
+            format!("write `--with ACTOR={file}` with one of the recorded actors: {names}"),
+        ));
+    };
+    for setup in setups.into_iter().filter(|setup| setup.actor.name == *actor) {
+        setup.actor.component = component.digest.to_string();
+    }
+    Ok(vec![component])
+}
+
+/// Makes the recordings of an app run the code of `deployment`, and returns its components.
+pub(super) fn use_app(
+    deployment: Deployment,
+    recordings: &mut [Recording],
+) -> Result<Vec<ComponentBytes>, Failure> {
+    let digests = deployment
+        .files
+        .iter()
+        .map(|(key, component)| (key.clone(), component.digest.to_string()))
+        .collect();
+    let new = Canary::of(
+        deployment.manifest.without_sources().resolved(&digests),
+        0,
+        "",
+        String::new(),
+    );
+    let new = new.ok_or_else(|| Failure::text(Exit::Input, "an actor of the manifest has no component"))?;
+    // An overlay may have given the deployed app another name.
+    let has_name = |recording: &Recording| recording.app.app() == new.manifest.app.value.app();
+    let (is_renamed, mut kept) = (!recordings.iter().any(has_name), BTreeSet::new());
+    for recording in recordings
+        .iter_mut()
+        .filter(|recording| is_renamed || has_name(recording))
+    {
+        recording.actors.retain(|_, setup| {
+            let found = new
+                .actors
+                .values()
+                .find(|(actor, _)| actor.name.name() == setup.actor.name.name());
+            found
+                .map(|(actor, links)| update(setup, actor, links, &mut kept))
+                .is_some()
+        });
+    }
+    if !kept.is_empty() {
+        print_stderr(&format!(
+            "weft: these settings keep their recorded values, which differ from the manifest: {}",
+            Vec::from_iter(kept).join(", ")
+        ));
+    }
+    Ok(deployment.files.into_values().collect())
+}
+
+/// Takes the code, the limits and any additional settings from `new`. The recorded settings are inputs of the request, so they
+/// stay. Those that differ are added to `kept`.
+fn update(setup: &mut Setup, new: &ActorRecord, links: &[LinkRecord], kept: &mut BTreeSet<String>) {
+    let (own, new) = (&mut setup.actor, new.clone());
+    (own.component, own.files, own.preinitialize, own.limits) =
+        (new.component, new.files, new.preinitialize, new.limits);
+    for (section, recorded, added) in [
+        ("config", &mut own.config, new.config),
+        ("env", &mut own.env, new.env),
+        ("secrets", &mut own.secrets, new.secrets),
+    ] {
+        for (key, value) in added {
+            if *recorded.entry(key.clone()).or_insert_with(|| value.clone()) != value {
+                kept.insert(format!("{}.{section}.{key}", new.name.name()));
+            }
+        }
+    }
+    for link in links {
+        if !setup
+            .links
+            .iter()
+            .chain(&setup.denied)
+            .any(|recorded| recorded.interface == link.interface)
+        {
+            setup.links.push(link.clone());
+        }
+    }
+}
+
+/// Applies `--header`. Each credential is replaced wherever it occurs in its recording. Returns the new credentials.
+pub(super) fn replace_credentials(
+    recordings: &mut [Recording],
+    headers: &[String],
+) -> Result<Vec<Json>, Failure> {
+    let mut given = Vec::new();
+    for header in headers {
+        let (name, value) = header
+            .split_once(':')
+            .ok_or_else(|| Failure::text(Exit::Usage, "write --header as 'NAME: VALUE'"))?;
+        let (name, mut values, mut is_used) = (name.trim().to_ascii_lowercase(), Vec::new(), false);
+        let mut call = Call {
+            name: HTTP.to_owned(),
+            args: json!({ "headers": [[name, value.trim()]] }),
+            ..Call::default()
+        };
+        hidden::find_credentials(&mut call, &mut values);
+        for recording in recordings.iter_mut() {
+            let recorded = recording
+                .invocations
+                .first()
+                .and_then(|first| first.input.args["headers"].as_array());
+            let positions = Vec::from_iter(
+                recorded
+                    .into_iter()
+                    .flatten()
+                    .filter(|header| header[0] == name)
+                    .flat_map(hidden::credentials_in),
+            );
+            if positions.is_empty() || positions.len() != values.len() {
+                continue;
+            }
+            let mut credentials = open_credentials(recording).to_vec();
+            for (position, value) in std::iter::zip(positions, &values) {
+                credentials.resize(credentials.len().max(position + 1), Json::Null);
+                credentials[position] = value.clone();
+            }
+            (recording.credentials, is_used) = (Some(Credentials::Open(credentials)), true);
+        }
+        if !is_used {
+            return Err(Failure::text(
+                Exit::Usage,
+                format!(
+                    "the recorded request has no header `{name}` with as many credentials as --header gives"
+                ),
+            ));
+        }
+        given.extend(values);
+    }
+    Ok(given)
+}
+
+/// The credentials of a recording, unless they are sealed.
+pub(super) fn open_credentials(recording: &Recording) -> &[Json] {
+    match &recording.credentials {
+        Some(Credentials::Open(credentials)) => credentials,
+        _ => &[],
+    }
+}

@@ -1,0 +1,308 @@
+//! Reads recordings and their components, from files or from a host. A host is asked only for what the files lack.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::Value as Json;
+use weft_api::{RecordedArtifactQuery, RecordingFile, RecordingQuery};
+use weft_compose::ActorRecord;
+use weft_host::admin::with_query;
+use weft_host::recording::hidden;
+use weft_runtime::component::ComponentBytes;
+use weft_runtime::digest::Digest;
+use weft_runtime::tape::format::{Credentials, Recording, VERSION};
+use weft_secrets::Keyring;
+
+use crate::app::files;
+use crate::client::admin::{AdminClient, HostArgs};
+use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
+use crate::table::text;
+
+/// The end of the name of a saved or downloaded recording.
+pub(super) const SUFFIX: &str = ".recording.json";
+/// The folder with the components. It is in a download, or beside the folder `recordings` of a host.
+pub(super) const ARTIFACTS: &str = "artifacts";
+const FILE_LEN_MAX: u64 = 128 << 20;
+/// A host stores a recording shortly after it has sent the response.
+const RETRIES: [Duration; 3] = [
+    Duration::from_millis(200),
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+];
+
+pub(super) struct Source<'a> {
+    host: Option<&'a HostArgs>,
+    client: Option<AdminClient>,
+    /// The folders of the files that were read.
+    folders: BTreeSet<PathBuf>,
+    provided: HashMap<Digest, ComponentBytes>,
+}
+
+/// The saved recordings in `folder` and below it.
+pub(crate) fn saved_in(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+    files_in(folder, |name| name.ends_with(SUFFIX))
+}
+
+fn files_in(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>, Failure> {
+    let mut files = Vec::new();
+    for entry in walkdir::WalkDir::new(folder)
+        .sort_by_file_name()
+        .into_iter()
+        .filter(|_| folder.is_dir())
+    {
+        let entry = entry.map_err(|error| Failure::text(Exit::Input, error.to_string()))?;
+        let name = entry.file_name().to_string_lossy().to_lowercase();
+        // macOS adds a file `._NAME` to each file in an archive.
+        files.extend((is_wanted(&name) && !name.starts_with('.')).then(|| entry.into_path()));
+    }
+    Ok(files)
+}
+
+fn is_id(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(host: Option<&'a HostArgs>) -> Self {
+        Self {
+            host,
+            client: None,
+            folders: BTreeSet::new(),
+            provided: HashMap::new(),
+        }
+    }
+
+    fn client(&mut self) -> Result<&AdminClient, Failure> {
+        let client = match (self.client.take(), self.host) {
+            (Some(client), _) => client,
+            (None, Some(host)) => host.client()?,
+            (None, None) => return Err(Failure::text(Exit::Input, "it is not part of the project")),
+        };
+        Ok(self.client.insert(client))
+    }
+
+    /// Reads the recordings that `targets` name. With `opens`, a host opens their credentials.
+    pub(super) fn read(&mut self, targets: &[PathBuf], opens: bool) -> Result<Vec<Recording>, Failure> {
+        let mut recordings = Vec::new();
+        for target in targets {
+            let count = recordings.len();
+            if let Some(id) = target
+                .to_str()
+                .map(str::trim)
+                .filter(|id| is_id(id) && !target.exists())
+            {
+                recordings.extend(self.fetch(id, opens, &RETRIES)?);
+            } else if target.is_dir() {
+                let is_recording = |name: &str| {
+                    name.contains(".recording") && name.ends_with(".json")
+                        || name.strip_suffix(".jsonl").is_some_and(is_id)
+                };
+                for file in files_in(target, is_recording)? {
+                    recordings.extend(self.read_file(&file)?);
+                }
+            } else {
+                recordings.extend(self.read_file(target)?);
+            }
+            if recordings.len() == count {
+                return Err(Failure::text(
+                    Exit::Input,
+                    format!(
+                        "{} contains no recording: their names end in {SUFFIX}",
+                        target.display()
+                    ),
+                ));
+            }
+        }
+        Ok(recordings)
+    }
+
+    fn fetch(
+        &mut self,
+        id: &str,
+        credentials: bool,
+        retries: &[Duration],
+    ) -> Result<Vec<Recording>, Failure> {
+        let path = with_query(
+            "/v1/recording",
+            &RecordingQuery {
+                id: id.to_owned(),
+                credentials,
+            },
+        );
+        match (self.client()?.get(&path), retries) {
+            (
+                Err(Failure {
+                    exit: Exit::Input, ..
+                }),
+                [pause, rest @ ..],
+            ) => {
+                sleep(*pause);
+                self.fetch(id, credentials, rest)
+            }
+            (file, _) => parse(file?).map_err(|reason| {
+                Failure::text(Exit::Input, format!("failed to read the recording: {reason}"))
+            }),
+        }
+    }
+
+    fn read_file(&mut self, file: &Path) -> Result<Vec<Recording>, Failure> {
+        let refused = |reason: String| {
+            Failure::text(
+                Exit::Input,
+                text(&format!(
+                    "failed to read the recording {}: {reason}",
+                    file.display()
+                )),
+            )
+        };
+        if file
+            .metadata()
+            .is_ok_and(|metadata| metadata.len() > FILE_LEN_MAX)
+        {
+            return Err(refused(format!("it is larger than {} MiB", FILE_LEN_MAX >> 20)));
+        }
+        self.folders.extend(file.parent().map(Path::to_owned));
+        let (content, mut recordings) = (files::text_of("the recording", file)?, Vec::new());
+        for document in
+            serde_json::Deserializer::from_str(content.trim_start_matches('\u{feff}')).into_iter::<Json>()
+        {
+            let document = document.map_err(|error| refused(format!("{error}: download it again")))?;
+            // The file of a host begins with a summary.
+            if document.get("trace_id").is_none() {
+                recordings.extend(parse(document).map_err(refused)?);
+            }
+        }
+        if recordings.is_empty() {
+            return Err(refused("it is empty: download it again".to_owned()));
+        }
+        Ok(recordings)
+    }
+
+    /// Opens the credentials that are still sealed, with `key` or else through a host.
+    pub(super) fn open_credentials(
+        &mut self,
+        recordings: &mut [Recording],
+        key: Option<&Path>,
+    ) -> Result<(), Failure> {
+        let keys = key
+            .map(Keyring::read)
+            .transpose()
+            .map_err(|error| Failure::new(Exit::Input, &error))?;
+        let mut reasons = HashSet::new();
+        for recording in recordings
+            .iter_mut()
+            .filter(|recording| matches!(recording.credentials, Some(Credentials::Sealed { .. })))
+        {
+            let opened = match &keys {
+                Some(keys) => hidden::open(recording, keys)
+                    .then_some(())
+                    .ok_or_else(|| Failure::text(Exit::Input, "they were sealed with another key")),
+                None => self
+                    .fetch(&recording.id, true, &[])
+                    .map(|mut fetched| recording.credentials = fetched.pop().and_then(|one| one.credentials)),
+            };
+            if let Err(Failure { exit, message }) = opened {
+                if reasons.insert(message.clone()) {
+                    print_stderr(&format!(
+                        "weft: warning: failed to open the credentials, which takes a host of the lattice or its --root-key: {message}"
+                    ));
+                }
+                if exit != Exit::Input {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds components that the user has named.
+    pub(super) fn provide(&mut self, components: Vec<ComponentBytes>) {
+        self.provided.extend(
+            components
+                .into_iter()
+                .map(|component| (component.digest, component)),
+        );
+    }
+
+    /// Returns the component or the files of `actor`.
+    pub(super) fn artifact(
+        &mut self,
+        actor: &ActorRecord,
+        digest: Digest,
+    ) -> Result<ComponentBytes, Failure> {
+        let name = format!("{}.wasm", digest.to_hex());
+        let files = self
+            .folders
+            .iter()
+            .flat_map(|folder| [".", ".."].map(|up| folder.join(up).join(ARTIFACTS).join(&name)));
+        let mut stored = files.filter_map(|file| ComponentBytes::read(&file).ok());
+        if let Some(found) = self
+            .provided
+            .remove(&digest)
+            .or_else(|| stored.find(|component| component.digest == digest))
+        {
+            return Ok(found);
+        }
+        let path = with_query(
+            "/v1/recording/artifact",
+            &RecordedArtifactQuery {
+                app: actor.name.app_name().to_string(),
+                digest: digest.to_string(),
+            },
+        );
+        let fetched = self.client().and_then(|client| {
+            client.component(&path).or_else(|failure| {
+                client
+                    .component(&format!("/v1/artifacts/{digest}"))
+                    .map_err(|_| failure)
+            })
+        });
+        let bytes = fetched.map_err(|Failure { exit, message }| {
+            Failure::text(exit, format!("failed to get the recorded component of {}: {message}\nto run your own build instead, add `--with app.yaml`", actor.name))
+        })?;
+        Ok(ComponentBytes {
+            path: actor.name.name().into(),
+            digest: Digest::of(&bytes),
+            bytes: bytes.into(),
+        })
+    }
+}
+
+/// The artifacts that a recording needs, each with its actor.
+pub(super) fn artifacts_of(recording: &Recording) -> impl Iterator<Item = (&ActorRecord, Digest)> {
+    // The replay reports a malformed digest.
+    recording.actors.values().flat_map(|setup| {
+        setup
+            .actor
+            .artifacts()
+            .filter_map(|digest| Some((&setup.actor, digest.parse().ok()?)))
+    })
+}
+
+fn parse(document: Json) -> Result<Vec<Recording>, String> {
+    if let Some(version) = document["version"]
+        .as_u64()
+        .filter(|version| *version > VERSION.into())
+    {
+        return Err(format!(
+            "it has format version {version}, and this build reads up to version {VERSION}: upgrade weft"
+        ));
+    }
+    let malformed = |error: serde_json::Error| {
+        format!(
+            "it is not a recording of Weft ({})",
+            weft_compose::text::one_line(&error.to_string(), 120)
+        )
+    };
+    let file: RecordingFile = serde_json::from_value(document).map_err(malformed)?;
+    let recordings: Vec<Recording> = serde_json::from_value(file.recordings.into()).map_err(malformed)?;
+    // An id becomes the name of a file.
+    if recordings.iter().all(|recording| is_id(&recording.id)) {
+        Ok(recordings)
+    } else {
+        Err("its id is not hexadecimal".to_owned())
+    }
+}

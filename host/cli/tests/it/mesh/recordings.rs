@@ -1,0 +1,142 @@
+//! Recordings in a lattice: from a failure to a saved test, rehearsals, and permissions.
+
+use super::Lattice;
+use crate::replay::{raffle, recorded, shell};
+use crate::support::assert_has;
+
+#[tokio::test]
+async fn bug_of_data_time_and_chance_fails_again_passes_with_the_fix_and_becomes_a_test() {
+    let (lattice, app) = (Lattice::of(2).await, raffle("buggy", "record: failures"));
+    lattice.deploy(&app).await;
+    lattice.place("api", "h2").await;
+    let host = &lattice.hosts[0];
+    host.get("/enter?names=Ada,Bo").await;
+    for draws in 0.. {
+        assert!(draws < 200);
+        if host.get("/draw").await.status == 500 {
+            break;
+        }
+    }
+    host.get("/enter?names=Cy").await;
+    let [id] = &recorded(host, 1).await[..] else {
+        panic!("only the failure is recorded")
+    };
+    let replay = format!("weft replay {} --nats {}", &id[..8], lattice.nats.url());
+
+    let failed = shell(&app, None, 1, &replay);
+    assert_has(&failed, "the len is 2 but the index is 2");
+    assert_has(&failed, "same: it fails like the original, with trap");
+    let ticket = failed
+        .lines()
+        .find_map(|line| line.split_once("ticket "))
+        .unwrap()
+        .1;
+    lattice.hosts[1].wait_for_log(ticket).await;
+    assert_has(
+        &shell(&app, None, 0, &format!("{replay} --with fixed.wasm")),
+        &format!("wins with {ticket}"),
+    );
+    shell(&app, None, 0, &format!("{replay} --save tests/"));
+
+    drop(lattice);
+    assert_has(&shell(&app, None, 1, "weft test"), "0 passed, 1 failed");
+    shell(&app, None, 1, "weft test true");
+    assert_has(
+        &shell(&app, None, 0, "weft test --set actors.api.component=fixed.wasm"),
+        "1 passed, 0 failed",
+    );
+}
+
+#[tokio::test]
+async fn rehearsal_stops_a_release_that_breaks_one_endpoint_before_any_request_fails() {
+    let (lattice, app) = (
+        Lattice::of(2).await,
+        raffle("fixed", "record: 100%\nrollout: { rehearse: 200 }"),
+    );
+    lattice.deploy(&app).await;
+    let (leader, host) = (&lattice.hosts[0], &lattice.hosts[1]);
+    host.get("/enter?names=Ada").await;
+    for _ in 0..40 {
+        host.get("/draw").await;
+    }
+    recorded(leader, 41).await;
+    let planned = |code, build: &str| {
+        shell(
+            &app,
+            Some(leader),
+            code,
+            &format!("weft plan app.yaml --rehearse --set actors.api.component={build}.wasm"),
+        )
+    };
+    assert_has(
+        &planned(0, "fixed"),
+        "41 same, 0 different, 0 broken, 0 not judged",
+    );
+    assert_has(
+        &planned(0, "moved"),
+        "0 same, 1 different, 0 broken, 40 not judged",
+    );
+    assert_has(
+        &planned(1, "buggy"),
+        "of `GET /draw`: it ends with trap instead of status 200",
+    );
+
+    let deploy = ["deploy", &app.arg(), "--set", "actors.api.component=buggy.wasm"];
+    let requests = async {
+        loop {
+            assert_eq!(host.get("/draw").await.status, 200);
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        refusal = leader.cli_fails(1, &deploy) => assert_has(&refusal, "GET /draw"),
+        () = requests => {}
+    }
+    assert_eq!(lattice.cli(&["get", "recordings", "--failed"]), "");
+    let accepted = lattice.cli(&["deploy", &app.arg(), "--set", "actors.api.config.new=yes"]);
+    assert!(
+        accepted.contains("0 broken, 0 not judged") && accepted.contains("now serves all calls"),
+        "{accepted}"
+    );
+    assert_has(
+        &leader
+            .cli_fails(3, &["deploy", &app.arg(), "--set", "record=failures"])
+            .await,
+        "share",
+    );
+}
+
+#[tokio::test]
+async fn reading_a_recording_needs_the_permission_for_payloads_and_is_an_event() {
+    let lattice = Lattice::of_with(2, "", &["--admin", "127.0.0.1:0"]).await;
+    lattice.deploy(&raffle("fixed", "record: 100%")).await;
+    lattice.hosts[0].get("/enter?names=Ada").await;
+    let id = &recorded(&lattice.hosts[0], 1).await[0];
+    for (name, role, lists, reads) in [
+        ("reader", &["reader"][..], true, false),
+        ("stranger", &["deployer:other", "--payloads"], false, false),
+        ("on-call", &["reader", "--payloads"], true, true),
+    ] {
+        let token = lattice.cli(&[&["token", "create", name, "--role"], role].concat());
+        lattice.settle().await;
+        let listed = lattice.by_token(&token, &["get", "recordings"]).unwrap();
+        assert!(
+            listed.contains(id) == lists && !listed.contains("Ada"),
+            "{name}: {listed}"
+        );
+        let replayed = lattice.by_token(&token, &["replay", id]);
+        assert_eq!(
+            (replayed.is_ok(), format!("{replayed:?}").contains("Ada")),
+            (reads, reads),
+            "{name}: {replayed:?}"
+        );
+        assert_eq!(
+            lattice
+                .cli(&["events"])
+                .lines()
+                .any(|event| event.contains(name) && event.contains(id)),
+            reads,
+            "{name}"
+        );
+    }
+}

@@ -1,0 +1,129 @@
+//! Replaces the functions of WASI whose results depend on timing, so that a [tape](crate::tape) can record and repeat them.
+
+use std::time::Duration;
+
+use wasmtime::component::{Accessor, Linker, Resource, ResourceTable};
+use wasmtime_wasi::clocks::WasiClocksView as _;
+use wasmtime_wasi::p2::bindings::io::{poll, streams};
+use wasmtime_wasi::p2::{DynInputStream, DynPollable};
+use wasmtime_wasi::p3::bindings::clocks::monotonic_clock::Host as _;
+
+use super::function::Context;
+use crate::store::InstanceState;
+use crate::tape::Tape;
+use crate::tape::format::Wait;
+
+type Pollable = Resource<DynPollable>;
+
+/// The versions in this module are the versions that wasmtime links.
+pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
+    let mut polling = linker.instance("wasi:io/poll@0.2.12")?;
+    polling.func_wrap_async("poll", |context, (all,)| Box::new(poll_list(context, all)))?;
+    polling.func_wrap_async("[method]pollable.ready", |context, (one,)| {
+        Box::new(is_ready(context, one))
+    })?;
+    linker
+        .instance("wasi:io/streams@0.2.12")?
+        .func_wrap("[method]input-stream.read", read)
+}
+
+pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
+    let mut clock = linker.instance("wasi:clocks/monotonic-clock@0.3.0")?;
+    clock.func_wrap_concurrent("wait-for", |accessor, (nanos,)| {
+        Box::pin(wait_for(accessor, nanos))
+    })?;
+    clock.func_wrap_concurrent("wait-until", |accessor, (when,): (u64,)| {
+        Box::pin(async move {
+            let now = accessor.with(|mut store| store.data_mut().clocks().now())?;
+            wait_for(accessor, when.saturating_sub(now)).await
+        })
+    })
+}
+
+async fn wait_for(accessor: &Accessor<InstanceState>, nanos: u64) -> wasmtime::Result<()> {
+    if nanos > 0 {
+        let sleep = tokio::time::sleep(Duration::from_nanos(nanos));
+        match accessor.with(|mut store| store.data_mut().call().active_tape().cloned()) {
+            Some(tape) => Box::pin(tape.timer(sleep)).await,
+            None => sleep.await,
+        }
+    }
+    Ok(())
+}
+
+async fn poll_list(mut context: Context<'_>, all: Vec<Pollable>) -> wasmtime::Result<(Vec<u32>,)> {
+    let (tape, len) = (context.data().call().active_tape().cloned(), all.len());
+    let table = context.data_mut().table();
+    let fits = |wait: &Wait| matches!(wait, Wait::Poll(given, ready) if *given == len && ready.iter().all(|at| (*at as usize) < len));
+    if let Some(tape) = &tape
+        && let Some((Wait::Poll(_, ready), patience)) = tape.next_wait(fits)
+        && Box::pin(become_ready(
+            tape,
+            table,
+            ready.iter().map(|at| all[*at as usize].rep()).collect(),
+            patience,
+        ))
+        .await?
+    {
+        return Ok((ready,));
+    }
+    let ready = poll::Host::poll(table, all).await?;
+    tape.inspect(|tape| tape.waited(Wait::Poll(len, ready.clone())));
+    Ok((ready,))
+}
+
+async fn is_ready(mut context: Context<'_>, one: Pollable) -> wasmtime::Result<(bool,)> {
+    let tape = context.data().call().active_tape().cloned();
+    let table = context.data_mut().table();
+    if let Some(tape) = &tape
+        && let Some((Wait::Ready(was_ready), patience)) =
+            tape.next_wait(|wait| matches!(wait, Wait::Ready(_)))
+    {
+        return Ok((was_ready && Box::pin(become_ready(tape, table, vec![one.rep()], patience)).await?,));
+    }
+    let is_ready = poll::HostPollable::ready(table, one).await?;
+    tape.inspect(|tape| tape.waited(Wait::Ready(is_ready)));
+    Ok((is_ready,))
+}
+
+/// Waits for the pollables that were ready in the original. Returns `false` if they stand for something else in this build.
+async fn become_ready(
+    tape: &Tape,
+    table: &mut ResourceTable,
+    pollables: Vec<u32>,
+    patience: Duration,
+) -> wasmtime::Result<bool> {
+    for pollable in pollables {
+        let Ok(ready) = tokio::time::timeout(
+            patience,
+            poll::HostPollable::block(table, Resource::new_borrow(pollable)),
+        )
+        .await
+        else {
+            tape.abandon_order();
+            return Ok(false);
+        };
+        ready?;
+    }
+    Ok(true)
+}
+
+fn read(
+    mut context: Context<'_>,
+    (stream, len): (Resource<DynInputStream>, u64),
+) -> wasmtime::Result<(Result<Vec<u8>, streams::StreamError>,)> {
+    let tape = context.data().call().active_tape().cloned();
+    if let Some((Wait::Read(false), _)) = tape
+        .as_ref()
+        .and_then(|tape| tape.next_wait(|wait| matches!(wait, Wait::Read(_))))
+    {
+        return Ok((Ok(Vec::new()),));
+    }
+    let table = context.data_mut().table();
+    let read = streams::HostInputStream::read(table, stream, len);
+    tape.inspect(|tape| tape.waited(Wait::Read(!read.as_ref().is_ok_and(Vec::is_empty))));
+    Ok((match read {
+        Ok(bytes) => Ok(bytes),
+        Err(error) => Err(streams::Host::convert_stream_error(table, error)?),
+    },))
+}

@@ -1,0 +1,274 @@
+//! The content of a running tape, in a form that is cheap to append to and to discard.
+
+use std::ops::Range;
+use std::time::SystemTime;
+
+use serde_json::Value as Json;
+use weft_compose::injection::InjectedFailure;
+use weft_observability::metrics::Operation;
+
+use super::format::{Body, Call, Ending, Fault, Invocation, Wait};
+use super::json::{Out, Put, json_of};
+use super::{Effect, Finished};
+
+/// The most bytes of the nested calls that one tape keeps. The results of further calls are still recorded.
+const NESTED_LEN_MAX: usize = 3 << 20;
+/// The text of a typical invocation fits without growing the buffer.
+const TEXT_CAPACITY: usize = 1 << 10;
+/// The position of the invocation's own call.
+pub(super) const INPUT: usize = 0;
+
+/// The direction of a body, as the caller of a call sees it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Sent,
+    Received,
+}
+
+/// The content of a tape.
+#[derive(Default)]
+pub struct Log {
+    out: Out,
+    began: Option<SystemTime>,
+    /// The invocation's own call, followed by the calls that it made.
+    calls: Vec<Entry>,
+    bodies: Vec<BodyEntry>,
+    steps: u32,
+    clocks: [Vec<u64>; 2],
+    waits: Vec<Wait>,
+    faults: Vec<Fault>,
+    incomplete: Option<&'static str>,
+    nested_len: usize,
+    pub(super) seed: Option<String>,
+    /// The number of operations on providers.
+    pub(super) operations: u64,
+    /// The number of salts that were derived from the seed.
+    pub(super) salts: u64,
+    pub(super) ending: Ending,
+    /// Whether this invocation or a nested call has failed.
+    pub is_wanted: bool,
+    /// The tapes of its calls on this host.
+    pub nested: Vec<Finished>,
+}
+
+/// A [`Call`] whose values are ranges of the text.
+#[derive(Default)]
+struct Entry {
+    name: &'static str,
+    writes: bool,
+    waited: bool,
+    args: Range<usize>,
+    result: Range<usize>,
+    bodies: [Option<u32>; 2],
+    began: u32,
+    ended: u32,
+    span: u64,
+}
+
+#[derive(Default)]
+struct BodyEntry {
+    data: Vec<u8>,
+    chunks: Vec<(usize, u32)>,
+    end: Range<usize>,
+    stalled: bool,
+}
+
+impl Log {
+    pub(super) fn new() -> Self {
+        let mut log = Self {
+            began: Some(SystemTime::now()),
+            ..Self::default()
+        };
+        log.out.text.reserve(TEXT_CAPACITY);
+        log.calls.reserve(8);
+        log.calls.push(Entry::default());
+        log
+    }
+
+    /// The approximate memory of this tape and its nested tapes, in bytes.
+    pub fn size(&self) -> usize {
+        2 * TEXT_CAPACITY + self.out.len() + self.nested_len
+    }
+
+    pub(super) fn has_input(&self) -> bool {
+        self.calls.first().is_some_and(|input| !input.name.is_empty())
+    }
+
+    /// The number of calls that the invocation has made.
+    pub(super) fn calls_len(&self) -> usize {
+        self.calls.len() - 1
+    }
+
+    /// Appends a value. The range is empty if the value did not fit.
+    fn write(&mut self, put: impl FnOnce(&mut Out)) -> Range<usize> {
+        let start = self.out.text.len();
+        put(&mut self.out);
+        if self.out.overflow.is_some() {
+            self.out.text.truncate(start);
+        }
+        start..self.out.text.len()
+    }
+
+    fn step(&mut self) -> u32 {
+        self.steps += 1;
+        self.steps
+    }
+
+    pub(super) fn set_input(&mut self, kind: &'static str, args: &dyn Put) {
+        self.calls[INPUT].name = kind;
+        self.calls[INPUT].args = self.write(|out| args.put(out));
+    }
+
+    pub(super) fn set_output(&mut self, result: &dyn Put) {
+        self.calls[INPUT].result = self.write(|out| Ok::<_, ()>(result).put(out));
+    }
+
+    pub(super) fn set_incomplete(&mut self, reason: &'static str) {
+        self.incomplete.get_or_insert(reason);
+    }
+
+    pub(super) fn begin(&mut self, name: &'static str, effect: Effect, args: &dyn Put) -> Option<usize> {
+        let args = self.write(|out| args.put(out));
+        self.out.admit(size_of::<Entry>()).then(|| {
+            let began = self.step();
+            self.calls.push(Entry {
+                name,
+                writes: effect == Effect::Writes,
+                args,
+                began,
+                ..Entry::default()
+            });
+            self.calls.len() - 1
+        })
+    }
+
+    pub(super) fn end(&mut self, at: usize, waited: bool, put: impl FnOnce(&mut Out)) {
+        self.calls[at].result = self.write(put);
+        self.calls[at].ended = self.step();
+        self.calls[at].waited = waited;
+    }
+
+    pub(super) fn set_span(&mut self, at: usize, span: u64) {
+        if let Some(call) = self.calls.get_mut(at) {
+            call.span = span;
+        }
+    }
+
+    fn body(&mut self, at: usize, side: Side) -> &mut BodyEntry {
+        let position = self.calls[at].bodies[side as usize].get_or_insert_with(|| {
+            self.bodies.push(BodyEntry::default());
+            self.bodies.len() as u32 - 1
+        });
+        &mut self.bodies[*position as usize]
+    }
+
+    pub(super) fn add_chunk(&mut self, at: usize, side: Side, chunk: &[u8]) {
+        if !self.out.admit(chunk.len() + size_of::<(usize, u32)>()) {
+            // The part that fits could end in the middle of a secret.
+            *self.body(at, side) = BodyEntry::default();
+            return;
+        }
+        let is_read_by_guest = (at == INPUT) == (side == Side::Sent);
+        let step = is_read_by_guest.then(|| self.step());
+        let body = self.body(at, side);
+        body.data.extend_from_slice(chunk);
+        body.chunks.extend(step.map(|step| (chunk.len(), step)));
+        body.stalled = false;
+    }
+
+    pub(super) fn end_body(&mut self, at: usize, side: Side, end: &dyn Put) {
+        self.body(at, side).end = self.write(|out| end.put(out));
+    }
+
+    pub(super) fn stall_body(&mut self, at: usize, side: Side) {
+        self.body(at, side).stalled = true;
+    }
+
+    pub(super) fn add_reading(&mut self, clock: usize, nanos: u64) {
+        // A reading takes about 20 digits in a file.
+        if self.out.admit(20) {
+            self.clocks[clock].push(nanos);
+        }
+    }
+
+    pub(super) fn add_wait(&mut self, wait: Wait) {
+        let ready_len = if let Wait::Poll(_, ready) = &wait {
+            size_of_val(ready.as_slice())
+        } else {
+            0
+        };
+        if self.out.admit(size_of::<Wait>() + ready_len) {
+            self.waits.push(wait);
+        }
+    }
+
+    pub(super) fn add_fault(&mut self, operation: Operation, failure: InjectedFailure) {
+        if self.out.admit(size_of::<Fault>()) {
+            self.faults.push(Fault {
+                number: self.operations,
+                operation: operation.as_str().to_owned(),
+                failure,
+            });
+        }
+    }
+
+    pub(super) fn add_nested(&mut self, nested: Finished) {
+        self.is_wanted |= nested.log.is_wanted;
+        let len = self.nested_len + nested.log.size();
+        if len <= NESTED_LEN_MAX && self.out.admit(size_of::<Finished>()) {
+            self.nested_len = len;
+            self.nested.reserve_exact(usize::from(self.nested.is_empty()));
+            self.nested.push(nested);
+        }
+    }
+
+    fn json(&self, range: &Range<usize>) -> Json {
+        serde_json::from_slice(&self.out.text[range.clone()]).unwrap_or_default()
+    }
+
+    pub(super) fn call(&self, at: usize) -> Call {
+        let entry = &self.calls[at];
+        let [sent, received] = entry.bodies.map(|position| {
+            let body = &self.bodies[position? as usize];
+            Some(Body {
+                data: json_of(&body.data),
+                chunks: body.chunks.clone(),
+                end: self.json(&body.end),
+                stalled: body.stalled && body.end.is_empty(),
+            })
+        });
+        Call {
+            name: entry.name.to_owned(),
+            writes: entry.writes,
+            args: self.json(&entry.args),
+            result: self.json(&entry.result),
+            sent,
+            received,
+            began: entry.began,
+            ended: entry.ended,
+            waited: entry.waited,
+            span: (entry.span != 0).then(|| format!("{:016x}", entry.span)),
+        }
+    }
+
+    /// Converts the tape without its nested tapes. The result still contains secrets, and names no actor.
+    pub fn to_invocation(&self) -> Invocation {
+        let since_1970 = self
+            .began
+            .and_then(|began| began.duration_since(SystemTime::UNIX_EPOCH).ok());
+        Invocation {
+            actor: String::new(),
+            parent: None,
+            at_ms: since_1970.unwrap_or_default().as_millis() as u64,
+            input: self.call(INPUT),
+            calls: (1..self.calls.len()).map(|at| self.call(at)).collect(),
+            ending: self.ending.clone(),
+            clocks: self.clocks.clone(),
+            // Another build may use random numbers although this build did not.
+            seed: self.seed.clone().unwrap_or_else(super::context::new_seed),
+            waits: self.waits.clone(),
+            faults: self.faults.clone(),
+            incomplete: self.incomplete.or(self.out.overflow).map(str::to_owned),
+        }
+    }
+}

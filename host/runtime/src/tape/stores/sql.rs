@@ -1,0 +1,178 @@
+//! Records SQL statements and transactions.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use serde_json::Value as Json;
+use weft_capabilities::sql::ConstraintKind;
+use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
+
+use super::{Taped, through};
+use crate::tape::json::{Fields, Out, Put, Take, convert, enums, structs};
+use crate::tape::{Effect, Exchange};
+
+structs!(Rows { columns, types, rows } Executed { rows_affected });
+enums! {
+    ConstraintKind { Unique, NotNull, ForeignKey, Check, Other };
+    SqlError {
+        Syntax { message }, Constraint { kind, message }, Busy, DeadlineExceeded, TooLarge { what, len_max }, Denied { what },
+        RolledBack { reason }, Closed, Unavailable { message }, MayHaveCommitted, Backend { source }
+    };
+}
+convert! {
+    impl for SqlValue:
+        |this, out| match this {
+            Self::Null => ().put(out),
+            Self::Boolean(value) => value.put(out),
+            Self::Integer(value) => value.put(out),
+            Self::Text(value) => value.put(out),
+            Self::Real(value) => out.object([("real", value)]),
+            Self::Blob(value) => out.object([("blob", value)]),
+        },
+        |json| match json {
+            Json::Null => Some(Self::Null),
+            Json::Bool(value) => Some(Self::Boolean(*value)),
+            Json::Number(value) => value.as_i64().map(Self::Integer),
+            Json::String(value) => Some(Self::Text(value.clone())),
+            _ => Take::take(&json["real"]).map(Self::Real).or_else(|| Take::take(&json["blob"]).map(Self::Blob)),
+        };
+}
+
+type Answer<'a, T> = BoxFuture<'a, Result<T, SqlError>>;
+
+impl<T> Taped<T> {
+    /// Every statement except a `select` counts as a write.
+    fn statement(&self, name: &'static str, statement: &str, params: &[SqlValue]) -> Option<Exchange> {
+        let is_select = statement
+            .trim_start()
+            .get(..6)
+            .is_some_and(|word| word.eq_ignore_ascii_case("select"));
+        let effect = if is_select { Effect::Reads } else { Effect::Writes };
+        self.exchange(name, effect, &[("statement", &statement), ("params", &params)])
+    }
+}
+
+impl Sql for Taped<Arc<dyn Sql>> {
+    fn query<'a>(
+        &'a self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+        deadline: Option<Instant>,
+    ) -> Answer<'a, Rows> {
+        through(
+            self.statement("sql.query", statement, &params),
+            self.inner.query(statement, params, deadline),
+        )
+    }
+
+    fn execute<'a>(
+        &'a self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+        deadline: Option<Instant>,
+    ) -> Answer<'a, Executed> {
+        through(
+            self.statement("sql.execute", statement, &params),
+            self.inner.execute(statement, params, deadline),
+        )
+    }
+
+    fn begin(&self, deadline: Option<Instant>) -> Answer<'_, Box<dyn SqlTransaction>> {
+        let begun = through(
+            self.exchange("sql.begin", Effect::Reads, &[]),
+            self.inner.begin(deadline),
+        );
+        Box::pin(async {
+            Ok(Box::new(Taped {
+                inner: begun.await?,
+                link: self.link.clone(),
+            }) as _)
+        })
+    }
+
+    fn only_reads(&self, statement: &str) -> bool {
+        self.inner.only_reads(statement)
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        self.inner.close()
+    }
+}
+
+convert! {
+    impl for Box<dyn SqlTransaction>: |_, out| ().put(out), |_| Some(Box::new(NoDatabase));
+}
+
+impl SqlTransaction for Taped<Box<dyn SqlTransaction>> {
+    fn query<'a>(&'a mut self, statement: &'a str, params: Vec<SqlValue>) -> Answer<'a, Rows> {
+        through(
+            self.statement("sql.transaction.query", statement, &params),
+            self.inner.query(statement, params),
+        )
+    }
+
+    fn execute<'a>(&'a mut self, statement: &'a str, params: Vec<SqlValue>) -> Answer<'a, Executed> {
+        through(
+            self.statement("sql.transaction.execute", statement, &params),
+            self.inner.execute(statement, params),
+        )
+    }
+
+    fn commit(self: Box<Self>) -> Answer<'static, ()> {
+        through(
+            self.exchange("sql.commit", Effect::Writes, &[]),
+            self.inner.commit(),
+        )
+    }
+
+    fn rollback(self: Box<Self>) -> Answer<'static, ()> {
+        through(
+            self.exchange("sql.rollback", Effect::Writes, &[]),
+            self.inner.rollback(),
+        )
+    }
+}
+
+/// Stands in for a database and its transactions in a replay.
+pub(crate) struct NoDatabase;
+
+fn closed<T>() -> Answer<'static, T> {
+    Box::pin(async { Err(SqlError::Closed) })
+}
+
+impl Sql for NoDatabase {
+    fn query<'a>(&'a self, _: &'a str, _: Vec<SqlValue>, _: Option<Instant>) -> Answer<'a, Rows> {
+        closed()
+    }
+
+    fn execute<'a>(&'a self, _: &'a str, _: Vec<SqlValue>, _: Option<Instant>) -> Answer<'a, Executed> {
+        closed()
+    }
+
+    fn begin(&self, _: Option<Instant>) -> Answer<'_, Box<dyn SqlTransaction>> {
+        closed()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}
+
+impl SqlTransaction for NoDatabase {
+    fn query<'a>(&'a mut self, _: &'a str, _: Vec<SqlValue>) -> Answer<'a, Rows> {
+        closed()
+    }
+
+    fn execute<'a>(&'a mut self, _: &'a str, _: Vec<SqlValue>) -> Answer<'a, Executed> {
+        closed()
+    }
+
+    fn commit(self: Box<Self>) -> Answer<'static, ()> {
+        closed()
+    }
+
+    fn rollback(self: Box<Self>) -> Answer<'static, ()> {
+        closed()
+    }
+}

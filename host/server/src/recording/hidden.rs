@@ -1,0 +1,421 @@
+//! Takes secrets and credentials out of a recording, and puts values back for a replay.
+//!
+//! A string or a byte string that contains a hidden value becomes `{"$parts": […]}`. Each part is text, or a mark:
+//! `{"$secret": NAME, "as": ENCODING}` or `{"$credential": POSITION, "len": BYTES}`. A client cannot forge a mark, because
+//! its data only ever becomes strings. Secrets are hidden first, so they are never among the sealed credentials.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value as Json, json};
+use weft_compose::{AppName, SecretSource};
+use weft_runtime::tape::format::{Call, Credentials, HTTP, Invocation, Recording};
+use weft_runtime::tape::http::is_credential;
+use weft_runtime::tape::json::{bytes_of, json_of};
+use weft_secrets::{Context, Keyring, Recipient, Sealed, Secret};
+
+const PARTS: &str = "$parts";
+const SECRET: &str = "$secret";
+const CREDENTIAL: &str = "$credential";
+/// The forms in which a guest usually passes a value on.
+const ENCODINGS: [&str; 4] = ["plain", "json", "url", "base64"];
+/// A shorter credential is hidden only in its header, because it would match unrelated text.
+const SEARCHED_LEN_MIN: usize = 6;
+/// The most credentials that the whole recording is searched for.
+const SEARCHED_MAX: usize = 128;
+const PLACEHOLDER_LEN_MAX: usize = 8 << 10;
+
+/// The name of a secret in recordings.
+pub fn secret_name(app: &AppName, source: &SecretSource) -> String {
+    format!("{source} of {app}")
+}
+
+fn encoded(value: &[u8], encoding: &str) -> Vec<u8> {
+    match (encoding, str::from_utf8(value)) {
+        ("json", Ok(text)) => {
+            let quoted = Json::from(text).to_string();
+            quoted.as_bytes()[1..quoted.len() - 1].to_vec()
+        }
+        ("url", _) => url::form_urlencoded::byte_serialize(value)
+            .collect::<String>()
+            .into_bytes(),
+        ("base64", _) => BASE64_STANDARD.encode(value).into_bytes(),
+        _ => value.to_vec(),
+    }
+}
+
+/// Values to hide, each with its mark. The longest value comes first, because it may contain the others.
+pub struct Needles(Vec<(Vec<u8>, Json)>);
+
+impl Needles {
+    fn new(needles: impl Iterator<Item = (Vec<u8>, Json)>) -> Self {
+        let mut needles: Vec<_> = needles.filter(|(value, _)| !value.is_empty()).collect();
+        needles.sort_by(|(one, _), (other, _)| (Reverse(one.len()), one).cmp(&(Reverse(other.len()), other)));
+        needles.dedup_by(|(one, _), (other, _)| one == other);
+        Self(needles)
+    }
+
+    /// Finds these secrets in their usual encodings.
+    pub fn of_secrets<'a>(secrets: impl Iterator<Item = (&'a String, &'a Secret)>) -> Self {
+        Self::new(secrets.flat_map(|(name, secret)| {
+            ENCODINGS.map(|encoding| {
+                (
+                    encoded(secret.reveal(), encoding),
+                    json!({ SECRET: name, "as": encoding }),
+                )
+            })
+        }))
+    }
+
+    /// Finds those of these credentials that are long enough.
+    pub fn of_credentials(credentials: &[Json]) -> Self {
+        let needles = credentials.iter().enumerate().filter_map(|(position, value)| {
+            let value = bytes_of(value).filter(|value| value.len() >= SEARCHED_LEN_MIN)?;
+            let mark = credential_mark(position, &value);
+            Some((value, mark))
+        });
+        Self::new(needles.take(SEARCHED_MAX))
+    }
+
+    /// Replaces each occurrence in `json` with its mark.
+    pub fn hide(&self, json: &mut Json) {
+        if !self.0.is_empty() {
+            split_leaves(json, &mut |bytes| {
+                let mut parts = Vec::new();
+                split(bytes, &self.0, &mut parts);
+                parts
+            });
+        }
+    }
+}
+
+fn credential_mark(position: usize, value: &[u8]) -> Json {
+    json!({ CREDENTIAL: position, "len": value.len() })
+}
+
+fn split(mut bytes: &[u8], needles: &[(Vec<u8>, Json)], parts: &mut Vec<Json>) {
+    let mut others = needles.iter();
+    let Some((needle, mark)) = others.find(|(needle, _)| memchr::memmem::find(bytes, needle).is_some())
+    else {
+        return parts.extend((!bytes.is_empty()).then(|| json_of(bytes)));
+    };
+    while let Some(at) = memchr::memmem::find(bytes, needle) {
+        split(&bytes[..at], others.as_slice(), parts);
+        parts.push(mark.clone());
+        bytes = &bytes[at + needle.len()..];
+    }
+    split(bytes, others.as_slice(), parts);
+}
+
+fn is_mark(json: &Json) -> bool {
+    json.get(SECRET).or_else(|| json.get(CREDENTIAL)).is_some()
+}
+
+/// Replaces each string and byte string with the parts that `split` returns, if there is a mark among them.
+fn split_leaves(json: &mut Json, split: &mut dyn FnMut(&[u8]) -> Vec<Json>) {
+    if let Some(bytes) = bytes_of(json) {
+        let parts = split(&bytes);
+        if parts.iter().any(is_mark) {
+            *json = json!({ PARTS: parts });
+        }
+    } else if !is_mark(json) {
+        for_children(json, |child| split_leaves(child, split));
+    }
+}
+
+fn for_children(json: &mut Json, visit: impl FnMut(&mut Json)) {
+    match json {
+        Json::Array(items) => items.iter_mut().for_each(visit),
+        Json::Object(fields) => fields.values_mut().for_each(visit),
+        _ => {}
+    }
+}
+
+/// Joins the parts in `json` again. `value` returns the bytes for a mark.
+fn fill(json: &mut Json, value: &mut dyn FnMut(&Json) -> Vec<u8>) {
+    if is_mark(json) {
+        *json = json_of(&value(json));
+        return;
+    }
+    for_children(json, |child| fill(child, value));
+    if let Some(parts) = json.get(PARTS).and_then(Json::as_array) {
+        *json = json_of(&parts.iter().filter_map(bytes_of).collect::<Vec<_>>().concat());
+    }
+}
+
+/// Returns `json` with `***` in place of each hidden value.
+pub fn starred(json: &Json) -> Json {
+    let mut json = json.clone();
+    fill(&mut json, &mut |_| b"***".to_vec());
+    json
+}
+
+/// The positions of the credentials that are hidden in `json`.
+pub fn credentials_in(json: &Json) -> Vec<usize> {
+    let mut positions = Vec::new();
+    fill(&mut json.clone(), &mut |mark| {
+        positions.extend(
+            mark[CREDENTIAL]
+                .as_u64()
+                .and_then(|position| u16::try_from(position).ok())
+                .map(usize::from),
+        );
+        Vec::new()
+    });
+    positions
+}
+
+/// Hides `secrets`. Of several secrets with the same value, the first is named.
+pub(super) fn hide_secrets(recording: &mut Recording, secrets: &[(String, Secret)]) {
+    let needles = Needles::of_secrets(secrets.iter().map(|(name, secret)| (name, secret)));
+    recording
+        .invocations
+        .iter_mut()
+        .flat_map(Invocation::payloads)
+        .for_each(|json| needles.hide(json));
+}
+
+/// Hides the credentials of the recording's requests and responses wherever they occur, and returns them.
+pub(super) fn take_credentials(recording: &mut Recording) -> Vec<Json> {
+    let mut credentials = Vec::new();
+    for invocation in &mut recording.invocations {
+        [&mut invocation.input]
+            .into_iter()
+            .chain(&mut invocation.calls)
+            .for_each(|call| find_credentials(call, &mut credentials));
+    }
+    let needles = Needles::of_credentials(&credentials);
+    recording
+        .invocations
+        .iter_mut()
+        .flat_map(Invocation::payloads)
+        .for_each(|json| needles.hide(json));
+    credentials
+}
+
+/// Adds the credentials of an HTTP call to `found`, and hides the credentials in its headers.
+pub fn find_credentials(call: &mut Call, found: &mut Vec<Json>) {
+    if call.name != HTTP {
+        return;
+    }
+    let mut add = |value: &[u8]| {
+        let json = json_of(value);
+        let position = found
+            .iter()
+            .take(SEARCHED_MAX)
+            .position(|known| *known == json)
+            .unwrap_or_else(|| {
+                found.push(json);
+                found.len() - 1
+            });
+        credential_mark(position, value)
+    };
+    let lists = [
+        call.args.get_mut("headers"),
+        call.result.pointer_mut("/ok/headers"),
+    ];
+    for header in lists
+        .into_iter()
+        .flatten()
+        .filter_map(Json::as_array_mut)
+        .flatten()
+    {
+        let name = starred(&header[0]).as_str().unwrap_or_default().to_owned();
+        if let Some(value) = header
+            .get_mut(1)
+            .filter(|value| is_credential(&name) && !name.starts_with("access-control-") && **value != "***")
+        {
+            split_leaves(value, &mut |bytes| header_parts(&name, bytes, &mut add));
+        }
+    }
+    let uri = starred(&call.args["uri"]);
+    let query = uri
+        .as_str()
+        .and_then(|uri| uri.split_once('?'))
+        .unwrap_or_default()
+        .1;
+    let bodies: Vec<_> = call
+        .sent
+        .iter()
+        .chain(&call.received)
+        .map(|body| starred(&body.data))
+        .collect();
+    let mut values = Vec::new();
+    for text in bodies.iter().filter_map(Json::as_str).chain([query]) {
+        match serde_json::from_str(text) {
+            Ok(document) => json_fields(&document, "", &mut values),
+            Err(_) => form_fields(text, &mut values),
+        }
+    }
+    for value in values
+        .iter()
+        .filter(|value| value.len() >= SEARCHED_LEN_MIN)
+        .take(SEARCHED_MAX)
+    {
+        add(value);
+    }
+}
+
+/// Splits a header's value, so that the names of cookies and the scheme of `authorization` stay readable.
+fn header_parts(name: &str, value: &[u8], mark: &mut impl FnMut(&[u8]) -> Json) -> Vec<Json> {
+    let (mut parts, is_cookie) = (Vec::new(), matches!(name, "cookie" | "set-cookie"));
+    for (number, piece) in value.split(|byte| is_cookie && *byte == b';').enumerate() {
+        let after = |separator: u8| {
+            piece
+                .iter()
+                .position(|byte| *byte == separator)
+                .map_or(0, |at| at + 1)
+        };
+        let (shown, hidden) = piece.split_at(match name {
+            "set-cookie" if number > 0 => piece.len(),
+            _ if is_cookie => after(b'='),
+            "authorization" | "proxy-authorization" => after(b' '),
+            _ => 0,
+        });
+        parts.extend((number > 0).then(|| ";".into()));
+        parts.push(json_of(shown));
+        parts.extend((!hidden.is_empty()).then(|| mark(hidden)));
+    }
+    parts
+}
+
+/// Finds the values of fields such as `password` in a JSON document, with and without escapes.
+fn json_fields(json: &Json, name: &str, values: &mut Vec<Vec<u8>>) {
+    match json {
+        Json::Object(fields) => fields
+            .iter()
+            .for_each(|(name, field)| json_fields(field, name, values)),
+        Json::Array(items) => items.iter().for_each(|item| json_fields(item, name, values)),
+        Json::String(text) if is_credential(name) => {
+            values.extend(["plain", "json"].map(|encoding| encoded(text.as_bytes(), encoding)))
+        }
+        _ => {}
+    }
+}
+
+/// Like [`json_fields`], for a query or a form.
+fn form_fields(text: &str, values: &mut Vec<Vec<u8>>) {
+    for field in text.split('&') {
+        if let Some((_, value)) = field
+            .split_once('=')
+            .filter(|(name, _)| !name.contains([' ', '\n', '<']) && is_credential(name))
+        {
+            values.push(value.into());
+            values.extend(
+                url::form_urlencoded::parse(field.as_bytes()).map(|(_, value)| value.as_bytes().to_vec()),
+            );
+        }
+    }
+}
+
+/// Adds the credentials in sealed form. They are left out if they exceed the size of a secret.
+pub(super) fn seal(recording: &mut Recording, credentials: &[Json], recipient: &Recipient) {
+    let list = Secret::new(json!(credentials).to_string().into_bytes()).ok();
+    let sealed = list.and_then(|list| recipient.seal(&context(&recording.id), &list).ok());
+    recording.credentials = sealed.map(|Sealed { key, text }| Credentials::Sealed { key, text });
+}
+
+/// An id is never the name of a secret, so a secret cannot be opened as if it were credentials.
+fn context(id: &str) -> Context<'_> {
+    Context { name: id, version: 0 }
+}
+
+/// Opens the credentials with one of `keys`. Returns `false` if they remain sealed.
+pub fn open(recording: &mut Recording, keys: &Keyring) -> bool {
+    let Some(Credentials::Sealed { key, text }) = recording.credentials.clone() else {
+        return true;
+    };
+    let opened = keys.open(&context(&recording.id), &Sealed { key, text }).ok();
+    let list = opened.and_then(|list| serde_json::from_slice(list.reveal()).ok());
+    list.map(|list| recording.credentials = Some(Credentials::Open(list)))
+        .is_some()
+}
+
+/// A made-up credential, which is as long as the real credential so that lengths in headers stay right.
+pub fn placeholder(position: usize, len: usize) -> Vec<u8> {
+    format!("x{position}x")
+        .bytes()
+        .cycle()
+        .take(len.min(PLACEHOLDER_LEN_MAX))
+        .collect()
+}
+
+/// The hidden values that a replay has used.
+#[derive(Default)]
+pub(super) struct Used {
+    pub(super) secrets: BTreeSet<String>,
+    pub(super) lacks_credentials: bool,
+}
+
+/// Puts the hidden values back. `secret` returns the value for a secret's name.
+pub(super) fn reveal(
+    invocation: &mut Invocation,
+    credentials: &[Json],
+    secret: impl Fn(&str) -> Vec<u8>,
+    used: &mut Used,
+) {
+    let mut value = |mark: &Json| {
+        if let Some(name) = mark[SECRET].as_str() {
+            used.secrets.insert(name.to_owned());
+            return encoded(&secret(name), mark["as"].as_str().unwrap_or_default());
+        }
+        let [position, len] =
+            [CREDENTIAL, "len"].map(|field| mark[field].as_u64().unwrap_or_default() as usize);
+        credentials.get(position).and_then(bytes_of).unwrap_or_else(|| {
+            used.lacks_credentials = true;
+            placeholder(position, len)
+        })
+    };
+    invocation.payloads().for_each(|json| fill(json, &mut value));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_and_credentials_are_hidden_in_every_form_and_can_be_put_back() {
+        let secret = "MARK \"1\"/\n";
+        let forms = ENCODINGS
+            .map(|encoding| json_of(&[&[0xff][..], &encoded(secret.as_bytes(), encoding), b"!"].concat()));
+        let headers = [
+            ["authorization", "Bearer MARK-2"],
+            ["cookie", "a=MARK; b=MARK-333"],
+            ["x-api-key", secret],
+        ];
+        let mut recording: Recording =
+            serde_json::from_value(json!({ "id": "1", "app": "a/b", "actors": {}, "invocations": [{
+                "input": {
+                    "name": HTTP,
+                    "args": { "uri": "/?page=1&access_token=MARK%2B44", "headers": headers },
+                    "sent": { "data": r#"{"user":{"Password":"MARK\"55"}}"# },
+                    "result": { "ok": { "headers": [["set-cookie", "id=MARK-6; Path=/"]] } },
+                },
+                "calls": [{ "args": ["session:MARK-333", "MARK+44", "MARK\"55"], "result": forms }],
+                "ending": { "cause": format!("panicked with {secret}") },
+            }]}))
+            .unwrap();
+        let original = json!(recording);
+        hide_secrets(
+            &mut recording,
+            &[("key".to_owned(), Secret::new(secret.into()).unwrap())],
+        );
+        let credentials = take_credentials(&mut recording);
+        let text = json!(recording).to_string();
+        assert!(
+            !text.contains("MARK") && text.contains("Bearer ") && text.contains("page=1"),
+            "{text}"
+        );
+        assert_eq!(text.matches(SECRET).count(), ENCODINGS.len() + 2);
+        assert!(!credentials.contains(&secret.into()));
+        reveal(
+            &mut recording.invocations[0],
+            &credentials,
+            |_| secret.into(),
+            &mut Used::default(),
+        );
+        assert_eq!(json!(recording), original);
+    }
+}

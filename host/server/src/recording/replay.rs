@@ -1,0 +1,261 @@
+//! Runs the invocations of a recording again.
+//!
+//! Each invocation runs alone, with links that lead nowhere and a tape that answers its calls. Callees run before their
+//! callers. If a callee's result has changed, its caller gets the new result, so a fix in a callee reaches the response.
+
+mod run;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, OnceLock};
+
+use serde::Serialize;
+use serde_json::json;
+use weft_compose::ActorRecord;
+use weft_http::HttpClient;
+use weft_observability::HostMetrics;
+use weft_runtime::admission::PoolSlots;
+use weft_runtime::artifact::Components;
+use weft_runtime::tape::Played;
+use weft_runtime::tape::format::{Call, Credentials, HTTP, Invocation, Recording, Setup};
+use weft_secrets::Secret;
+
+pub use self::run::Loaded;
+use super::hidden::{self, Used, secret_name};
+use super::verdict::{self, LACKS_CALLEE, Verdict};
+use crate::ingress::invoke::GuestTasks;
+use crate::secret::opened::{sources_in, sources_of_actor};
+
+/// The values of secrets, by their [names](secret_name).
+pub type Secrets = BTreeMap<String, Secret>;
+
+/// Replays recordings.
+pub struct Replayer {
+    /// The components that replays use.
+    pub components: Arc<Components>,
+    tasks: GuestTasks,
+    slots: PoolSlots,
+    /// A client and metrics that are never used, because no replay sends a request or is counted.
+    unused: OnceLock<(HttpClient, HostMetrics)>,
+}
+
+/// The result of replaying a recording. It contains the values of secrets and credentials.
+#[derive(Serialize)]
+pub struct Report {
+    /// The id of the recording.
+    pub id: String,
+    /// How the replay compares with the original.
+    pub verdict: Verdict,
+    /// The reason for the verdict.
+    pub reason: String,
+    /// Whether a replayed invocation has failed.
+    pub fails: bool,
+    /// The ways in which the replay was not exact.
+    pub notes: BTreeSet<String>,
+    /// The names of the secrets that the replay has used.
+    pub secrets: BTreeSet<String>,
+    /// Whether placeholders stood for the credentials of the request.
+    pub lacks_credentials: bool,
+    /// The invocations, in the order of the recording.
+    pub invocations: Vec<Replayed>,
+}
+
+/// One invocation of a [`Report`].
+#[derive(Serialize)]
+pub struct Replayed {
+    /// How its replay compares with its original.
+    pub verdict: Verdict,
+    /// The reason for the verdict.
+    pub reason: String,
+    /// The recorded invocation, with the new results of its callees.
+    pub original: Invocation,
+    /// Its replay, unless it could not be started.
+    pub replay: Option<Played>,
+}
+
+impl Replayed {
+    /// The replayed invocation, if it ran to its end.
+    pub fn ended(&self) -> Option<&Invocation> {
+        self.replay
+            .as_ref()
+            .filter(|played| played.stop.is_none())
+            .map(|played| &played.invocation)
+    }
+}
+
+/// The secrets that an actor can read, each with its name.
+pub fn secrets_of(actor: &ActorRecord) -> impl Iterator<Item = (String, weft_compose::SecretSource)> {
+    sources_of_actor(actor).map(|source| (secret_name(&actor.name.app_name(), &source), source))
+}
+
+fn value_of(secrets: &Secrets, name: &str) -> Vec<u8> {
+    let placeholder = || {
+        format!(
+            "placeholder-for-{}",
+            name.replace(|c: char| !c.is_ascii_alphanumeric(), "-")
+        )
+        .into_bytes()
+    };
+    secrets
+        .get(name)
+        .map_or_else(placeholder, |secret| secret.reveal().to_vec())
+}
+
+impl Replayer {
+    pub(crate) fn new(components: Arc<Components>, tasks: GuestTasks, slots: PoolSlots) -> Self {
+        Self {
+            components,
+            tasks,
+            slots,
+            unused: OnceLock::new(),
+        }
+    }
+
+    /// Replays `recording` with the settings in its `actors`, which the caller may have changed.
+    pub async fn replay(&self, mut recording: Recording, secrets: &Secrets, loaded: &mut Loaded) -> Report {
+        let (mut used, mut notes) = (Used::default(), BTreeSet::new());
+        let lacks_callee = verdict::lacks_callee(&recording);
+        let credentials = match recording.credentials {
+            Some(Credentials::Open(credentials)) => credentials,
+            _ => Vec::new(),
+        };
+        let (mut invocations, mut changed) = (Vec::<Replayed>::new(), HashMap::<String, Invocation>::new());
+        while let Some(mut original) = recording.invocations.pop() {
+            hidden::reveal(
+                &mut original,
+                &credentials,
+                |name| value_of(secrets, name),
+                &mut used,
+            );
+            for call in &mut original.calls {
+                if let Some(callee) = call.span.as_ref().and_then(|span| changed.remove(span)) {
+                    pass_on(callee, call);
+                }
+            }
+            let played = match (recording.actors.get(&original.actor), &original.incomplete) {
+                (_, Some(reason)) => Err(format!("the recording is incomplete: {reason}")),
+                (None, _) => Err("the actor no longer exists".to_owned()),
+                _ if original.ending.is_cancelled() && original.parent.is_some() => {
+                    notes.insert(format!(
+                        "a call of {} was not replayed, because its caller left before it had ended",
+                        name_of(&original)
+                    ));
+                    continue;
+                }
+                (Some(setup), None) => {
+                    let played = Box::pin(self.run(setup, &original, secrets, loaded)).await;
+                    played.inspect(|played| used.secrets.extend(secrets_read(setup, played)))
+                }
+            };
+            let (verdict, reason) = match &played {
+                Ok(played) => verdict::judge(&original, played),
+                Err(reason) => (Verdict::NotJudged, reason.clone()),
+            };
+            notes.extend(
+                played
+                    .iter()
+                    .flat_map(|played| &played.notes)
+                    .map(ToString::to_string),
+            );
+            let replayed = Replayed {
+                verdict,
+                reason,
+                original,
+                replay: played.ok(),
+            };
+            if let Some(ended) = replayed
+                .ended()
+                .filter(|ended| verdict::difference(&replayed.original, ended).is_some())
+            {
+                changed.extend(ended.parent.clone().map(|span| (span, ended.clone())));
+            }
+            invocations.push(replayed);
+        }
+        invocations.reverse();
+        let (mut verdict, mut reason) = overall(&invocations);
+        let lacking = match used.secrets.iter().find(|name| !secrets.contains_key(*name)) {
+            Some(name) => Some(format!(
+                "a placeholder stood for {name}, which may change the result"
+            )),
+            None if used.lacks_credentials => {
+                Some("placeholders stood for the sealed credentials, which may change the result".to_owned())
+            }
+            None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
+        };
+        if let Some(lacking) = lacking {
+            notes.insert(std::mem::replace(&mut reason, lacking));
+            verdict = Verdict::NotJudged;
+        }
+        let fails = invocations
+            .iter()
+            .filter_map(Replayed::ended)
+            .any(verdict::has_failed);
+        Report {
+            id: recording.id,
+            verdict,
+            reason,
+            fails,
+            notes,
+            secrets: used.secrets,
+            lacks_credentials: used.lacks_credentials,
+            invocations,
+        }
+    }
+}
+
+/// The name of an invocation's actor in its app.
+pub fn name_of(invocation: &Invocation) -> &str {
+    invocation.actor.split('@').next().unwrap_or_default()
+}
+
+/// The highest verdict of the invocations. A failure is explained by the callee in which it began, and anything else by the
+/// outermost caller.
+fn overall(invocations: &[Replayed]) -> (Verdict, String) {
+    let verdict = invocations
+        .iter()
+        .map(|one| one.verdict)
+        .max()
+        .unwrap_or(Verdict::NotJudged);
+    let mut candidates = invocations.iter().filter(|one| one.verdict == verdict);
+    let reason = match if verdict == Verdict::Broken {
+        candidates.next_back()
+    } else {
+        candidates.next()
+    } {
+        Some(one) if one.original.parent.is_some() => {
+            format!("in {}, {}", name_of(&one.original), one.reason)
+        }
+        Some(one) => one.reason.clone(),
+        None => "the recording is empty".to_owned(),
+    };
+    (verdict, reason)
+}
+
+/// The names of the secrets that a replayed guest may have seen.
+fn secrets_read(setup: &Setup, played: &Played) -> Vec<String> {
+    let is_set = |(key, _): &(&String, &String)| !setup.unset.contains(key);
+    let read = setup
+        .actor
+        .secrets
+        .iter()
+        .filter(is_set)
+        .filter(|(key, _)| played.secrets.contains(*key));
+    let in_env = sources_in(setup.actor.env.iter().filter(is_set).map(|(_, text)| text));
+    let sources = read.filter_map(|(_, source)| source.parse().ok()).chain(in_env);
+    sources
+        .map(|source| secret_name(&setup.actor.name.app_name(), &source))
+        .collect()
+}
+
+/// Makes the result of a replayed callee the result of its caller's `call`.
+fn pass_on(callee: Invocation, call: &mut Call) {
+    (call.result, call.received) = if verdict::has_returned(&callee) {
+        (callee.input.result, callee.input.received)
+    } else if call.name == HTTP {
+        (
+            json!({ "err": { "is": "InternalError", "message": callee.ending.outcome } }),
+            None,
+        )
+    } else {
+        (json!({ "err": callee.ending.outcome }), None)
+    };
+}

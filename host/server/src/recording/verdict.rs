@@ -1,0 +1,187 @@
+//! Compares a replay with its original. No reason in this module contains a payload, because rehearsals report reasons to
+//! clients that may not see payloads.
+
+use std::collections::HashSet;
+
+use serde::Serialize;
+use serde_json::Value as Json;
+use weft_compose::text::one_line;
+use weft_observability::Outcome;
+use weft_runtime::tape::Played;
+use weft_runtime::tape::format::{Call, HTTP, Invocation, Recording};
+
+use super::hidden::starred;
+
+pub(super) const LACKS_CALLEE: &str =
+    "only the result of a nested call was recorded, because its host did not answer or had no room";
+const LABEL_LEN_MAX: usize = 120;
+
+/// How a replay compares with its original. The verdict of a recording is the highest verdict of its invocations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// It has the same result, and makes the same writes.
+    Same,
+    /// It has another result, or makes other writes.
+    Differs,
+    /// The original failed, and the replay does not.
+    Fixed,
+    /// The original failed. The replay got past that point, and then needed something that was never recorded.
+    Continues,
+    /// The recording does not suffice for an answer.
+    NotJudged,
+    /// The original succeeded, and the replay fails.
+    Broken,
+}
+
+impl Verdict {
+    /// The name in JSON and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Same => "same",
+            Self::Differs => "differs",
+            Self::Fixed => "fixed",
+            Self::Continues => "continues",
+            Self::NotJudged => "not-judged",
+            Self::Broken => "broken",
+        }
+    }
+}
+
+/// The function of a call, or its HTTP method and path.
+pub fn label(call: &Call) -> String {
+    let text = |field: &str| starred(&call.args[field]).as_str().unwrap_or("?").to_owned();
+    let label = if call.name == HTTP {
+        let uri = text("uri").parse::<http::Uri>().unwrap_or_default();
+        format!("{} {}", text("method"), uri.path())
+    } else {
+        format!("{}.{}", text("interface"), text("function"))
+    };
+    one_line(&label, LABEL_LEN_MAX)
+}
+
+fn status(invocation: &Invocation) -> Option<u64> {
+    invocation.input.result["ok"]["status"]
+        .as_u64()
+        .filter(|_| invocation.input.name == HTTP)
+}
+
+/// Whether an invocation ran to its end.
+pub(super) fn has_returned(invocation: &Invocation) -> bool {
+    invocation.ending.outcome == Outcome::Ok.as_str()
+}
+
+/// The HTTP status of an invocation, `ok`, `error`, or how it failed.
+pub fn outcome(invocation: &Invocation) -> String {
+    match status(invocation) {
+        _ if !has_returned(invocation) => invocation.ending.outcome.to_string(),
+        Some(status) => format!("status {status}"),
+        None if invocation.ending.failed || invocation.ending.returned_error => "error".to_owned(),
+        None => "ok".to_owned(),
+    }
+}
+
+/// Whether an invocation has failed. An `err` of a nested call is a result like any other, which its caller may handle.
+pub fn has_failed(invocation: &Invocation) -> bool {
+    invocation.ending.failed || invocation.ending.returned_error && invocation.parent.is_none()
+}
+
+/// The calls within the app whose callees are not in the recording.
+pub(super) fn calls_without_callee(recording: &Recording) -> impl Iterator<Item = &Call> {
+    let known: HashSet<_> = recording
+        .invocations
+        .iter()
+        .flat_map(|invocation| &invocation.parent)
+        .collect();
+    let calls = recording
+        .invocations
+        .iter()
+        .flat_map(|invocation| &invocation.calls);
+    calls.filter(move |call| call.span.as_ref().is_some_and(|span| !known.contains(span)))
+}
+
+/// Whether a callee that has certainly run is missing.
+pub(super) fn lacks_callee(recording: &Recording) -> bool {
+    calls_without_callee(recording).any(|call| call.result.get("ok").is_some())
+}
+
+/// Names the first part of the result that differs.
+pub(super) fn difference(original: &Invocation, replayed: &Invocation) -> Option<String> {
+    let (before, now) = (&original.input, &replayed.input);
+    let headers = |call: &Call| {
+        let mut headers = call.result["ok"]["headers"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+        headers.sort_by_key(|header: &Json| header[0].to_string());
+        headers
+    };
+    let what = if outcome(original) != outcome(replayed) {
+        return Some(format!(
+            "it ends with {} instead of {}",
+            outcome(replayed),
+            outcome(original)
+        ));
+    } else if !has_returned(original) {
+        return None;
+    } else if before.name != HTTP {
+        (before.result != now.result).then_some("the result differs")?
+    } else if !before
+        .received
+        .clone()
+        .unwrap_or_default()
+        .agrees_with(&now.received.clone().unwrap_or_default())
+    {
+        "the body of the response differs"
+    } else {
+        (headers(before) != headers(now)).then_some("the headers of the response differ")?
+    };
+    Some(what.to_owned())
+}
+
+/// Judges the replay of one invocation, and gives the reason.
+pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String) {
+    let (replayed, had_failed) = (&played.invocation, has_failed(original));
+    if let Some(stop) = &played.stop {
+        let verdict = match &stop.asked {
+            _ if had_failed && stop.recorded.is_none() && played.omitted.is_empty() && stop.needs_more => {
+                Verdict::Continues
+            }
+            Some(asked) if asked.writes && !had_failed => Verdict::Differs,
+            _ => Verdict::NotJudged,
+        };
+        return (verdict, stop.reason.clone());
+    }
+    if !had_failed && played.has_stalled && replayed.ending.outcome == Outcome::Deadline.as_str() {
+        return (
+            Verdict::NotJudged,
+            "the code waits for a result that the original did not wait for".to_owned(),
+        );
+    }
+    let is_rejected =
+        |invocation| original.parent.is_none() && status(invocation).is_some_and(|status| status >= 400);
+    let omitted = || {
+        played
+            .omitted
+            .iter()
+            .find(|call| call.writes)
+            .map(|call| format!("it does not make the write `{}`", call.name))
+    };
+    match difference(original, replayed).or_else(omitted) {
+        None if had_failed => (
+            Verdict::Same,
+            format!("it fails like the original, with {}", outcome(original)),
+        ),
+        None => (
+            Verdict::Same,
+            "the result and the writes are the same as in the original".to_owned(),
+        ),
+        Some(reason) if had_failed && !has_failed(replayed) => (Verdict::Fixed, reason),
+        Some(reason)
+            if !had_failed && (has_failed(replayed) || is_rejected(replayed) && !is_rejected(original)) =>
+        {
+            (Verdict::Broken, reason)
+        }
+        Some(reason) => (Verdict::Differs, reason),
+    }
+}
