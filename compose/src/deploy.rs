@@ -378,6 +378,9 @@ fn plan_revision(
         description: manifest.description.clone(),
         reserve: manifest.reserve,
         record: manifest.record,
+        record_since: before
+            .and_then(|app| app.record.record_since.clone())
+            .or_else(|| manifest.record.map(|_| at.to_owned())),
         manifest: digest,
         by: by.to_owned(),
         at: at.to_owned(),

@@ -48,6 +48,9 @@ pub struct AppRecord {
     /// Which calls are recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<crate::recording::RecordPolicy>,
+    /// When the app first set `record`. It tells the app's recordings from those of a deleted app of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record_since: Option<String>,
     /// The sha256 of the manifest's canonical text, in hexadecimal digits.
     pub manifest: String,
     /// The user who deployed the app.

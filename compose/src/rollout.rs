@@ -372,9 +372,9 @@ pub struct RolloutRecord {
     /// The report of the rehearsal, line by line, once it has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rehearsal: Vec<String>,
-    /// Whether the rehearsal has found a call that succeeded before and fails now.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub breaks_calls: bool,
+    /// Why the rehearsal stops the rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal_failure: Option<String>,
     /// Identifies the manifest with its components.
     pub digest: String,
     /// The number of records that the manifest is stored in.

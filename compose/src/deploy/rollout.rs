@@ -182,7 +182,7 @@ pub fn begin(
         paused,
         reason: None,
         rehearsal: Vec::new(),
-        breaks_calls: false,
+        rehearsal_failure: None,
         digest,
         parts: parts.first().map_or(0, |part| part.parts),
         providers: providers.filter(is_new).collect(),

@@ -19,6 +19,8 @@ pub struct RecordingSummary {
     pub actor: String,
     /// Revision of the app.
     pub revision: u64,
+    /// When the app first set `record`. It tells the app from a deleted app of the same name.
+    pub record_since: Option<String>,
     /// The host that stores the recording.
     pub host: String,
     /// When the call began, in milliseconds since 1970.
@@ -175,6 +177,34 @@ impl Rehearsal {
         self
     }
 
+    /// Notes that the recordings of these hosts were not replayed.
+    #[must_use]
+    pub fn without(mut self, silent_hosts: &[String]) -> Self {
+        self.unanswered.extend(
+            silent_hosts
+                .iter()
+                .map(|host| format!("{host}: the host does not answer")),
+        );
+        self.unanswered.sort();
+        self.unanswered.dedup();
+        self
+    }
+
+    /// Why the new revision must not serve.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        if self.broken > 0 {
+            return Some(format!(
+                "the rehearsal found calls that succeeded before and are now {}",
+                self.lines().get(1)?
+            ));
+        }
+        (self.same == 0 && self.differs == 0 && !self.unanswered.is_empty()).then(|| {
+        "no call could be rehearsed, and a host that may have recordings does not answer: try again when that host is back or \
+        other hosts have recorded calls, or remove `rehearse` to deploy without this check".to_owned()
+    })
+    }
+
     /// Describes the result. The first line has the totals.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
@@ -189,9 +219,9 @@ impl Rehearsal {
             .into_iter()
             .fold(0, u64::saturating_add);
         let mut lines = vec![match total {
-            0 => "nothing was rehearsed, because no successful call has been recorded".to_owned(),
+            0 => "nothing was rehearsed, because no running host has recorded a successful call".to_owned(),
             _ => format!(
-                "rehearsed {total} recorded calls: {same} same, {differs} different, {broken} broken, {not_judged} not judged"
+                "rehearsed {total} of the recorded calls: {same} same, {differs} differs, {broken} broken, {not_judged} not-judged"
             ),
         }];
         let mut unlisted = total - same;
@@ -204,7 +234,7 @@ impl Rehearsal {
         } in &self.findings
         {
             lines.push(format!(
-                "{verdict}: {count} of `{call}`: {reason} (recording {id})"
+                "{verdict}: {count} × `{call}`: {reason} (recording {id})"
             ));
             unlisted = unlisted.saturating_sub(*count);
         }

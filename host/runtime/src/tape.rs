@@ -65,6 +65,8 @@ pub struct Recorder {
     pub setup: Setup,
     /// The secrets that its invocations may see, with their names.
     pub secrets: Arc<[(String, Secret)]>,
+    /// When its app first set `record`.
+    pub since: Option<String>,
     policy: RecordPolicy,
     sink: Arc<dyn Sink>,
     failures: Rate,
@@ -75,12 +77,14 @@ impl Recorder {
     pub fn new(
         setup: Setup,
         policy: RecordPolicy,
+        since: Option<String>,
         secrets: Arc<[(String, Secret)]>,
         sink: Arc<dyn Sink>,
     ) -> Self {
         Self {
             setup,
             secrets,
+            since,
             policy,
             sink,
             failures: Rate::default(),
@@ -314,6 +318,13 @@ impl Tape {
     /// Lets the remaining waits of a replay end in any order.
     pub(crate) fn abandon_order(&self) {
         self.player().inspect(|player| player.abandon_order());
+    }
+
+    /// Notes the length of a timer.
+    pub(crate) fn set_timer(&self, nanos: u64) {
+        self.log
+            .lock()
+            .add_timer(u32::try_from(nanos / 1_000_000).unwrap_or(u32::MAX));
     }
 
     /// Runs a timer of WASI 0.3. In a replay, it also waits until it is its turn.

@@ -296,6 +296,17 @@ impl Mesh {
         self.roster.losses.lock().hosts_before(is_drained)
     }
 
+    /// The names of the hosts that fell silent in the last hour.
+    pub(crate) fn silent_hosts(&self) -> Vec<String> {
+        self.roster
+            .losses
+            .lock()
+            .unreachable()
+            .into_iter()
+            .map(|(member, _)| member.host.name)
+            .collect()
+    }
+
     /// The hosts that fell silent in the last hour, each with the approximate time since then. Only a leader records hosts as
     /// gone, so the list is empty unless there is probably no leader.
     pub(crate) fn unrecorded_losses(&self) -> Vec<(Member, std::time::Duration)> {

@@ -400,6 +400,7 @@ impl Reconciler {
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
                 schedules: self.invoker.schedules.clone(),
                 push: self.invoker.push.clone(),
+                recordings: self.recordings.clone(),
                 state: self.state.clone(),
                 started: self.started,
             })),

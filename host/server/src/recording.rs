@@ -28,16 +28,20 @@ use weft_runtime::tape::format::Recording;
 use weft_runtime::tape::{Finished, Sink};
 use weft_secrets::{KeyFileError, Keyring, Recipient};
 
+pub(crate) use self::collect::is_outdated;
 use self::disk::Disk;
 use self::replay::Replayer;
 use crate::data::DataDir;
 use crate::desired::Desired;
+use crate::progress::Condition;
 use crate::secret::Vault;
 
 /// The most bytes of tapes that wait for the disk. The limit also applies to the tapes that are held for other hosts.
 const QUEUE_LEN_MAX: usize = 32 << 20;
 /// How long the tape of a call from another host is held. Its caller usually ends much earlier.
 const HOLD_MAX: Duration = Duration::from_mins(5);
+/// How long a failed write is a condition if no other write follows.
+const FAILURE_AGE_MAX: Duration = Duration::from_mins(10);
 
 /// The recordings of a host.
 pub(crate) struct Recordings {
@@ -52,6 +56,8 @@ pub(crate) struct Recordings {
     kept: Mutex<Queue>,
     held: Mutex<Queue>,
     has_kept: Notify,
+    /// The condition of the last write if it has failed, and the time of that write.
+    failure: Mutex<Option<(Condition, Instant)>>,
     counts: Mutex<BTreeMap<AppName, BTreeMap<&'static str, u64>>>,
 }
 
@@ -126,6 +132,7 @@ impl Recordings {
             kept: Mutex::default(),
             held: Mutex::default(),
             has_kept: Notify::new(),
+            failure: Mutex::default(),
             counts: Mutex::default(),
         })
     }
@@ -138,6 +145,26 @@ impl Recordings {
             .or_default()
             .entry(outcome)
             .or_default() += 1;
+    }
+
+    /// Notes whether the latest writes have failed.
+    fn note_writes(&self, error: Option<io::Error>) {
+        let since = self.condition().map(|known| known.since);
+        *self.failure.lock() = error.map(|error| {
+        let reason = format!("failed to store a recording ({error}): check the free space and the permissions of `recordings` in the data folder");
+        if since.is_none() { tracing::warn!("{reason}"); }
+        let since = since.unwrap_or_else(weft_runtime::clock::seconds_now);
+        (Condition { app: None, subject: "recordings".to_owned(), reason, since, attempts: None }, Instant::now())
+    });
+    }
+
+    /// Says that recordings are being lost.
+    pub(crate) fn condition(&self) -> Option<Condition> {
+        self.failure
+            .lock()
+            .clone()
+            .filter(|(_, at)| at.elapsed() < FAILURE_AGE_MAX)
+            .map(|(condition, _)| condition)
     }
 
     /// The key that credentials are sealed to. Blocks.

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { randomBytes, randomUUID } from "node:crypto";
+import { writeFileSync } from "node:fs";
 import { shop, threeHosts, until, WEFT, weft } from "./lattice.js";
 
 const CLIENTS = 8;
@@ -59,9 +60,10 @@ await buy();
 if (apps.includes("conduit")) {
   const { inProject, project } = await import("./web/project.js");
   inProject([WEFT, "build"]);
-  const route = "routes=[{ actor: api, path: /blog, stripPrefix: true }]";
-  const settings = [route, "record=100%", "actors.api.config.welcome-delay-seconds=0"];
-  await weft("deploy", `${project}/app.yaml`, ...settings.flatMap((setting) => ["--set", setting]));
+  const routes = [{ actor: "api", path: "/blog", stripPrefix: true }];
+  const actors = { api: { config: { "welcome-delay-seconds": 0 } } };
+  writeFileSync(`${project}/recorded.yaml`, JSON.stringify({ record: "100%", routes, actors }));
+  await weft("deploy", `${project}/app.yaml`, "--overlay", `${project}/recorded.yaml`);
   visits.push(blog);
 }
 await Promise.all(

@@ -24,6 +24,7 @@ wasip2::http::proxy::export!(Raffle);
 /// Tests make other builds by replacing these texts in the component's bytes.
 const BUILD: &str = "build:buggy";
 const KEY: &str = "entrants:1";
+const DRAW: &str = "/draw";
 
 struct Raffle;
 
@@ -43,7 +44,7 @@ fn answer(request: &IncomingRequest) -> Option<String> {
             .set(KEY, target.text("names")?.as_bytes())
             .ok()
             .map(|()| "entered".to_owned()),
-        "/draw" => {
+        path if path == black_box(DRAW) => {
             let names = String::from_utf8(bucket.get(KEY).ok()??).ok()?;
             let names: Vec<_> = names.split(',').collect();
             let ticket = get_random_u64() ^ u64::from(wall_clock::now().nanoseconds);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 use weft_servers::{Postgres, Redis, eventually, when};
 
 use crate::apps::link_options::Work;
@@ -14,7 +14,8 @@ use crate::support::guests::RAFFLE;
 use crate::support::terminal::Terminal;
 use crate::support::{AppFile, Weft, assert_has, command, empty, guest, request, send};
 
-/// The app `raffle`. Beside it are the builds `buggy.wasm`, `fixed.wasm`, and `moved.wasm`, which uses another key.
+/// The app `raffle`. Beside it are the builds `buggy.wasm`, `fixed.wasm`, `moved.wasm` with another key, and `gone.wasm`
+/// without `/draw`.
 pub(crate) fn raffle(build: &str, more: &str) -> AppFile {
     let app = AppFile::new(&format!(
         "
@@ -31,6 +32,7 @@ routes: [{{ actor: api }}]
         ("buggy", "build:buggy", "build:buggy"),
         ("fixed", "build:buggy", "build:fixed"),
         ("moved", "entrants:1", "entrants:2"),
+        ("gone", "/draw", "/gone"),
     ] {
         let mut bytes = fs::read(guest(RAFFLE)).unwrap();
         let at = bytes
@@ -164,7 +166,7 @@ async fn credentials_are_opened_only_for_a_replay_and_are_saved_only_on_request(
     );
     assert_has(
         &shell(&app, None, 3, "weft replay copy"),
-        "placeholders stood for the sealed credentials",
+        "the sealed credentials were replaced",
     );
     shell(
         &app,
@@ -231,6 +233,87 @@ async fn replay_stops_at_a_call_that_was_not_recorded_and_writes_nothing() {
         ),
         "\napi;",
     );
+}
+
+#[tokio::test]
+async fn dropped_call_differs_only_if_its_callee_wrote() {
+    let app = raffle("fixed", "record: 100%");
+    let host = Weft::app(&app, &[]);
+    host.get("/enter?names=Ada").await;
+    host.get("/draw").await;
+    let ids = recorded(&host, 2).await;
+    let [draw, enter] = [0, 1].map(|at| host.api(&format!("/v1/recording?id={}", ids[at])));
+    for (callee, code, verdict) in [
+        (&draw, 0, "same: "),
+        (&enter, 1, "differs: it does not make the write `a:b/c.d`"),
+    ] {
+        // The recording of an earlier build, which also called another actor.
+        let (mut file, mut callee) = (draw.clone(), callee["recordings"][0]["invocations"][0].clone());
+        let invocations = file["recordings"][0]["invocations"].as_array_mut().unwrap();
+        invocations[0]["calls"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({ "name": "call", "span": "1", "args": { "interface": "a:b/c", "function": "d" } }));
+        callee["parent"] = "1".into();
+        invocations.push(callee);
+        app.beside("earlier.json", file.to_string());
+        let shown = shell(&app, Some(&host), code, "weft replay earlier.json");
+        assert!(
+            shown.contains(verdict) && shown.matches("api: GET").count() == 1,
+            "{shown}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn result_that_depends_on_the_value_of_a_secret_is_not_judged_with_another_value() {
+    let app = raffle("buggy", "record: 100%");
+    let host = Weft::app(&app, &[]);
+    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+    fs::copy(guest("secret"), app.path().with_file_name("buggy.wasm")).unwrap();
+    run(
+        0,
+        "printf production-value | weft secret put raffle/key && weft deploy app.yaml --set actors.api.secrets.key=secret:key --set actors.api.links=null",
+    );
+    host.get("/key").await;
+    let id = &recorded(&host, 1).await[0];
+    for with in ["", "--with buggy.wasm"] {
+        run(0, &format!("KEY=production-value weft replay {id} {with}"));
+        assert_has(
+            &run(3, &format!("KEY=short weft replay {id} {with}")),
+            "do not reproduce the original",
+        );
+    }
+}
+
+#[tokio::test]
+async fn failed_write_is_a_condition_and_a_new_app_gets_no_recordings_of_its_namesake() {
+    let app = raffle("fixed", "record: 100%");
+    let host = Weft::app(&app, &[]);
+    let folder = host.data.path().join("recordings");
+    fs::write(&folder, "").unwrap();
+    assert_eq!(host.get("/enter?names=Ada").await.status, 200);
+    host.cli_until(&["get", "conditions"], "failed to store a recording")
+        .await;
+    fs::remove_file(&folder).unwrap();
+    host.get("/draw").await;
+    let old = recorded(&host, 1).await.remove(0);
+    assert_eq!(host.cli(&["get", "conditions"]).await, "");
+
+    let file = folder.join(format!("{old}.jsonl"));
+    let content = fs::read(&file).unwrap();
+    shell(
+        &app,
+        Some(&host),
+        0,
+        "weft delete app raffle && weft deploy app.yaml",
+    );
+    assert!(!file.exists());
+    // This is the folder of a host that has missed the deletion.
+    fs::write(file, content).unwrap();
+    let host = Weft::up(&[], &[], &[], host.stop());
+    host.get("/draw").await;
+    assert!(!recorded(&host, 1).await.contains(&old));
 }
 
 #[tokio::test]
@@ -337,10 +420,46 @@ schedules: [{{ actor: messenger, every: '0 0 29 2 *', call: GET /heard/scheduled
     for part in [
         "\"name\":\"message\"",
         "\"attempt\":1",
+        "\"timers_ms\":[5]",
         "/heard/scheduled",
         "called",
     ] {
         assert_has(&replays, part);
+    }
+}
+
+/// The fixture was recorded with the components of release 0.2.0, and with a build of `raffle`. It must never be regenerated.
+#[test]
+fn format_1_replays_however_its_file_was_saved_and_a_damaged_file_is_an_error() {
+    let (tests, app) = (
+        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests")),
+        AppFile::new(""),
+    );
+    for folder in ["released/fe629c92/components", "recordings/artifacts"] {
+        for file in fs::read_dir(tests.join(folder)).unwrap().map(Result::unwrap) {
+            app.beside(
+                &format!("artifacts/{}", file.file_name().display()),
+                fs::read(file.path()).unwrap(),
+            );
+        }
+    }
+    let text = fs::read_to_string(tests.join("recordings/format-1.jsonl")).unwrap();
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf_16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
+    for bytes in [text.as_bytes(), windows.as_bytes(), &utf_16] {
+        assert_eq!(
+            assert_all_same(&app.beside("saved.json", bytes)).len(),
+            text.lines().count()
+        );
+    }
+    for (damaged, message) in [
+        (&text[..100], "at line 1"),
+        ("", "it is empty"),
+        ("[]", "not a recording"),
+        (r#"{"version": 2}"#, "upgrade weft"),
+    ] {
+        app.beside("saved.json", damaged);
+        assert_has(&shell(&app, None, 3, "weft replay saved.json"), message);
     }
 }
 
@@ -370,6 +489,24 @@ fn replay_under_load(count: usize, apps: &str) {
         replays.len()
     );
     assert!(replays.len() >= count && invocations > replays.len());
+
+    // The new result of a callee on another host reaches the response.
+    let quote = replays
+        .iter()
+        .find(|replay| replay["invocations"][0]["original"]["input"]["args"]["uri"] == "/api/quotes")
+        .unwrap();
+    let file = folder
+        .path()
+        .join(format!("{}.recording.json", quote["id"].as_str().unwrap()));
+    let replay = format!(
+        "weft replay {} --with pricing={}",
+        file.display(),
+        guest("pricing-sale").display()
+    );
+    assert_has(
+        &shell(&AppFile::new(""), None, 1, &replay),
+        "differs: the body of the response differs",
+    );
 }
 
 #[test]

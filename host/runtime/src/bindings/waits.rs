@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use wasmtime::component::{Accessor, Linker, Resource, ResourceTable};
 use wasmtime_wasi::clocks::WasiClocksView as _;
+use wasmtime_wasi::p2::bindings::clocks::monotonic_clock;
 use wasmtime_wasi::p2::bindings::io::{poll, streams};
 use wasmtime_wasi::p2::{DynInputStream, DynPollable};
 use wasmtime_wasi::p3::bindings::clocks::monotonic_clock::Host as _;
@@ -17,6 +18,17 @@ type Pollable = Resource<DynPollable>;
 
 /// The versions in this module are the versions that wasmtime links.
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
+    let mut clock = linker.instance("wasi:clocks/monotonic-clock@0.2.12")?;
+    clock.func_wrap("subscribe-duration", |context, (nanos,)| {
+        subscribe(context, nanos)
+    })?;
+    clock.func_wrap(
+        "subscribe-instant",
+        |mut context: Context<'_>, (when,): (u64,)| {
+            let now = context.data_mut().clocks().now()?;
+            subscribe(context, when.saturating_sub(now))
+        },
+    )?;
     let mut polling = linker.instance("wasi:io/poll@0.2.12")?;
     polling.func_wrap_async("poll", |context, (all,)| Box::new(poll_list(context, all)))?;
     polling.func_wrap_async("[method]pollable.ready", |context, (one,)| {
@@ -40,11 +52,26 @@ pub(super) fn add_to_async_linker(linker: &mut Linker<InstanceState>) -> wasmtim
     })
 }
 
+fn subscribe(mut context: Context<'_>, nanos: u64) -> wasmtime::Result<(Pollable,)> {
+    context
+        .data()
+        .call()
+        .active_tape()
+        .inspect(|tape| tape.set_timer(nanos));
+    Ok((monotonic_clock::Host::subscribe_duration(
+        &mut context.data_mut().clocks(),
+        nanos,
+    )?,))
+}
+
 async fn wait_for(accessor: &Accessor<InstanceState>, nanos: u64) -> wasmtime::Result<()> {
     if nanos > 0 {
         let sleep = tokio::time::sleep(Duration::from_nanos(nanos));
         match accessor.with(|mut store| store.data_mut().call().active_tape().cloned()) {
-            Some(tape) => Box::pin(tape.timer(sleep)).await,
+            Some(tape) => {
+                tape.set_timer(nanos);
+                Box::pin(tape.timer(sleep)).await;
+            }
             None => sleep.await,
         }
     }

@@ -122,7 +122,6 @@ pub(super) fn play<E: Take + Send + 'static>(
             return player.stall().await;
         }
         player.stop(Stop {
-            needs_more: true,
             ..Stop::because(
                 "the code reads more of a body than the original did, and the rest was not recorded",
             )

@@ -41,6 +41,9 @@ pub struct Recording {
     /// The credentials that were removed from the invocations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
+    /// In a saved test of a failure, the outcome that a fix must have, such as `status 200`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<String>,
 }
 
 /// The credentials of a recording, which its values refer to by their positions.
@@ -110,6 +113,9 @@ pub struct Invocation {
     /// How its waits of WASI 0.2 ended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Wait>,
+    /// The lengths of the timers that it set, in milliseconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub timers_ms: Vec<u32>,
     /// The operations that an injected fault has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Fault>,
@@ -164,6 +170,16 @@ impl Call {
         [&mut self.args, &mut self.result]
             .into_iter()
             .chain(bodies.flat_map(|body| [&mut body.data, &mut body.end]))
+    }
+
+    /// Names the call in a message, without any payload.
+    pub fn title(&self) -> String {
+        let text = |field: &str| self.args[field].as_str().unwrap_or("?");
+        match self.name.as_str() {
+            HTTP => format!("HTTP {}", text("method")),
+            FUNCTION => format!("{}.{}", text("interface"), text("function")),
+            name => name.to_owned(),
+        }
     }
 
     /// The part of its name that says which kind of store or callee it concerns.

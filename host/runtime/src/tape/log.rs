@@ -36,6 +36,7 @@ pub struct Log {
     steps: u32,
     clocks: [Vec<u64>; 2],
     waits: Vec<Wait>,
+    timers_ms: Vec<u32>,
     faults: Vec<Fault>,
     incomplete: Option<&'static str>,
     nested_len: usize,
@@ -191,6 +192,12 @@ impl Log {
         }
     }
 
+    pub(super) fn add_timer(&mut self, millis: u32) {
+        if millis > 0 && self.out.admit(size_of::<u32>()) {
+            self.timers_ms.push(millis);
+        }
+    }
+
     pub(super) fn add_wait(&mut self, wait: Wait) {
         let ready_len = if let Wait::Poll(_, ready) = &wait {
             size_of_val(ready.as_slice())
@@ -267,6 +274,7 @@ impl Log {
             // Another build may use random numbers although this build did not.
             seed: self.seed.clone().unwrap_or_else(super::context::new_seed),
             waits: self.waits.clone(),
+            timers_ms: self.timers_ms.clone(),
             faults: self.faults.clone(),
             incomplete: self.incomplete.or(self.out.overflow).map(str::to_owned),
         }

@@ -35,9 +35,6 @@ pub struct Stop {
     pub asked: Option<Call>,
     /// The call that the recording has at this point.
     pub recorded: Option<Call>,
-    /// Whether the code needs an input that the original did not ask for.
-    #[serde(skip)]
-    pub needs_more: bool,
 }
 
 impl Stop {
@@ -47,27 +44,25 @@ impl Stop {
             reason: reason.to_owned(),
             asked: None,
             recorded: None,
-            needs_more: false,
         }
     }
 
     pub(super) fn at(asked: Call, recorded: Option<&Call>) -> Self {
         let what = if asked.writes { "write" } else { "call" };
         let reason = match recorded {
-            Some(recorded) if recorded.name == asked.name => format!(
+            Some(recorded) if recorded.title() == asked.title() => format!(
                 "the {what} `{}` has other arguments than in the recording",
-                asked.name
+                asked.title()
             ),
             _ => format!(
                 "the recording does not have the {what} `{}` at this point",
-                asked.name
+                asked.title()
             ),
         };
         Self {
             reason,
             asked: Some(asked),
             recorded: recorded.cloned(),
-            needs_more: true,
         }
     }
 }
@@ -167,10 +162,18 @@ impl Player {
         let is_same = |at: &usize| calls[*at].name == asked.name && calls[*at].args == asked.args;
         let is_of_family = |at: &usize| calls[*at].family() == asked.family();
         let mut family = state.open.iter().copied().filter(is_of_family);
+        // Calls that ran at the same time have no order.
+        let precedes = |at: usize, later: usize| at < later && calls[at].ended <= calls[later].began;
+        let is_behind_write = |found: usize| {
+            family
+                .clone()
+                .take_while(|at| *at < found)
+                .any(|at| calls[at].writes && precedes(at, found))
+        };
         let Some(found) = family
             .clone()
-            .find(|at| is_same(at) || calls[*at].writes)
-            .filter(is_same)
+            .find(is_same)
+            .filter(|found| !is_behind_write(*found))
         else {
             let next = family
                 .next()
@@ -181,7 +184,10 @@ impl Player {
             }
             return None;
         };
-        let skipped: Vec<_> = family.take_while(|at| asked.writes && *at < found).collect();
+        let skipped: Vec<_> = family
+            .take_while(|at| asked.writes && *at < found)
+            .filter(|at| precedes(*at, found))
+            .collect();
         for at in skipped {
             state.open.remove(&at);
             state.played.omitted.push(calls[at].clone());
@@ -329,6 +335,35 @@ mod tests {
             writes: name.ends_with("set"),
             args: key.into(),
             ..Call::default()
+        }
+    }
+
+    #[test]
+    fn writes_that_ran_at_the_same_time_can_swap() {
+        for (first_ended, found) in [(2, None), (4, Some(1))] {
+            let calls = vec![
+                Call {
+                    began: 1,
+                    ended: first_ended,
+                    ..call("kv.set:a")
+                },
+                Call {
+                    began: 3,
+                    ended: 5,
+                    ..call("kv.set:b")
+                },
+            ];
+            let player = Player::new(
+                Invocation {
+                    calls,
+                    ..Invocation::default()
+                },
+                false,
+                CancellationToken::new(),
+                oneshot::channel().0,
+            );
+            assert_eq!(player.find(Some(call("kv.set:b"))), found);
+            assert_eq!(player.find(Some(call("kv.set:a"))), Some(0));
         }
     }
 

@@ -26,6 +26,8 @@ use super::rights::{Rights, report};
 use super::scope::{Scope, denied};
 use super::traces::IdPattern;
 use super::{Admin, archive, changes, other_hosts, with_query};
+use crate::mesh::KNOWS_RECORDING;
+use crate::recording::is_outdated;
 
 const LISTED_MAX: usize = 5_000;
 /// The limits on the recordings of one request that are read together.
@@ -35,6 +37,15 @@ const READ_WAIT: Duration = Duration::from_secs(10);
 
 fn unavailable(detail: String) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
+}
+
+fn silent_hosts(admin: &Admin) -> Vec<String> {
+    admin
+        .status
+        .mesh
+        .as_ref()
+        .map(|mesh| mesh.silent_hosts())
+        .unwrap_or_default()
 }
 
 pub(super) async fn list(
@@ -59,6 +70,7 @@ async fn find(
         .map(|name| scope.complete("app", name, admin.progress(scope).desired.apps.keys()))
         .transpose()?;
     let pattern = query.id.as_deref().map(IdPattern::parse).transpose()?;
+    let desired = admin.services.deployer.progress().desired;
     let number = |id: &str| u128::from_str_radix(id, 16).unwrap_or_default();
     let recordings = admin.services.recordings.disk.list(limit, |summary| {
         scope.can_see_actor(Some(&summary.actor))
@@ -66,6 +78,7 @@ async fn find(
             && pattern
                 .is_none_or(|id| id.matches(InvocationId(number(&summary.id)), number(&summary.trace_id)))
             && (summary.failed || !query.failed)
+            && !is_outdated(summary, &desired)
     });
     let mut found = Recordings {
         recordings,
@@ -81,7 +94,16 @@ async fn find(
             .recordings
             .sort_by_key(|summary| std::cmp::Reverse(summary.at_ms));
         found.recordings.truncate(limit);
-        found.unanswered = unanswered;
+        let is_older = |host: &String| {
+            admin
+                .status
+                .mesh
+                .as_ref()
+                .zip(host.parse().ok())
+                .is_some_and(|(mesh, host)| mesh.is_older(&host, KNOWS_RECORDING))
+        };
+        let unanswered = BTreeSet::from_iter(unanswered.into_iter().chain(silent_hosts(admin)));
+        found.unanswered = unanswered.into_iter().filter(|host| !is_older(host)).collect();
     }
     Ok(found)
 }
@@ -301,7 +323,12 @@ pub(super) async fn rehearse(
         join_all(asked).await
     };
     let (own, others) = tokio::join!(rehearse_here(&admin, manifest), others);
-    Ok(Json(others.into_iter().fold(own?, Rehearsal::merged)))
+    Ok(Json(
+        others
+            .into_iter()
+            .fold(own?, Rehearsal::merged)
+            .without(&silent_hosts(&admin)),
+    ))
 }
 
 async fn parsed(text: String) -> Result<Manifest, Problem> {

@@ -78,6 +78,11 @@ impl Leader {
                 let next = decide(
                     record,
                     &rollout.hosts,
+                    &self
+                        .mesh
+                        .as_ref()
+                        .map(|mesh| mesh.silent_hosts())
+                        .unwrap_or_default(),
                     evidence.add(&rollout.hosts),
                     since.elapsed(),
                 );
@@ -249,6 +254,7 @@ impl Leader {
 fn decide(
     record: &RolloutRecord,
     hosts: &[RolloutHost],
+    silent_hosts: &[String],
     [counts, baseline]: [Counts; 2],
     elapsed: Duration,
 ) -> Option<(Transition, String)> {
@@ -260,21 +266,19 @@ fn decide(
     {
         return fail(reason);
     }
-    if record.breaks_calls {
-        let first = record.rehearsal.get(1).map_or("", String::as_str);
-        return fail(format!(
-            "the rehearsal found calls that succeeded before and are now {first}"
-        ));
+    if let Some(reason) = &record.rehearsal_failure {
+        return fail(reason.clone());
     }
     if record.awaits_rehearsal() && hosts.iter().all(|host| host.obstacle().is_none()) {
         // The report is stored before the rollout continues or ends, so that it outlasts the rollout.
         let all = hosts
             .iter()
             .filter_map(|host| host.rehearsal.clone())
-            .fold(Rehearsal::default(), Rehearsal::merged);
+            .fold(Rehearsal::default(), Rehearsal::merged)
+            .without(silent_hosts);
         let next = RolloutRecord {
             rehearsal: all.lines(),
-            breaks_calls: all.broken > 0,
+            rehearsal_failure: all.failure(),
             ..record.clone()
         };
         let why = next.rehearsal[0].clone();
@@ -348,7 +352,7 @@ mod tests {
                 paused,
                 reason: None,
                 rehearsal: Vec::new(),
-                breaks_calls: false,
+                rehearsal_failure: None,
                 digest: String::new(),
                 parts: 1,
                 providers: Vec::new(),
@@ -356,7 +360,7 @@ mod tests {
                 at: String::new(),
             };
             let hosts = [RolloutHost::default(), other.clone()];
-            decide(&record, &hosts, Evidence::default().add(&hosts), elapsed)
+            decide(&record, &hosts, &[], Evidence::default().add(&hosts), elapsed)
                 .map(|(transition, _)| transition)
         };
         let good = RolloutHost {

@@ -15,6 +15,7 @@ use crate::command::ProviderProcesses;
 use crate::ingress::push::hub::Hub;
 use crate::mesh::{Mesh, seconds_now};
 use crate::progress::{Condition, ConditionSource, Progress};
+use crate::recording::Recordings;
 use crate::schedule_state::ScheduleState;
 
 /// The parts of a host whose faults are conditions.
@@ -23,6 +24,7 @@ pub(super) struct LiveConditions {
     pub(super) mesh: Option<Weak<Mesh>>,
     pub(super) schedules: Arc<ScheduleState>,
     pub(super) push: Arc<Hub>,
+    pub(super) recordings: Arc<Recordings>,
     pub(super) state: Arc<ArcSwap<Snapshot>>,
     /// When this host started, in seconds since 1970.
     pub(super) started: u64,
@@ -32,7 +34,7 @@ impl ConditionSource for LiveConditions {
     /// Reports lattice faults, unplaced and pending actors, failing backups, exceeded quotas, stopped provider
     /// processes, unreachable homes, and unresponsive providers with each link to them.
     fn current(&self, progress: &Progress) -> Vec<Condition> {
-        let mut conditions = Vec::new();
+        let mut conditions = Vec::from_iter(self.recordings.condition());
         let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
         let last_error = mesh.as_ref().and_then(|mesh| mesh.last_error());
         conditions.extend(last_error.map(|(reason, since)| Condition {

@@ -104,6 +104,10 @@ impl<'a> Recorders<'a> {
         state.links.record(Recorder::new(
             setup,
             *policy,
+            self.desired
+                .apps
+                .get(&record.name.app_name())
+                .and_then(|app| app.record_since.clone()),
             secrets,
             self.reconciler.recordings.clone(),
         ));

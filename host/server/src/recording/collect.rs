@@ -54,7 +54,9 @@ impl Recordings {
                 swept = Instant::now();
                 self.held.lock().trim();
                 let this = self.clone();
-                let _ = spawn_blocking(move || this.disk.sweep(|_| false)).await;
+                let desired = progress.borrow().desired.clone();
+                let _ =
+                    spawn_blocking(move || this.disk.sweep(|summary| is_outdated(summary, &desired))).await;
             }
         }
     }
@@ -72,7 +74,7 @@ impl Recordings {
                 .lock()
                 .retain(|app, _| !deleted.contains(app.as_str()));
             let this = self.clone();
-            let _ = spawn_blocking(move || this.disk.sweep(|app| deleted.contains(app))).await;
+            let _ = spawn_blocking(move || this.disk.sweep(|summary| deleted.contains(&summary.app))).await;
         }
     }
 
@@ -80,7 +82,12 @@ impl Recordings {
         let converted =
             spawn_blocking(|| Vec::from_iter(batch.into_iter().map(|tape| (recording_of(&tape), tape))));
         let mut batch = converted.await.unwrap_or_default();
-        batch.retain(|(recording, _)| desired.apps.contains_key(&recording.app));
+        batch.retain(|(recording, tape)| {
+            desired
+                .apps
+                .get(&recording.app)
+                .is_some_and(|app| tape.recorder.since.is_none() || tape.recorder.since == app.record_since)
+        });
         let lacking = || {
             batch
                 .iter()
@@ -128,9 +135,8 @@ impl Recordings {
                     .map_err(|error| last_error = Some(error));
                 this.count(&recording.app, stored.unwrap_or("failed"));
             }
-            if let Some(error) = last_error {
-                tracing::warn!(%error, "failed to store a recording: check the free space and the permissions of the data folder");
-            }
+            // One app's oversized recording is not a problem of the host.
+            this.note_writes(last_error.filter(|error| error.kind() != io::ErrorKind::FileTooLarge));
         };
         let _ = spawn_blocking(store).await;
     }
@@ -160,6 +166,7 @@ impl Recordings {
             app: recording.app.to_string(),
             actor: setup.actor.name.to_string(),
             revision: setup.revision,
+            record_since: tape.recorder.since.clone(),
             host: self.host.clone(),
             at_ms: first.at_ms,
             call: verdict::label(&first.input),
@@ -200,6 +207,16 @@ impl Recordings {
             recordings: recordings.collect(),
         }
     }
+}
+
+/// Whether a recording belongs to a deleted app whose name another app has taken while this host was away.
+pub(crate) fn is_outdated(summary: &RecordingSummary, desired: &Desired) -> bool {
+    let app = summary
+        .app
+        .parse()
+        .ok()
+        .and_then(|app: AppName| desired.apps.get(&app));
+    summary.record_since.is_some() && app.is_some_and(|app| app.record_since != summary.record_since)
 }
 
 /// The other hosts that may run an actor of `apps`.
@@ -249,6 +266,7 @@ fn recording_of(tape: &Finished) -> Recording {
         actors,
         invocations,
         credentials: None,
+        expected: None,
     }
 }
 

@@ -122,14 +122,14 @@ impl Disk {
         self.delete(shelves, evicted);
     }
 
-    /// Deletes the expired recordings, and all recordings of the apps for which `is_deleted` is true. Blocks.
-    pub(super) fn sweep(&self, is_deleted: impl Fn(&str) -> bool) {
+    /// Deletes the expired recordings, and all recordings for which `is_deleted` is true. Blocks.
+    pub(super) fn sweep(&self, is_deleted: impl Fn(&RecordingSummary) -> bool) {
         let (mut shelves, mut evicted) = (self.shelves.lock(), Vec::new());
-        shelves.retain(|(app, _), shelf| {
+        shelves.retain(|_, shelf| {
             let (gone, kept): (VecDeque<_>, _) = shelf
                 .summaries
                 .drain(..)
-                .partition(|summary| is_deleted(app) || is_expired(summary));
+                .partition(|summary| is_deleted(summary) || is_expired(summary));
             shelf.bytes -= gone.iter().map(|summary| summary.bytes).sum::<u64>();
             shelf.summaries = kept;
             evicted.extend(gone);
@@ -231,7 +231,7 @@ mod tests {
 
         let disk = Disk::new(folder.path().to_owned());
         disk.load();
-        disk.sweep(|app| app == "a/gone");
+        disk.sweep(|summary| summary.app == "a/gone");
         for (id, exists) in [
             ("failure", true),
             ("1", true),

@@ -4,6 +4,8 @@
 //! `{"$secret": NAME, "as": ENCODING}` or `{"$credential": POSITION, "len": BYTES}`. A client cannot forge a mark, because
 //! its data only ever becomes strings. Secrets are hidden first, so they are never among the sealed credentials.
 
+mod fields;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -20,7 +22,15 @@ const PARTS: &str = "$parts";
 const SECRET: &str = "$secret";
 const CREDENTIAL: &str = "$credential";
 /// The forms in which a guest usually passes a value on.
-const ENCODINGS: [&str; 4] = ["plain", "json", "url", "base64"];
+const ENCODINGS: [&str; 7] = [
+    "plain",
+    "json",
+    "json-ascii",
+    "json-html",
+    "url",
+    "url-path",
+    "base64",
+];
 /// A shorter credential is hidden only in its header, because it would match unrelated text.
 const SEARCHED_LEN_MIN: usize = 6;
 /// The most credentials that the whole recording is searched for.
@@ -34,10 +44,23 @@ pub fn secret_name(app: &AppName, source: &SecretSource) -> String {
 
 fn encoded(value: &[u8], encoding: &str) -> Vec<u8> {
     match (encoding, str::from_utf8(value)) {
-        ("json", Ok(text)) => {
+        ("json" | "json-ascii" | "json-html", Ok(text)) => {
+            // By default, Python escapes everything beyond ASCII, and Go escapes the special characters of HTML.
+            let escaped = |c: char| match encoding {
+                "json-ascii" if !c.is_ascii() => c
+                    .encode_utf16(&mut [0; 2])
+                    .iter()
+                    .map(|unit| format!("\\u{unit:04x}"))
+                    .collect(),
+                "json-html" if "<>&".contains(c) => format!("\\u{:04x}", u32::from(c)),
+                _ => c.to_string(),
+            };
             let quoted = Json::from(text).to_string();
-            quoted.as_bytes()[1..quoted.len() - 1].to_vec()
+            String::from_iter(quoted[1..quoted.len() - 1].chars().map(escaped)).into_bytes()
         }
+        ("url-path", _) => String::from_iter(url::form_urlencoded::byte_serialize(value))
+            .replace('+', "%20")
+            .into_bytes(),
         ("url", _) => url::form_urlencoded::byte_serialize(value)
             .collect::<String>()
             .into_bytes(),
@@ -212,6 +235,8 @@ pub fn find_credentials(call: &mut Call, found: &mut Vec<Json>) {
             });
         credential_mark(position, value)
     };
+    let mut values = Vec::new();
+    let plain = |json: &Json| bytes_of(&starred(json)).unwrap_or_default();
     let lists = [
         call.args.get_mut("headers"),
         call.result.pointer_mut("/ok/headers"),
@@ -223,6 +248,7 @@ pub fn find_credentials(call: &mut Call, found: &mut Vec<Json>) {
         .flatten()
     {
         let name = starred(&header[0]).as_str().unwrap_or_default().to_owned();
+        fields::in_url(&plain(&header[1]), &mut values);
         if let Some(value) = header
             .get_mut(1)
             .filter(|value| is_credential(&name) && !name.starts_with("access-control-") && **value != "***")
@@ -230,24 +256,9 @@ pub fn find_credentials(call: &mut Call, found: &mut Vec<Json>) {
             split_leaves(value, &mut |bytes| header_parts(&name, bytes, &mut add));
         }
     }
-    let uri = starred(&call.args["uri"]);
-    let query = uri
-        .as_str()
-        .and_then(|uri| uri.split_once('?'))
-        .unwrap_or_default()
-        .1;
-    let bodies: Vec<_> = call
-        .sent
-        .iter()
-        .chain(&call.received)
-        .map(|body| starred(&body.data))
-        .collect();
-    let mut values = Vec::new();
-    for text in bodies.iter().filter_map(Json::as_str).chain([query]) {
-        match serde_json::from_str(text) {
-            Ok(document) => json_fields(&document, "", &mut values),
-            Err(_) => form_fields(text, &mut values),
-        }
+    fields::in_url(&plain(&call.args["uri"]), &mut values);
+    for body in call.sent.iter().chain(&call.received) {
+        fields::in_body(&plain(&body.data), &mut values);
     }
     for value in values
         .iter()
@@ -279,35 +290,6 @@ fn header_parts(name: &str, value: &[u8], mark: &mut impl FnMut(&[u8]) -> Json) 
         parts.extend((!hidden.is_empty()).then(|| mark(hidden)));
     }
     parts
-}
-
-/// Finds the values of fields such as `password` in a JSON document, with and without escapes.
-fn json_fields(json: &Json, name: &str, values: &mut Vec<Vec<u8>>) {
-    match json {
-        Json::Object(fields) => fields
-            .iter()
-            .for_each(|(name, field)| json_fields(field, name, values)),
-        Json::Array(items) => items.iter().for_each(|item| json_fields(item, name, values)),
-        Json::String(text) if is_credential(name) => {
-            values.extend(["plain", "json"].map(|encoding| encoded(text.as_bytes(), encoding)))
-        }
-        _ => {}
-    }
-}
-
-/// Like [`json_fields`], for a query or a form.
-fn form_fields(text: &str, values: &mut Vec<Vec<u8>>) {
-    for field in text.split('&') {
-        if let Some((_, value)) = field
-            .split_once('=')
-            .filter(|(name, _)| !name.contains([' ', '\n', '<']) && is_credential(name))
-        {
-            values.push(value.into());
-            values.extend(
-                url::form_urlencoded::parse(field.as_bytes()).map(|(_, value)| value.as_bytes().to_vec()),
-            );
-        }
-    }
 }
 
 /// Adds the credentials in sealed form. They are left out if they exceed the size of a secret.
@@ -377,13 +359,14 @@ mod tests {
 
     #[test]
     fn secrets_and_credentials_are_hidden_in_every_form_and_can_be_put_back() {
-        let secret = "MARK \"1\"/\n";
+        let secret = "MARK \"1\"/é&\n";
         let forms = ENCODINGS
             .map(|encoding| json_of(&[&[0xff][..], &encoded(secret.as_bytes(), encoding), b"!"].concat()));
         let headers = [
             ["authorization", "Bearer MARK-2"],
             ["cookie", "a=MARK; b=MARK-333"],
             ["x-api-key", secret],
+            ["referer", "https://example.com/?token=MARK-7777#top"],
         ];
         let mut recording: Recording =
             serde_json::from_value(json!({ "id": "1", "app": "a/b", "actors": {}, "invocations": [{

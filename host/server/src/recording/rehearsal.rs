@@ -1,6 +1,6 @@
 //! Replays this host's recordings of successful calls on a revision that gets no calls yet.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use weft_api::{RecordingSummary, Rehearsal, RehearsalFinding};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::text::one_line;
-use weft_compose::{ActorName, ActorRecord, LinkRecord};
+use weft_compose::{ActorName, ActorRecord, LinkRecord, RouteRecord};
 use weft_observability::step;
 use weft_observability::trace::step::fail;
 use weft_runtime::tape::format::Recording;
@@ -75,6 +75,18 @@ impl Recordings {
             .chain(canary.actors.values())
             .flat_map(|(record, _)| secrets_of(record))
             .collect();
+        let is_kept = |route: &RouteRecord| {
+            canary
+                .manifest
+                .triggers
+                .iter()
+                .any(|trigger| trigger.trigger.as_route() == Some(route))
+        };
+        let routes = desired.triggers.values().filter_map(|trigger| trigger.as_route());
+        let rerouted: HashSet<_> = routes
+            .filter(|route| route.app == *app && !is_kept(route))
+            .filter_map(|route| Some(route.actor.as_ref()?.to_string()))
+            .collect();
         let (vault, own_app) = (self.vault.clone(), app.clone());
         let secrets = tokio::task::spawn_blocking(move || {
             let read = |source| match name_of(&own_app, &source) {
@@ -101,6 +113,14 @@ impl Recordings {
                     format!("the rehearsal reached its limit of {} s", TIME_MAX.as_secs()),
                 )
             });
+            let (verdict, reason) = if verdict == Verdict::Same
+                && call.contains(" /")
+                && rerouted.contains(&summary.actor)
+            {
+                (Verdict::NotJudged, "the actor's result is the same, but one of its routes has changed, and routes are not rehearsed".to_owned())
+            } else {
+                (verdict, reason)
+            };
             self.count(app, verdict.as_str());
             let finding = RehearsalFinding {
                 verdict: verdict.as_str().to_owned(),
@@ -183,9 +203,8 @@ fn with_actors(mut recording: Recording, actors: &Actors) -> Recording {
 /// Orders recordings so that each endpoint gets a turn before any endpoint gets another. Returns each with its endpoint, in
 /// which `*` stands for the segments of a path that look like ids.
 fn varied(newest_first: Vec<RecordingSummary>) -> Vec<(String, RecordingSummary)> {
-    let is_id = |part: &str| {
-        part.contains(|c: char| c.is_ascii_digit()) && !(part.len() <= 3 && part.starts_with('v'))
-    };
+    let is_id =
+        |part: &str| part.parse::<u8>().is_ok() || part.chars().filter(char::is_ascii_digit).count() >= 3;
     let mut turns = HashMap::<String, usize>::new();
     let mut all = Vec::from_iter(newest_first.into_iter().map(|summary| {
         let parts = summary.call.split('/').map(|part| {
@@ -196,8 +215,13 @@ fn varied(newest_first: Vec<RecordingSummary>) -> Vec<(String, RecordingSummary)
             }
         });
         let endpoint = Vec::from_iter(parts).join("/");
+        // The rejected requests of a scanner have many paths, so they share their turns.
         let turn = *turns
-            .entry(endpoint.clone())
+            .entry(if summary.outcome.starts_with("status 4") {
+                summary.outcome.clone()
+            } else {
+                endpoint.clone()
+            })
             .and_modify(|turn| *turn += 1)
             .or_default();
         (turn, endpoint, summary)

@@ -5,7 +5,7 @@
 
 mod run;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use serde::Serialize;
@@ -16,7 +16,7 @@ use weft_observability::HostMetrics;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
 use weft_runtime::tape::Played;
-use weft_runtime::tape::format::{Call, Credentials, HTTP, Invocation, Recording, Setup};
+use weft_runtime::tape::format::{Call, Credentials, FUNCTION, HTTP, Invocation, Recording, Setup};
 use weft_secrets::Secret;
 
 pub use self::run::Loaded;
@@ -53,8 +53,8 @@ pub struct Report {
     pub notes: BTreeSet<String>,
     /// The names of the secrets that the replay has used.
     pub secrets: BTreeSet<String>,
-    /// Whether placeholders stood for the credentials of the request.
-    pub lacks_credentials: bool,
+    /// Whether a secret or a credential was replaced with a placeholder.
+    pub has_placeholders: bool,
     /// The invocations, in the order of the recording.
     pub invocations: Vec<Replayed>,
 }
@@ -114,6 +114,7 @@ impl Replayer {
     pub async fn replay(&self, mut recording: Recording, secrets: &Secrets, loaded: &mut Loaded) -> Report {
         let (mut used, mut notes) = (Used::default(), BTreeSet::new());
         let lacks_callee = verdict::lacks_callee(&recording);
+        let reading = spans_that_only_read(&recording);
         let credentials = match recording.credentials {
             Some(Credentials::Open(credentials)) => credentials,
             _ => Vec::new(),
@@ -131,7 +132,7 @@ impl Replayer {
                     pass_on(callee, call);
                 }
             }
-            let played = match (recording.actors.get(&original.actor), &original.incomplete) {
+            let mut played = match (recording.actors.get(&original.actor), &original.incomplete) {
                 (_, Some(reason)) => Err(format!("the recording is incomplete: {reason}")),
                 (None, _) => Err("the actor no longer exists".to_owned()),
                 _ if original.ending.is_cancelled() && original.parent.is_some() => {
@@ -146,6 +147,9 @@ impl Replayer {
                     played.inspect(|played| used.secrets.extend(secrets_read(setup, played)))
                 }
             };
+            for call in played.iter_mut().flat_map(|played| &mut played.omitted) {
+                call.writes = may_write(call, &reading);
+            }
             let (verdict, reason) = match &played {
                 Ok(played) => verdict::judge(&original, played),
                 Err(reason) => (Verdict::NotJudged, reason.clone()),
@@ -171,19 +175,38 @@ impl Replayer {
             invocations.push(replayed);
         }
         invocations.reverse();
+        remove_uncalled(&mut invocations);
         let (mut verdict, mut reason) = overall(&invocations);
+        let fix = invocations
+            .first()
+            .and_then(Replayed::ended)
+            .filter(|_| verdict == Verdict::Fixed);
+        if let Some((now, expected)) = fix
+            .map(verdict::outcome)
+            .zip(recording.expected.as_ref())
+            .filter(|(now, expected)| now != *expected)
+        {
+            (verdict, reason) = (
+                Verdict::Differs,
+                format!("it ends with {now}, but the saved test expects {expected}"),
+            );
+        }
         let lacking = match used.secrets.iter().find(|name| !secrets.contains_key(*name)) {
-            Some(name) => Some(format!(
-                "a placeholder stood for {name}, which may change the result"
-            )),
-            None if used.lacks_credentials => {
-                Some("placeholders stood for the sealed credentials, which may change the result".to_owned())
-            }
-            None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
-        };
+    Some(name) => Some(format!("{name} was replaced with a placeholder, which may change the result")),
+    None if used.lacks_credentials => Some("the sealed credentials were replaced with placeholders, which may change the result".to_owned()),
+    None if recording.expected.is_none() && !used.secrets.is_empty() && fix.is_some_and(verdict::is_denied) => Some("the request is now denied, perhaps because a secret has another value than in the original".to_owned()),
+    None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
+};
         if let Some(lacking) = lacking {
             notes.insert(std::mem::replace(&mut reason, lacking));
             verdict = Verdict::NotJudged;
+        }
+        if invocations
+            .iter()
+            .flat_map(|one| &one.original.calls)
+            .any(sends_credential)
+        {
+            notes.insert("the credentials in the headers of outgoing requests are not recorded, so they were not compared".to_owned());
         }
         let fails = invocations
             .iter()
@@ -195,11 +218,58 @@ impl Replayer {
             reason,
             fails,
             notes,
+            has_placeholders: used.lacks_credentials
+                || used.secrets.iter().any(|name| !secrets.contains_key(name)),
             secrets: used.secrets,
-            lacks_credentials: used.lacks_credentials,
             invocations,
         }
     }
+}
+
+fn sends_credential(call: &Call) -> bool {
+    call.name == HTTP
+        && call.args["headers"]
+            .as_array()
+            .is_some_and(|headers| headers.iter().any(|header| header[1] == "***"))
+}
+
+/// Whether a call or its callee may change something. What a function outside the recording does is unknown.
+fn may_write(call: &Call, reading: &HashSet<String>) -> bool {
+    call.writes
+        || call
+            .span
+            .as_ref()
+            .map_or(call.name == FUNCTION, |span| !reading.contains(span))
+}
+
+/// The spans of the calls whose callees changed nothing.
+fn spans_that_only_read(recording: &Recording) -> HashSet<String> {
+    let mut reading = HashSet::new();
+    for invocation in recording.invocations.iter().rev() {
+        if invocation.incomplete.is_none() && !invocation.calls.iter().any(|call| may_write(call, &reading)) {
+            reading.extend(invocation.parent.clone());
+        }
+    }
+    reading
+}
+
+/// Removes the invocations that the replayed code no longer calls.
+fn remove_uncalled(invocations: &mut Vec<Replayed>) {
+    let mut uncalled = HashSet::new();
+    invocations.retain(|one| {
+        let is_called = one
+            .original
+            .parent
+            .as_ref()
+            .is_none_or(|span| !uncalled.contains(span));
+        let omitted = match &one.replay {
+            _ if !is_called => &one.original.calls[..],
+            Some(played) if played.stop.is_none() => &played.omitted,
+            _ => &[],
+        };
+        uncalled.extend(omitted.iter().filter_map(|call| call.span.clone()));
+        is_called
+    });
 }
 
 /// The name of an invocation's actor in its app.

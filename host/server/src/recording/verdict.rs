@@ -1,7 +1,7 @@
 //! Compares a replay with its original. No reason in this module contains a payload, because rehearsals report reasons to
 //! clients that may not see payloads.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use serde::Serialize;
 use serde_json::Value as Json;
@@ -26,8 +26,6 @@ pub enum Verdict {
     Differs,
     /// The original failed, and the replay does not.
     Fixed,
-    /// The original failed. The replay got past that point, and then needed something that was never recorded.
-    Continues,
     /// The recording does not suffice for an answer.
     NotJudged,
     /// The original succeeded, and the replay fails.
@@ -41,7 +39,6 @@ impl Verdict {
             Self::Same => "same",
             Self::Differs => "differs",
             Self::Fixed => "fixed",
-            Self::Continues => "continues",
             Self::NotJudged => "not-judged",
             Self::Broken => "broken",
         }
@@ -74,6 +71,9 @@ pub(super) fn has_returned(invocation: &Invocation) -> bool {
 /// The HTTP status of an invocation, `ok`, `error`, or how it failed.
 pub fn outcome(invocation: &Invocation) -> String {
     match status(invocation) {
+        _ if matches!(&*invocation.ending.outcome, "cpu" | "memory") => {
+            format!("{} limit", invocation.ending.outcome)
+        }
         _ if !has_returned(invocation) => invocation.ending.outcome.to_string(),
         Some(status) => format!("status {status}"),
         None if invocation.ending.failed || invocation.ending.returned_error => "error".to_owned(),
@@ -139,18 +139,41 @@ pub(super) fn difference(original: &Invocation, replayed: &Invocation) -> Option
     Some(what.to_owned())
 }
 
+/// Whether the timers differ that are short enough to have ended during the original.
+fn has_other_timers(original: &Invocation, replayed: &Invocation) -> bool {
+    /// A timer that is set for a point in time gets shorter with each further reading of the clock.
+    fn is_similar(one: u32, other: u32) -> bool {
+        one.abs_diff(other) <= 1 + one / 4
+    }
+    let lacks = |own: &[u32], others: &[u32]| {
+        let others = BTreeSet::from_iter(others.iter().copied());
+        own.iter()
+            .filter(|millis| u64::from(**millis) <= original.ending.duration_us / 1000)
+            .any(|&millis| {
+                let nearest = [others.range(..millis).next_back(), others.range(millis..).next()];
+                !nearest
+                    .into_iter()
+                    .flatten()
+                    .any(|other| is_similar(millis, *other))
+            })
+    };
+    lacks(&original.timers_ms, &replayed.timers_ms) || lacks(&replayed.timers_ms, &original.timers_ms)
+}
+
+/// Whether a response says that the request's credentials were not accepted.
+pub(super) fn is_denied(invocation: &Invocation) -> bool {
+    matches!(status(invocation), Some(401 | 403))
+}
+
 /// Judges the replay of one invocation, and gives the reason.
 pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String) {
     let (replayed, had_failed) = (&played.invocation, has_failed(original));
     if let Some(stop) = &played.stop {
         let verdict = match &stop.asked {
-            _ if had_failed && stop.recorded.is_none() && played.omitted.is_empty() && stop.needs_more => {
-                Verdict::Continues
-            }
             Some(asked) if asked.writes && !had_failed => Verdict::Differs,
             _ => Verdict::NotJudged,
         };
-        return (verdict, stop.reason.clone());
+        return (verdict, format!("{}, so the rest was not checked", stop.reason));
     }
     if !had_failed && played.has_stalled && replayed.ending.outcome == Outcome::Deadline.as_str() {
         return (
@@ -165,9 +188,10 @@ pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String)
             .omitted
             .iter()
             .find(|call| call.writes)
-            .map(|call| format!("it does not make the write `{}`", call.name))
+            .map(|call| format!("it does not make the write `{}`", call.title()))
     };
     match difference(original, replayed).or_else(omitted) {
+None if has_other_timers(original, replayed) => (Verdict::NotJudged, "the code sets other timers than the original, and a replay can't tell which wait would end first".to_owned()),
         None if had_failed => (
             Verdict::Same,
             format!("it fails like the original, with {}", outcome(original)),
@@ -183,5 +207,38 @@ pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String)
             (Verdict::Broken, reason)
         }
         Some(reason) => (Verdict::Differs, reason),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_timer_matters_only_if_it_could_have_ended_during_the_original() {
+        for (before, now, verdict) in [
+            (50, 48, Verdict::Same),
+            (2_000, 5_000, Verdict::Same),
+            (2_000, 2, Verdict::NotJudged),
+            (50, 2_000, Verdict::NotJudged),
+        ] {
+            let [mut original, invocation] = [before, now].map(|millis| Invocation {
+                timers_ms: vec![millis],
+                ..Invocation::default()
+            });
+            original.ending.duration_us = 400_000;
+            assert_eq!(
+                judge(
+                    &original,
+                    &Played {
+                        invocation,
+                        ..Played::default()
+                    }
+                )
+                .0,
+                verdict,
+                "{before} {now}"
+            );
+        }
     }
 }

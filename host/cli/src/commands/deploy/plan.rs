@@ -71,12 +71,15 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     if output == Output::Json {
         print_json(&answer.json)?;
     }
-    if rehearsal.is_some_and(|rehearsal| rehearsal.broken > 0) {
+    if rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.broken > 0) {
         let text = format!(
             "the new revision breaks recorded calls: `weft replay ID --with {}` shows how",
             plan.file.display()
         );
         return Err(Failure::text(Exit::Failed, text));
+    }
+    if let Some(reason) = rehearsal.and_then(|rehearsal| rehearsal.failure()) {
+        return Err(Failure::text(Exit::Failed, reason));
     }
     if let Some(index) = planned
         .app_index

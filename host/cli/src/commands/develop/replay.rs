@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use weft_host::config::Deployment;
-use weft_host::recording::replay::Report;
-use weft_host::recording::verdict::Verdict;
+use weft_host::recording::replay::{Replayed, Report};
+use weft_host::recording::verdict::{Verdict, has_failed};
 
 use self::player::Player;
 use self::source::Source;
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
         return save::download(&recordings, &mut source, folder, output).map(|()| Exit::Ok);
     }
     let given = changes::replace_credentials(&mut recordings, &args.header)?;
-    let originals = args.save.as_ref().map(|folder| (folder, recordings.clone()));
+    let originals = recordings.clone();
     for with in &args.with {
         source.provide(changes::apply(with, &mut recordings)?);
     }
@@ -87,16 +87,36 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
         .map(Path::new)
         .find(|file| files::is_manifest(file));
     let mut player = Player::new(source, super::project::local_variables(manifest)?, output)?;
-    let saved = originals.map(|(folder, originals)| {
-        save::as_tests(originals, &mut player, folder, |credential| {
-            args.keep_credentials || given.contains(credential)
-        })
-    });
-    let saved = saved.transpose()?.unwrap_or_default();
+    let saved = match &args.save {
+        Some(folder) => {
+            let kept = if args.keep_credentials {
+                save::Kept::All
+            } else {
+                save::Kept::Given(&given)
+            };
+            save::as_tests(originals.clone(), &recordings, &mut player, folder, kept)?
+        }
+        None => Vec::new(),
+    };
 
     let (mut exit, mut replays, mut counts) = (Exit::Ok, Vec::new(), BTreeMap::<_, usize>::new());
-    for recording in &recordings {
-        let report = player.replay(recording)?;
+    for (recording, original) in std::iter::zip(&recordings, &originals) {
+        let mut report = player.replay(recording)?;
+        let has_own_values = !(report.secrets.is_empty() && given.is_empty());
+        // The recorded components may be unavailable. The notes then still name the secrets.
+        if has_own_values
+            && !matches!(report.verdict, Verdict::Same | Verdict::NotJudged)
+            && player
+                .replay(original)
+                .is_ok_and(|control| control.verdict != Verdict::Same)
+        {
+            report.verdict = Verdict::NotJudged;
+            report.notes.insert(std::mem::replace(
+                &mut report.reason,
+                "the recorded components do not reproduce the original with your secrets and credentials"
+                    .to_owned(),
+            ));
+        }
         *counts.entry(report.verdict).or_default() += 1;
         if exit != Exit::Failed && exit_of(&report) != Exit::Ok {
             exit = exit_of(&report);
@@ -143,12 +163,11 @@ fn exit_of(report: &Report) -> Exit {
     match report.verdict {
         Verdict::NotJudged => Exit::Input,
         Verdict::Same | Verdict::Fixed if !report.fails => Exit::Ok,
-        Verdict::Continues => Exit::Ok,
         _ => Exit::Failed,
     }
 }
 
-/// Replays the saved recordings in `files` on a project's components. Returns whether all of them pass.
+/// Replays the saved recordings in `files` on a project's components. Returns `false` if one of them fails.
 pub(super) fn run_tests(
     files: &[PathBuf],
     deployment: Deployment,
@@ -171,20 +190,37 @@ pub(super) fn run_tests(
         }
     }
     source.provide(changes::use_app(deployment, &mut recordings)?);
-    let (mut player, mut failed) = (Player::new(source, variables, output)?, 0);
+    let (mut player, mut passed, mut failed, mut outdated) =
+        (Player::new(source, variables, output)?, 0, 0, 0);
     for recording in &recordings {
         let report = player.replay(recording)?;
-        let passes = exit_of(&report) == Exit::Ok;
-        failed += usize::from(!passes);
-        print_stderr(&if passes {
-            show::summary(&report)
+        if exit_of(&report) == Exit::Ok {
+            passed += 1;
+            print_stderr(&show::summary(&report));
+        } else if leaves_failure(&report) {
+            outdated += 1;
+            print_stderr(&format!("weft: warning: {}", show::summary(&report)));
         } else {
-            show::details(&report)
-        });
+            failed += 1;
+            print_stderr(&show::details(&report));
+        }
+    }
+    if failed + outdated > 0 {
+        print_stderr(
+            "weft: if you have changed a call or a response on purpose, send the request to `weft dev`, and replace its file with `weft replay ID --save tests/`",
+        );
     }
     print_stderr(&format!(
-        "recordings: {} passed, {failed} failed",
-        recordings.len() - failed
+        "recordings: {passed} passed, {failed} failed, {outdated} not judged"
     ));
     Ok(failed == 0)
+}
+
+/// Whether the code takes another path than a recorded failure, as most fixes do. Such a test proves nothing, but it would fail
+/// again on the old code.
+fn leaves_failure(report: &Report) -> bool {
+    let stops = |one: &Replayed| {
+        has_failed(&one.original) && one.replay.as_ref().is_some_and(|played| played.stop.is_some())
+    };
+    report.verdict == Verdict::NotJudged && !report.has_placeholders && report.invocations.iter().any(stops)
 }

@@ -36,11 +36,24 @@ async fn bug_of_data_time_and_chance_fails_again_passes_with_the_fix_and_becomes
         &shell(&app, None, 0, &format!("{replay} --with fixed.wasm")),
         &format!("wins with {ticket}"),
     );
-    shell(&app, None, 0, &format!("{replay} --save tests/"));
+    shell(
+        &app,
+        None,
+        0,
+        &format!("{replay} --with fixed.wasm --save tests/"),
+    );
 
     drop(lattice);
     assert_has(&shell(&app, None, 1, "weft test"), "0 passed, 1 failed");
     shell(&app, None, 1, "weft test true");
+    assert_has(
+        &shell(&app, None, 0, "weft test --set actors.api.component=moved.wasm"),
+        "0 passed, 0 failed, 1 not judged",
+    );
+    assert_has(
+        &shell(&app, None, 1, "weft test --set actors.api.component=gone.wasm"),
+        "but the saved test expects status 200",
+    );
     assert_has(
         &shell(&app, None, 0, "weft test --set actors.api.component=fixed.wasm"),
         "1 passed, 0 failed",
@@ -68,17 +81,11 @@ async fn rehearsal_stops_a_release_that_breaks_one_endpoint_before_any_request_f
             &format!("weft plan app.yaml --rehearse --set actors.api.component={build}.wasm"),
         )
     };
-    assert_has(
-        &planned(0, "fixed"),
-        "41 same, 0 different, 0 broken, 0 not judged",
-    );
-    assert_has(
-        &planned(0, "moved"),
-        "0 same, 1 different, 0 broken, 40 not judged",
-    );
+    assert_has(&planned(0, "fixed"), "41 same, 0 differs, 0 broken, 0 not-judged");
+    assert_has(&planned(0, "moved"), "0 same, 1 differs, 0 broken, 40 not-judged");
     assert_has(
         &planned(1, "buggy"),
-        "of `GET /draw`: it ends with trap instead of status 200",
+        "× `GET /draw`: it ends with trap instead of status 200",
     );
 
     let deploy = ["deploy", &app.arg(), "--set", "actors.api.component=buggy.wasm"];
@@ -95,7 +102,7 @@ async fn rehearsal_stops_a_release_that_breaks_one_endpoint_before_any_request_f
     assert_eq!(lattice.cli(&["get", "recordings", "--failed"]), "");
     let accepted = lattice.cli(&["deploy", &app.arg(), "--set", "actors.api.config.new=yes"]);
     assert!(
-        accepted.contains("0 broken, 0 not judged") && accepted.contains("now serves all calls"),
+        accepted.contains("0 broken, 0 not-judged") && accepted.contains("now serves all calls"),
         "{accepted}"
     );
     assert_has(
@@ -104,6 +111,41 @@ async fn rehearsal_stops_a_release_that_breaks_one_endpoint_before_any_request_f
             .await,
         "share",
     );
+}
+
+#[tokio::test]
+async fn rehearsal_does_not_pass_for_requests_of_a_scanner_a_changed_route_or_a_lost_host() {
+    let (mut lattice, app) = (
+        Lattice::of(3).await,
+        raffle("fixed", "record: 100%\nrollout: { rehearse: 3 }"),
+    );
+    lattice.deploy(&app).await;
+    let host = lattice.hosts.pop().unwrap();
+    for path in ["/enter?names=Ada", "/draw", "/a", "/b", "/c"] {
+        host.get(path).await;
+    }
+    let id = &recorded(&host, 5).await[0];
+    let run = |code, commands: &str| shell(&app, Some(&lattice.hosts[0]), code, commands);
+    assert_has(
+        &run(
+            1,
+            "weft plan app.yaml --rehearse --set actors.api.component=gone.wasm",
+        ),
+        "broken: 1 × `GET /draw`",
+    );
+    assert_has(
+        &run(
+            0,
+            "sed 's|actor: api|&, path: /v2|' app.yaml > v2.yaml; weft plan v2.yaml --rehearse",
+        ),
+        "0 same, 0 differs, 0 broken, 3 not-judged",
+    );
+    host.kill();
+    assert_has(
+        &run(1, "weft deploy app.yaml --set actors.api.component=gone.wasm"),
+        "not rehearsed on h3",
+    );
+    assert_has(&run(1, &format!("weft replay {id}")), "does not answer: h3");
 }
 
 #[tokio::test]

@@ -46,6 +46,9 @@ pub(super) fn apply(with: &str, recordings: &mut [Recording]) -> Result<Vec<Comp
             format!("write `--with ACTOR={file}` with one of the recorded actors: {names}"),
         ));
     };
+    if named.is_none() && label[1..] != *actor.name() {
+        print_stderr(&format!("weft: {file} replaces the actor {}", actor.name()));
+    }
     for setup in setups.into_iter().filter(|setup| setup.actor.name == *actor) {
         setup.actor.component = component.digest.to_string();
     }
@@ -106,6 +109,12 @@ fn update(setup: &mut Setup, new: &ActorRecord, links: &[LinkRecord], kept: &mut
         ("env", &mut own.env, new.env),
         ("secrets", &mut own.secrets, new.secrets),
     ] {
+        kept.extend(
+            recorded
+                .keys()
+                .filter(|key| !added.contains_key(*key))
+                .map(|key| format!("{}.{section}.{key}", new.name.name())),
+        );
         for (key, value) in added {
             if *recorded.entry(key.clone()).or_insert_with(|| value.clone()) != value {
                 kept.insert(format!("{}.{section}.{key}", new.name.name()));

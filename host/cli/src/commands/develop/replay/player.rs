@@ -85,7 +85,9 @@ impl<'a> Player<'a> {
             .filter(|(name, _)| report.secrets.contains(*name))
         {
             report.notes.insert(if secrets.contains_key(name) {
-                format!("your {variable} stood for {name}; if the original had another value, that may change the result")
+                format!(
+                    "{name} was taken from your {variable}, so it may have another value than in the original"
+                )
             } else {
                 format!("to give {name} a value, set {variable} in .env or in the environment")
             });

@@ -6,15 +6,16 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 use weft_host::recording::hidden::placeholder;
-use weft_host::recording::verdict::Verdict;
+use weft_host::recording::replay::{Replayed, Report};
+use weft_host::recording::verdict::{Verdict, outcome};
 use weft_runtime::tape::format::{Credentials, Recording, VERSION};
 use weft_runtime::tape::json::{bytes_of, json_of};
 
 use super::player::Player;
-use super::show;
 use super::source::{ARTIFACTS, SUFFIX, Source, artifacts_of};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
+use crate::table::{moment, text};
 
 /// Writes recordings together with their components.
 pub(super) fn download(
@@ -50,36 +51,50 @@ pub(super) fn download(
     }
 }
 
-/// Writes recordings as tests, with placeholders for the credentials that are not kept. Returns the names of the files.
+/// The credentials that a saved test contains.
+#[derive(Clone, Copy)]
+pub(super) enum Kept<'a> {
+    All,
+    /// Those of `--header`.
+    Given(&'a [Json]),
+}
+
+/// Writes recordings as tests, with placeholders for the credentials that are not kept. `changed` are the same recordings after
+/// `--with`, and a test expects the outcome of such a fix. Returns the names of the files.
 ///
 /// Nothing is written unless each test reproduces its original. A test whose request is rejected for a wrong credential would
 /// otherwise pass without any fix.
 pub(super) fn as_tests(
     mut recordings: Vec<Recording>,
+    changed: &[Recording],
     player: &mut Player<'_>,
     folder: &Path,
-    is_kept: impl Fn(&Json) -> bool,
+    kept: Kept<'_>,
 ) -> Result<Vec<String>, Failure> {
-    let mut check = |recording: &Recording, problem: &str| match player.replay(recording)? {
-        report if report.verdict == Verdict::Same => Ok(()),
-        report => Err(Failure::text(
-            Exit::Input,
-            format!(
-                "nothing was saved, because {problem}\n{}",
-                show::conclusion(&report)
-            ),
-        )),
-    };
-    for recording in &mut recordings {
+    for (recording, changed) in std::iter::zip(&mut recordings, changed) {
+        let at = recording
+            .invocations
+            .first()
+            .and_then(|first| moment(first.at_ms / 1000))
+            .unwrap_or_default();
+        let header =
+            format!("a credential in --header must be valid with your secrets at the recorded time, {at}");
+        let hint = if matches!(kept, Kept::Given([_, ..])) {
+            format!(": {header}")
+        } else {
+            String::new()
+        };
         check(
+            player,
             recording,
-            "the recorded components do not reproduce the original here",
+            &format!("the recorded components do not reproduce the original here{hint}"),
         )?;
-        if let Some(Credentials::Open(credentials)) = &mut recording.credentials {
+        if let (Some(Credentials::Open(credentials)), Kept::Given(given)) = (&mut recording.credentials, kept)
+        {
             for (position, credential) in credentials
                 .iter_mut()
                 .enumerate()
-                .filter(|(_, credential)| !is_kept(credential))
+                .filter(|(_, credential)| !given.contains(credential))
             {
                 *credential = json_of(&placeholder(
                     position,
@@ -87,13 +102,43 @@ pub(super) fn as_tests(
                 ));
             }
             check(
+                player,
                 recording,
-                "the result depends on the credentials: give a credential for tests with --header, or add \
-                --keep-credentials if everyone who can read the file may know them",
+                &format!(
+                    "the result depends on the credentials, which `weft replay` prints as ***. If they belong to a test \
+                account, add --keep-credentials. You can also replace the credentials in the request's headers, but {header}"
+                ),
             )?;
+        }
+        let fix = player.replay(changed)?;
+        let ended = fix.invocations.first().and_then(Replayed::ended);
+        if let Some(ended) = ended.filter(|_| fix.verdict == Verdict::Fixed) {
+            recording.expected = Some(outcome(ended));
         }
     }
     write_recordings(&recordings, folder)
+}
+
+fn check(player: &mut Player<'_>, recording: &Recording, problem: &str) -> Result<(), Failure> {
+    let Report {
+        verdict,
+        reason,
+        notes,
+        ..
+    } = player.replay(recording)?;
+    if verdict == Verdict::Same {
+        return Ok(());
+    }
+    let notes = String::from_iter(
+        [reason]
+            .into_iter()
+            .chain(notes)
+            .map(|note| format!("\nnote: {}", text(&note))),
+    );
+    Err(Failure::text(
+        Exit::Input,
+        format!("nothing was saved, because {problem}{notes}"),
+    ))
 }
 
 fn write_recordings(recordings: &[Recording], folder: &Path) -> Result<Vec<String>, Failure> {

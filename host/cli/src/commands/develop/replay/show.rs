@@ -24,10 +24,6 @@ pub(super) fn summary(report: &Report) -> String {
 
 fn verdict(report: &Report) -> String {
     match report.verdict {
-        Verdict::Continues => format!(
-            "continues: the code gets past the failure, and the rest is unchecked because {}",
-            report.reason
-        ),
         Verdict::Fixed if report.fails => {
             format!("fixed: {}, but another invocation still fails", report.reason)
         }
@@ -36,7 +32,7 @@ fn verdict(report: &Report) -> String {
 }
 
 /// The notes and the verdict.
-pub(super) fn conclusion(report: &Report) -> String {
+fn conclusion(report: &Report) -> String {
     let lines = report
         .notes
         .iter()

@@ -43,7 +43,12 @@ pub(super) struct Source<'a> {
 
 /// The saved recordings in `folder` and below it.
 pub(crate) fn saved_in(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
-    files_in(folder, |name| name.ends_with(SUFFIX))
+    files_in(folder, is_saved)
+}
+
+/// A browser names a second download `ID.recording (1).json`.
+fn is_saved(name: &str) -> bool {
+    name.contains(".recording") && name.ends_with(".json")
 }
 
 fn files_in(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>, Failure> {
@@ -94,12 +99,12 @@ impl<'a> Source<'a> {
                 .map(str::trim)
                 .filter(|id| is_id(id) && !target.exists())
             {
-                recordings.extend(self.fetch(id, opens, &RETRIES)?);
+                recordings.extend(self.fetch(id, opens, &RETRIES).map_err(|mut failure| {
+if failure.exit == Exit::Unreachable { failure.message += "\nif the host has stopped, pass a file from the folder `recordings` in its data folder instead of an id"; }
+failure })?);
             } else if target.is_dir() {
-                let is_recording = |name: &str| {
-                    name.contains(".recording") && name.ends_with(".json")
-                        || name.strip_suffix(".jsonl").is_some_and(is_id)
-                };
+                let is_recording =
+                    |name: &str| is_saved(name) || name.strip_suffix(".jsonl").is_some_and(is_id);
                 for file in files_in(target, is_recording)? {
                     recordings.extend(self.read_file(&file)?);
                 }
@@ -164,6 +169,13 @@ impl<'a> Source<'a> {
         {
             return Err(refused(format!("it is larger than {} MiB", FILE_LEN_MAX >> 20)));
         }
+        if file.extension().is_some_and(|extension| {
+            ["gz", "tgz", "zip", "zst", "xz"]
+                .iter()
+                .any(|packed| extension.eq_ignore_ascii_case(packed))
+        }) {
+            return Err(refused("it is compressed: unpack it first".to_owned()));
+        }
         self.folders.extend(file.parent().map(Path::to_owned));
         let (content, mut recordings) = (files::text_of("the recording", file)?, Vec::new());
         for document in
@@ -187,16 +199,24 @@ impl<'a> Source<'a> {
         recordings: &mut [Recording],
         key: Option<&Path>,
     ) -> Result<(), Failure> {
-        let keys = key
-            .map(Keyring::read)
-            .transpose()
-            .map_err(|error| Failure::new(Exit::Input, &error))?;
+        let read = |file: &Path| {
+            file.metadata().map_err(Failure::io("read", file))?;
+            Keyring::read(file).map_err(|error| Failure::new(Exit::Input, &error))
+        };
+        let keys = key.map(read).transpose()?;
+        // The folder `recordings` of a host is beside its keys.
+        let beside = self
+            .folders
+            .iter()
+            .flat_map(|folder| ["../root.key", "../recordings.key"].map(|name| folder.join(name)));
+        let beside = Vec::from_iter(beside.filter_map(|file| Keyring::read(&file).ok()));
         let mut reasons = HashSet::new();
         for recording in recordings
             .iter_mut()
             .filter(|recording| matches!(recording.credentials, Some(Credentials::Sealed { .. })))
         {
             let opened = match &keys {
+                _ if beside.iter().any(|keys| hidden::open(recording, keys)) => Ok(()),
                 Some(keys) => hidden::open(recording, keys)
                     .then_some(())
                     .ok_or_else(|| Failure::text(Exit::Input, "they were sealed with another key")),
@@ -238,13 +258,17 @@ impl<'a> Source<'a> {
             .folders
             .iter()
             .flat_map(|folder| [".", ".."].map(|up| folder.join(up).join(ARTIFACTS).join(&name)));
-        let mut stored = files.filter_map(|file| ComponentBytes::read(&file).ok());
-        if let Some(found) = self
-            .provided
-            .remove(&digest)
-            .or_else(|| stored.find(|component| component.digest == digest))
-        {
-            return Ok(found);
+        if let Some(provided) = self.provided.remove(&digest) {
+            return Ok(provided);
+        }
+        for file in files.filter(|file| file.exists()) {
+            match ComponentBytes::read(&file) {
+                Ok(stored) if stored.digest == digest => return Ok(stored),
+                _ => print_stderr(&format!(
+                    "weft: warning: {} is damaged or unreadable: download the recording again",
+                    file.display()
+                )),
+            }
         }
         let path = with_query(
             "/v1/recording/artifact",

@@ -1,0 +1,138 @@
+//! Finds the values of fields such as `password` in URLs and bodies.
+//!
+//! Each value is returned as the client has spelled it, and as the guest decodes it. A parser would lose that spelling, and
+//! would reject the malformed bodies that often cause a failure.
+
+use memchr::memmem;
+use weft_runtime::tape::http::is_credential;
+
+type Values = Vec<Vec<u8>>;
+
+fn names_credential(name: &[u8]) -> bool {
+    is_credential(&String::from_utf8_lossy(name))
+}
+
+fn split<'a>(text: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
+    memmem::find(text, separator.as_bytes()).map(|at| (&text[..at], &text[at + separator.len()..]))
+}
+
+/// Searches the query and the fragment of a URL.
+pub(super) fn in_url(url: &[u8], values: &mut Values) {
+    for part in url.split(|byte| b"?#".contains(byte)).skip(1) {
+        in_form(part, values);
+    }
+}
+
+/// Searches JSON, a multipart form or a URL-encoded form.
+pub(super) fn in_body(body: &[u8], values: &mut Values) {
+    match body
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(body)
+        .trim_ascii_start()
+    {
+        json @ [b'{' | b'[', ..] => in_json(json, values),
+        parts @ [b'-', b'-', ..] => in_multipart(parts, values),
+        form => in_form(form, values),
+    }
+}
+
+fn in_form(form: &[u8], values: &mut Values) {
+    let is_wanted = |name: &[u8]| !name.iter().any(|byte| b" \n<".contains(byte)) && names_credential(name);
+    for field in form.split(|byte| *byte == b'&') {
+        if let Some((_, value)) = split(field, "=").filter(|(name, _)| is_wanted(name)) {
+            values.push(value.into());
+            values.extend(url::form_urlencoded::parse(field).map(|(_, value)| value.as_bytes().to_vec()));
+        }
+    }
+}
+
+fn in_multipart(body: &[u8], values: &mut Values) {
+    let Some((boundary, mut rest)) = split(body, "\r\n") else {
+        return;
+    };
+    let boundary = format!("\r\n{}", String::from_utf8_lossy(boundary));
+    while let Some((head, content)) = split(rest, "\r\n\r\n") {
+        let (value, next) = split(content, &boundary).unwrap_or((content, &[]));
+        let name = split(head, "name=").and_then(|(_, name)| name.split(|byte| b";\r".contains(byte)).next());
+        values.extend(name.is_some_and(names_credential).then(|| value.into()));
+        rest = next;
+    }
+}
+
+/// Finds all strings and numbers in the value of such a field.
+fn in_json(mut rest: &[u8], values: &mut Values) {
+    // `within` is the depth of the object whose field is being read.
+    let (mut depth, mut within) = (0_i64, None);
+    while let Some(first) = rest.first() {
+        let len = match first {
+            b'"' => string_len(rest),
+            _ => rest
+                .iter()
+                .take_while(|byte| byte.is_ascii_digit())
+                .count()
+                .max(1),
+        };
+        let (token, next) = rest.split_at(len);
+        match first {
+            b'"' if next.trim_ascii_start().starts_with(b":") => {
+                within = within.or_else(|| names_credential(token).then_some(depth))
+            }
+            b'"' if within.is_some() => {
+                values.push(token[1..].strip_suffix(b"\"").unwrap_or(&token[1..]).into());
+                let decoded = serde_json::from_slice::<String>(token).unwrap_or_default();
+                values.extend(["plain", "json"].map(|encoding| super::encoded(decoded.as_bytes(), encoding)));
+            }
+            b'0'..=b'9' if within.is_some() => values.push(token.into()),
+            b',' | b'}' if within == Some(depth) => within = None,
+            _ => {}
+        }
+        depth += i64::from(b"{[".contains(first)) - i64::from(b"}]".contains(first));
+        rest = next;
+    }
+    values.dedup();
+}
+
+/// The length of the string at the beginning of `json`, including its quotes.
+fn string_len(json: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(byte) = json.get(at).filter(|byte| **byte != b'"') {
+        at += if *byte == b'\\' { 2 } else { 1 };
+    }
+    json.len().min(at + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_found_in_every_spelling_and_other_fields_are_not() {
+        let form = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"token\"\r\n\r\nx\r\n--b\r\n\
+            Content-Disposition: form-data; name=\"password\"\r\n\r\na\r\n\r\nb\r\n--b--";
+        for (body, expected) in [
+            (
+                r#"{"a": "x", "Password" : "\u00e9\/", "b": "x"}"#,
+                &[r"\u00e9\/", "é/"][..],
+            ),
+            (
+                r#"[{"token":987654}, "x", {"session": {"id": "a", "more": ["b"]}, "c": 1}]"#,
+                &["987654", "a", "b"],
+            ),
+            (
+                "\u{feff} {\"note\": \"\\\"token\\\": \", \"token\": \"cut",
+                &["cut", ""],
+            ),
+            ("user=x&password=a+b", &["a+b", "a b"]),
+            (form, &["a\r\n\r\nb"]),
+        ] {
+            let mut values = Vec::new();
+            in_body(body.as_bytes(), &mut values);
+            assert_eq!(
+                Vec::from_iter(values.iter().map(|value| String::from_utf8_lossy(value))),
+                expected,
+                "{body}"
+            );
+            (0..body.len()).for_each(|len| in_body(&body.as_bytes()[..len], &mut values));
+        }
+    }
+}
