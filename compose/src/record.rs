@@ -48,7 +48,7 @@ pub struct AppRecord {
     /// Which calls are recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<crate::recording::RecordPolicy>,
-    /// When the app first set `record`. It tells the app's recordings from those of a deleted app of the same name.
+    /// When the app first set `record`. Recordings use it to distinguish the app from a deleted app of the same name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_since: Option<String>,
     /// The sha256 of the manifest's canonical text, in hexadecimal digits.

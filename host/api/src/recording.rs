@@ -124,6 +124,8 @@ pub struct Rehearsal {
     pub broken: u64,
     /// Calls that could not be judged.
     pub not_judged: u64,
+    /// Whether a call was judged whose original had not been rejected with a status of 400 or higher.
+    pub has_evidence: bool,
     /// The calls that were not the same, grouped by their endpoint and reason. Broken calls come first.
     pub findings: Vec<RehearsalFinding>,
     /// Hosts whose recordings were not replayed, each with the reason.
@@ -173,6 +175,7 @@ impl Rehearsal {
         self.findings
             .sort_by(|one, other| one.verdict.cmp(&other.verdict));
         self.findings.truncate(Self::FINDINGS_MAX);
+        self.has_evidence |= other.has_evidence;
         self.unanswered.extend(other.unanswered);
         self
     }
@@ -199,9 +202,9 @@ impl Rehearsal {
                 self.lines().get(1)?
             ));
         }
-        (self.same == 0 && self.differs == 0 && !self.unanswered.is_empty()).then(|| {
-        "no call could be rehearsed, and a host that may have recordings does not answer: try again when that host is back or \
-        other hosts have recorded calls, or remove `rehearse` to deploy without this check".to_owned()
+        (!self.has_evidence && !self.unanswered.is_empty()).then(|| {
+        "no successful call was judged, and the recordings of a host are unavailable: try again when that host works or \
+            other hosts have recorded calls, or remove `rehearse` to deploy without this check".to_owned()
     })
     }
 

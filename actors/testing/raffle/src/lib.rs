@@ -21,7 +21,7 @@ use weft_guest_support::{Target, respond};
 
 wasip2::http::proxy::export!(Raffle);
 
-/// Tests make other builds by replacing these texts in the component's bytes.
+/// Tests make other builds by replacing these strings in the component's bytes.
 const BUILD: &str = "build:buggy";
 const KEY: &str = "entrants:1";
 const DRAW: &str = "/draw";

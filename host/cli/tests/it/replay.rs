@@ -295,6 +295,10 @@ async fn failed_write_is_a_condition_and_a_new_app_gets_no_recordings_of_its_nam
     assert_eq!(host.get("/enter?names=Ada").await.status, 200);
     host.cli_until(&["get", "conditions"], "failed to store a recording")
         .await;
+    assert_has(
+        &shell(&app, Some(&host), 1, "weft plan app.yaml --rehearse"),
+        "recordings of a host are unavailable",
+    );
     fs::remove_file(&folder).unwrap();
     host.get("/draw").await;
     let old = recorded(&host, 1).await.remove(0);

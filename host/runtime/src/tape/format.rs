@@ -136,7 +136,7 @@ impl Invocation {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Call {
-    /// What was called, such as `key-value.get`.
+    /// The name of the operation, such as `key-value.get`.
     pub name: String,
     /// Whether it changes something.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -67,7 +67,7 @@ impl Stop {
     }
 }
 
-/// What happened in a replay.
+/// The result of a replay.
 #[derive(Debug, Default, Serialize)]
 pub struct Played {
     /// The replayed invocation, as it would have been recorded.

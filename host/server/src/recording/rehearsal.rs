@@ -25,10 +25,11 @@ const COUNT_DEFAULT: u64 = 200;
 /// A rehearsal ends within the time that a request to another host may take. The remaining recordings are not judged.
 const TIME_MAX: Duration = Duration::from_secs(150);
 const REASON_LEN_MAX: usize = 200;
+const UNREADABLE: &str = "the recording can't be read";
 
 type Actors = BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>;
 
-/// What all replays of one rehearsal use.
+/// The state that all replays of one rehearsal share.
 struct Revisions<'a> {
     new: &'a Actors,
     current: Actors,
@@ -122,6 +123,7 @@ impl Recordings {
                 (verdict, reason)
             };
             self.count(app, verdict.as_str());
+            let has_evidence = verdict != Verdict::NotJudged && !is_rejected(&summary);
             let finding = RehearsalFinding {
                 verdict: verdict.as_str().to_owned(),
                 call,
@@ -143,8 +145,20 @@ impl Recordings {
                 broken,
                 not_judged,
                 findings,
+                has_evidence,
                 unanswered: Vec::new(),
             });
+        }
+        if self.condition().is_some()
+            || rehearsal
+                .findings
+                .iter()
+                .any(|finding| finding.reason.starts_with(UNREADABLE))
+        {
+            rehearsal.unanswered.push(format!(
+                "{}: the host can't write or read some of its recordings",
+                self.host
+            ));
         }
         rehearsal
     }
@@ -154,10 +168,7 @@ impl Recordings {
         let recording = match self.read(id, true).await {
             Ok(recording) => recording,
             Err(error) => {
-                return (
-                    Verdict::NotJudged,
-                    format!("the recording can't be read: {}", error.kind()),
-                );
+                return (Verdict::NotJudged, format!("{UNREADABLE}: {}", error.kind()));
             }
         };
         let Revisions {
@@ -186,6 +197,10 @@ impl Recordings {
         }
         (report.verdict, report.reason)
     }
+}
+
+fn is_rejected(summary: &RecordingSummary) -> bool {
+    summary.outcome.starts_with("status 4")
 }
 
 fn with_actors(mut recording: Recording, actors: &Actors) -> Recording {
@@ -217,7 +232,7 @@ fn varied(newest_first: Vec<RecordingSummary>) -> Vec<(String, RecordingSummary)
         let endpoint = Vec::from_iter(parts).join("/");
         // The rejected requests of a scanner have many paths, so they share their turns.
         let turn = *turns
-            .entry(if summary.outcome.starts_with("status 4") {
+            .entry(if is_rejected(&summary) {
                 summary.outcome.clone()
             } else {
                 endpoint.clone()

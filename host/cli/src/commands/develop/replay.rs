@@ -219,8 +219,8 @@ pub(super) fn run_tests(
 /// Whether the code takes another path than a recorded failure, as most fixes do. Such a test proves nothing, but it would fail
 /// again on the old code.
 fn leaves_failure(report: &Report) -> bool {
-    let stops = |one: &Replayed| {
-        has_failed(&one.original) && one.replay.as_ref().is_some_and(|played| played.stop.is_some())
+    let leaves = |one: &Replayed| {
+        has_failed(&one.original) && one.replay.is_some() && one.verdict == Verdict::NotJudged
     };
-    report.verdict == Verdict::NotJudged && !report.has_placeholders && report.invocations.iter().any(stops)
+    report.verdict == Verdict::NotJudged && !report.has_placeholders && report.invocations.iter().any(leaves)
 }

@@ -141,6 +141,7 @@ async fn rehearsal_does_not_pass_for_requests_of_a_scanner_a_changed_route_or_a_
         "0 same, 0 differs, 0 broken, 3 not-judged",
     );
     host.kill();
+    lattice.hosts[0].get("/favicon.ico").await;
     assert_has(
         &run(1, "weft deploy app.yaml --set actors.api.component=gone.wasm"),
         "not rehearsed on h3",

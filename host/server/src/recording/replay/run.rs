@@ -1,4 +1,4 @@
-//! Runs one recorded invocation in a snapshot of its own.
+//! Runs one recorded invocation in a separate snapshot.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

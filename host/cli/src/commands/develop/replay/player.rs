@@ -86,7 +86,7 @@ impl<'a> Player<'a> {
         {
             report.notes.insert(if secrets.contains_key(name) {
                 format!(
-                    "{name} was taken from your {variable}, so it may have another value than in the original"
+                    "{name} was taken from {variable} in .env, or else in the environment, so it may have another value than in the original"
                 )
             } else {
                 format!("to give {name} a value, set {variable} in .env or in the environment")

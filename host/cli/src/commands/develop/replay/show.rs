@@ -9,7 +9,7 @@ use crate::table::{moment, text};
 
 /// The most characters of a call or a result that are shown.
 const SHOWN_MAX: usize = 400;
-/// The characters that are shown before the first difference of two long texts.
+/// The characters that are shown before the first difference of two long strings.
 const CONTEXT_LEN: usize = 60;
 
 /// One line with the verdict.
@@ -127,7 +127,7 @@ fn steps(one: &Replayed) -> Vec<(&str, String)> {
     lines
 }
 
-/// Shows two texts so that their first difference is visible.
+/// Shows two strings so that their first difference is visible.
 fn side_by_side(recorded: &str, now: &str) -> [(&'static str, String); 2] {
     let common = std::iter::zip(recorded.chars(), now.chars())
         .take_while(|(one, other)| one == other)
