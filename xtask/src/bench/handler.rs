@@ -8,15 +8,15 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use super::http::{self, Load, Request};
+use super::http::{self, Request};
 use super::process::{Kind, Server, TUNED, get, send, wasmtime_serve};
 use super::{Row, Subjects};
 use crate::hosts::free_address;
 use crate::sh;
 
-const CONNECTIONS: u32 = 32;
+pub(super) const CONNECTIONS: u32 = 32;
 const PRICES: [(&str, u32); 3] = [("scarf", 4_900), ("blanket", 12_900), ("towel", 1_500)];
-const REQUEST: Request = Request {
+pub(super) const REQUEST: Request = Request {
     path: "/quote",
     body: r#"{"customer":"c-1042","lines":[{"product":"scarf","quantity":1},{"product":"blanket","quantity":3},{"product":"towel","quantity":12}]}"#,
 };
@@ -36,20 +36,15 @@ pub(super) fn app(subjects: &Subjects) -> Value {
     })
 }
 
-/// Starts a server with the handler, checks its answer, and measures it.
-pub(super) fn load(
-    subjects: &Subjects,
-    kind: Kind,
-    command: &mut Command,
-    address: SocketAddr,
-) -> anyhow::Result<Load> {
+/// Starts a server with the handler, and checks its answer.
+pub(super) fn start(kind: Kind, command: &mut Command, address: SocketAddr) -> anyhow::Result<Server> {
     let server = Server::run(kind, command, address)?;
     for (product, cents) in PRICES {
         get(address, &format!("/fill?product={product}&cents={cents}"))?;
     }
     let answer = send(address, "POST", REQUEST.path, REQUEST.body.as_bytes())?;
     ensure!(answer.ends_with(TOTAL), "{} answered {answer}", kind.name());
-    http::load_with(subjects, &server, CONNECTIONS, REQUEST)
+    Ok(server)
 }
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
@@ -89,7 +84,12 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
                 &mut weft,
             ),
         ] {
-            loads.push(load(subjects, kind, &mut command, address)?);
+            loads.push(http::load_with(
+                subjects,
+                &start(kind, &mut command, address)?,
+                CONNECTIONS,
+                REQUEST,
+            )?);
         }
     }
     let ratio = http::ratio(&weft, &baseline);

@@ -118,6 +118,18 @@ pub(super) fn load_at(
 ) -> anyhow::Result<Load> {
     let seconds = if subjects.quick { 1 } else { SECONDS };
     wrk(subjects, address, request, connections, 1)?;
+    load_for(subjects, address, connections, request, seconds, cpu)
+}
+
+/// Like [`load_at`], for a given time and without a warm-up.
+pub(super) fn load_for(
+    subjects: &Subjects,
+    address: SocketAddr,
+    connections: u32,
+    request: Request,
+    seconds: u32,
+    cpu: impl Fn() -> anyhow::Result<[Duration; 2]>,
+) -> anyhow::Result<Load> {
     let before = cpu()?;
     let (requests_per_s, p50_us, p99_us, requests) = wrk(subjects, address, request, connections, seconds)?;
     let after = cpu()?;

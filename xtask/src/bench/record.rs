@@ -2,11 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::http::{self, Load};
-use super::process::Kind;
+use super::http;
+use super::process::{Kind, Server};
 use super::{Row, Subjects, handler, measured, median};
 use crate::hosts::free_address;
 
+/// The turns of one second in each round. Over longer turns, a shared machine varies by more than recording costs.
+const TURNS: usize = 5;
 /// Stands for the build that `--before` names, without recording.
 const BEFORE: &str = "before";
 /// Each setting with its baseline, its target, and the highest ratio that meets the target.
@@ -25,8 +27,21 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         eprintln!("Measuring `record: {setting}`, {} rounds", subjects.rounds());
         let (mut with, mut without) = (Vec::new(), Vec::new());
         for _ in 0..subjects.rounds() {
-            without.push(load(subjects, baseline)?);
-            with.push(load(subjects, setting)?);
+            let servers = [start(subjects, baseline)?, start(subjects, setting)?];
+            for turn in 0..=TURNS {
+                for (server, loads) in servers.iter().zip([&mut without, &mut with]) {
+                    let load = http::load_for(
+                        subjects,
+                        server.address,
+                        handler::CONNECTIONS,
+                        handler::REQUEST,
+                        1,
+                        || server.cpu(),
+                    )?;
+                    // The first turn is the warm-up.
+                    loads.extend((turn > 0).then_some(load));
+                }
+            }
         }
         let ratio = median(
             std::iter::zip(&with, &without)
@@ -46,7 +61,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     Ok(raw)
 }
 
-fn load(subjects: &Subjects, setting: &str) -> anyhow::Result<Load> {
+fn start(subjects: &Subjects, setting: &str) -> anyhow::Result<Server> {
     let (mut app, manifest, address) = (
         handler::app(subjects),
         subjects.scratch.join("record.yaml"),
@@ -61,10 +76,5 @@ fn load(subjects: &Subjects, setting: &str) -> anyhow::Result<Load> {
     };
     std::fs::write(&manifest, app.to_string())?;
     let up = subjects.up(&manifest, address, &format!("record-{setting}"));
-    handler::load(
-        subjects,
-        Kind::Weft,
-        measured(program).args(up.get_args()),
-        address,
-    )
+    handler::start(Kind::Weft, measured(program).args(up.get_args()), address)
 }
