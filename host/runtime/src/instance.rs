@@ -17,9 +17,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::FutureExt as _;
-use wasmtime::component::Instance;
+use wasmtime::component::{Instance, Resource, TypedFunc};
 use wasmtime::{PoolConcurrencyLimitError, Store};
 use wasmtime_wasi_http::p2::bindings::Proxy;
+use wasmtime_wasi_http::p3;
+use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use weft_observability::metrics::DiscardReason;
 
 use crate::artifact::lazy::ComponentGuard;
@@ -32,6 +34,9 @@ pub use crate::restore::faults::{InvocationThread, watch_threads};
 use crate::settings::Thresholds;
 use crate::store::{InstanceState, new_store};
 use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
+
+/// The function that handles HTTP requests in WASI 0.3.
+pub(crate) type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;
 
 /// How often restored instances are evicted to make room for one new instance. One eviction may not be enough, because
 /// invocations that end in the meantime add more restored instances.
@@ -46,7 +51,7 @@ pub struct LiveInstance {
     instance: Option<Instance>,
     http: Option<Proxy>,
     /// The handler for WASI 0.3, once its type has been checked.
-    pub(crate) service: Option<crate::service::Handler>,
+    pub(crate) service: Option<Handler>,
     restorer: Option<Restorer>,
     /// The number of earlier invocations that the instance served, if it is reused.
     pub(crate) served: u32,

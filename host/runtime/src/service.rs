@@ -16,20 +16,18 @@ use http::uri::{Authority, Scheme};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::sync::{mpsc, oneshot};
-use wasmtime::component::{Accessor, Resource, TypedFunc};
+use wasmtime::component::Accessor;
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _, p3};
 
 use crate::artifact::lazy::ComponentGuard;
-use crate::instance::LiveInstance;
+use crate::instance::{Handler, LiveInstance};
 use crate::invocation::Invocation;
 use crate::record::Record;
 use crate::store::InstanceState;
 
 /// Frames of a body that wait for the client. A small response fits, so that its guest ends without waiting.
 const FRAMES_MAX: usize = 4;
-
-pub(crate) type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;
 
 /// A response, or the error that the guest gave instead.
 pub type Answer = Result<http::Response<WasiBody>, ErrorCode>;

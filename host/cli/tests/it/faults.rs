@@ -49,9 +49,11 @@ async fn endless_loop_ends_at_its_cpu_limit_while_others_are_served() {
 #[tokio::test]
 async fn guest_that_allocates_endlessly_ends_at_its_memory_limit() {
     let weft = Weft::start(&[FAULT], &["--memory", "32MiB"]);
+    // Most of an idle host's memory consists of the pages of its binary.
+    let before = weft.memory_kib("VmHWM");
     assert_eq!(problem(&weft, "/memory").await, (500, "memory".to_owned()));
-    let resident = weft.memory_kib("VmHWM");
-    assert!(resident < 160 << 10, "{resident} KiB");
+    let grown = weft.memory_kib("VmHWM") - before;
+    assert!(grown < 56 << 10, "the host grew by {grown} KiB");
 }
 
 #[tokio::test]
