@@ -417,7 +417,7 @@ schedules: [{{ actor: messenger, every: '0 0 29 2 *', call: GET /heard/scheduled
     host.cli(&["schedule", "run", "messenger"]).await;
     host.cli(&["call", "service", "test:call/echo.text", "\"called\""])
         .await;
-    // The outgoing request, the message, the job, the schedule and the call have recordings of their own.
+    // The outgoing request, the message, the job, the schedule and the call have separate recordings.
     recorded(&host, requests.len() + 5).await;
     let data = host.stop();
     let replays = Value::from(assert_all_same(&data.path().join("recordings"))).to_string();

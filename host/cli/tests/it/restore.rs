@@ -211,7 +211,7 @@ const PLAIN: Form = Form {
     is_composed: false,
 };
 
-/// Wraps a component twice. Its `visit` is reached through another inner component, which has state of its own.
+/// Wraps a component twice. Its `visit` is reached through another inner component, which has its own state.
 fn composed(inner: &str) -> String {
     let import = r#"(import "test:state/probe" (instance $next (export "visit" (func (param "mark" u32) (result u64)))))"#;
     let instance = r#"(instance $inner (instantiate 0 (with "test:state/probe" (instance $next))))

@@ -92,7 +92,7 @@ impl Needles {
         }))
     }
 
-    /// Finds those of these credentials that are long enough.
+    /// Finds the credentials that are long enough to search for.
     pub fn of_credentials(credentials: &[Json]) -> Self {
         let needles = credentials.iter().enumerate().filter_map(|(position, value)| {
             let value = bytes_of(value).filter(|value| value.len() >= SEARCHED_LEN_MIN)?;

@@ -25,6 +25,11 @@ use super::verdict::{self, LACKS_CALLEE, Verdict};
 use crate::ingress::invoke::GuestTasks;
 use crate::secret::opened::{sources_in, sources_of_actor};
 
+const DENIED: &str =
+    "the request is now denied, perhaps because a secret has another value than in the original";
+const LACKS_CREDENTIALS: &str =
+    "the sealed credentials were replaced with placeholders, which may change the result";
+
 /// The values of secrets, by their [names](secret_name).
 pub type Secrets = BTreeMap<String, Secret>;
 
@@ -134,7 +139,7 @@ impl Replayer {
             }
             let mut played = match (recording.actors.get(&original.actor), &original.incomplete) {
                 (_, Some(reason)) => Err(format!("the recording is incomplete: {reason}")),
-                (None, _) => Err("the actor no longer exists".to_owned()),
+                (None, _) => Err("the manifest does not have the recorded actor".to_owned()),
                 _ if original.ending.is_cancelled() && original.parent.is_some() => {
                     notes.insert(format!(
                         "a call of {} was not replayed, because its caller left before it had ended",
@@ -192,11 +197,18 @@ impl Replayer {
             );
         }
         let lacking = match used.secrets.iter().find(|name| !secrets.contains_key(*name)) {
-    Some(name) => Some(format!("{name} was replaced with a placeholder, which may change the result")),
-    None if used.lacks_credentials => Some("the sealed credentials were replaced with placeholders, which may change the result".to_owned()),
-    None if recording.expected.is_none() && !used.secrets.is_empty() && fix.is_some_and(verdict::is_denied) => Some("the request is now denied, perhaps because a secret has another value than in the original".to_owned()),
-    None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
-};
+            Some(name) => Some(format!(
+                "{name} was replaced with a placeholder, which may change the result"
+            )),
+            None if used.lacks_credentials => Some(LACKS_CREDENTIALS.to_owned()),
+            None if recording.expected.is_none()
+                && !used.secrets.is_empty()
+                && fix.is_some_and(verdict::is_denied) =>
+            {
+                Some(DENIED.to_owned())
+            }
+            None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
+        };
         if let Some(lacking) = lacking {
             notes.insert(std::mem::replace(&mut reason, lacking));
             verdict = Verdict::NotJudged;
@@ -233,7 +245,7 @@ fn sends_credential(call: &Call) -> bool {
             .is_some_and(|headers| headers.iter().any(|header| header[1] == "***"))
 }
 
-/// Whether a call or its callee may change something. What a function outside the recording does is unknown.
+/// Whether a call or its callee may change something. A function outside the recording counts as a write.
 fn may_write(call: &Call, reading: &HashSet<String>) -> bool {
     call.writes
         || call
@@ -253,7 +265,7 @@ fn spans_that_only_read(recording: &Recording) -> HashSet<String> {
     reading
 }
 
-/// Removes the invocations that the replayed code no longer calls.
+/// Removes the invocations that the replayed code does not call.
 fn remove_uncalled(invocations: &mut Vec<Replayed>) {
     let mut uncalled = HashSet::new();
     invocations.retain(|one| {

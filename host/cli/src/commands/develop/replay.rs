@@ -31,7 +31,7 @@ use crate::output::{Output, print, print_json, print_stderr};
     after_help = "Examples:\n  weft replay 5d0c3c1a\n  weft replay 5d0c3c1a --with api.wasm       try a fix\n  weft replay 5d0c3c1a --save tests/         make `weft test` run it\n  weft replay 5d0c3c1a --download incident/\n  weft replay incident/ --with app.yaml\n\n\
         The app must set `record` in its manifest. `weft get recordings` lists the recordings. The values of\n\
         secrets come from the project's .env file or from the environment.\n\n\
-        The exit code is 0 if the request succeeds as before or no longer fails, 1 if it fails or its result\n\
+        The exit code is 0 if the replay repeats a success or fixes a failure, 1 if it fails or its result\n\
         has changed, and 3 if it can't be judged."
 )]
 pub(crate) struct Replay {

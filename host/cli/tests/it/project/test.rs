@@ -26,6 +26,25 @@ fn tests_get_empty_stores_instead_of_servers_and_leave_nothing_behind() {
 }
 
 #[test]
+fn recording_of_another_tool_is_left_alone_but_a_damaged_recording_fails() {
+    let project = Folder::of(KV);
+    project.write(
+        "tests/api.recording.json",
+        r#"{"version": 1, "interactions": []}"#,
+    );
+    project.write("tests/data/songs.recordings.json", "[]");
+    assert_eq!(
+        project
+            .run("weft test true")
+            .matches("is not a recording of Weft")
+            .count(),
+        2
+    );
+    project.write("tests/cut.recording.json", r#"{"recordings": ["#);
+    assert_has(&project.fails("weft test true"), "cut.recording.json");
+}
+
+#[test]
 fn fault_lasts_while_the_tests_run() {
     let project = Folder::of(KV);
     let told =

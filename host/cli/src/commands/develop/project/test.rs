@@ -32,7 +32,7 @@ use crate::output::{Output, print_stderr};
         Builds the project, serves it on a free port, and runs the test command. WEFT_URL contains the\n\
         app's address, and WEFT_DATA points other `weft` commands at the test host. The exit code is the\n\
         exit code of the test command.\n\n\
-        Before that, it replays the recordings that `weft replay --save` has written to tests/."
+        It first replays the recordings that `weft replay --save` has written to tests/."
 )]
 pub(crate) struct Test {
     /// Command that runs the tests; by default `pytest`, `cargo test`, `npm test`, `go test` or the scripts
@@ -57,7 +57,7 @@ pub(crate) struct Test {
 
 pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let (project, started) = (test.project.find()?, Instant::now());
-    let recordings = replay::saved_in(&project.path("tests"))?;
+    let recordings = replay::saved_in(&project.path("tests"));
     let command = command(&project, &test.command);
     if command.is_none() && recordings.is_empty() {
         return Err(Failure::text(

@@ -15,6 +15,7 @@ use crate::app::source::{self, RegistryArgs};
 use crate::app::{files, generate};
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
+use crate::table::text;
 
 /// Applies one `--with`, and returns its components.
 pub(super) fn apply(with: &str, recordings: &mut [Recording]) -> Result<Vec<ComponentBytes>, Failure> {
@@ -92,7 +93,7 @@ pub(super) fn use_app(
     if !kept.is_empty() {
         print_stderr(&format!(
             "weft: these settings keep their recorded values, which differ from the manifest: {}",
-            Vec::from_iter(kept).join(", ")
+            text(&Vec::from_iter(kept).join(", "))
         ));
     }
     Ok(deployment.files.into_values().collect())

@@ -38,7 +38,7 @@ pub(super) struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    /// `variables` are those of the project's `.env` file.
+    /// `variables` come from the project's `.env` file.
     pub(super) fn new(
         source: Source<'a>,
         variables: BTreeMap<String, String>,

@@ -25,6 +25,8 @@ use crate::table::text;
 pub(super) const SUFFIX: &str = ".recording.json";
 /// The folder with the components. It is in a download, or beside the folder `recordings` of a host.
 pub(super) const ARTIFACTS: &str = "artifacts";
+const STOPPED_HOST: &str =
+    "\nif the host has stopped, pass a file from the folder `recordings` in its data folder instead of an id";
 const FILE_LEN_MAX: u64 = 128 << 20;
 /// A host stores a recording shortly after it has sent the response.
 const RETRIES: [Duration; 3] = [
@@ -41,9 +43,24 @@ pub(super) struct Source<'a> {
     provided: HashMap<Digest, ComponentBytes>,
 }
 
-/// The saved recordings in `folder` and below it.
-pub(crate) fn saved_in(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
-    files_in(folder, is_saved)
+/// The saved recordings in a project's folder of tests, which also contains the files of other tools.
+pub(crate) fn saved_in(folder: &Path) -> Vec<PathBuf> {
+    let own = files_in(folder, is_saved).map(|file| match file? {
+        file if is_foreign(&file) => Err(format!("{} is not a recording of Weft", file.display())),
+        file => Ok(file),
+    });
+    let warn = |reason: String| print_stderr(&text(&format!("weft: warning: not replayed: {reason}")));
+    own.filter_map(|file| file.map_err(warn).ok()).collect()
+}
+
+/// Whether a file is intact JSON of another kind. A damaged recording must fail its test.
+fn is_foreign(file: &Path) -> bool {
+    let fits = file
+        .metadata()
+        .is_ok_and(|metadata| metadata.len() <= FILE_LEN_MAX);
+    let content = fits.then(|| files::text_of("the file", file).ok()).flatten();
+    let document = content.and_then(|content| serde_json::from_str::<Json>(&content).ok());
+    document.is_some_and(|document| !(document["version"].is_u64() && document["recordings"].is_array()))
 }
 
 /// A browser names a second download `ID.recording (1).json`.
@@ -51,19 +68,21 @@ fn is_saved(name: &str) -> bool {
     name.contains(".recording") && name.ends_with(".json")
 }
 
-fn files_in(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>, Failure> {
-    let mut files = Vec::new();
-    for entry in walkdir::WalkDir::new(folder)
-        .sort_by_file_name()
+fn files_in(folder: &Path, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = Result<PathBuf, String>> {
+    let entries = folder
+        .is_dir()
+        .then(|| walkdir::WalkDir::new(folder).sort_by_file_name());
+    entries
         .into_iter()
-        .filter(|_| folder.is_dir())
-    {
-        let entry = entry.map_err(|error| Failure::text(Exit::Input, error.to_string()))?;
-        let name = entry.file_name().to_string_lossy().to_lowercase();
-        // macOS adds a file `._NAME` to each file in an archive.
-        files.extend((is_wanted(&name) && !name.starts_with('.')).then(|| entry.into_path()));
-    }
-    Ok(files)
+        .flatten()
+        .filter_map(move |entry| match entry {
+            Ok(entry) => {
+                let name = entry.file_name().to_string_lossy().to_lowercase();
+                // macOS adds a file `._NAME` to each file in an archive.
+                (is_wanted(&name) && !name.starts_with('.')).then(|| Ok(entry.into_path()))
+            }
+            Err(error) => Some(Err(error.to_string())),
+        })
 }
 
 fn is_id(text: &str) -> bool {
@@ -100,12 +119,16 @@ impl<'a> Source<'a> {
                 .filter(|id| is_id(id) && !target.exists())
             {
                 recordings.extend(self.fetch(id, opens, &RETRIES).map_err(|mut failure| {
-if failure.exit == Exit::Unreachable { failure.message += "\nif the host has stopped, pass a file from the folder `recordings` in its data folder instead of an id"; }
-failure })?);
+                    if failure.exit == Exit::Unreachable {
+                        failure.message += STOPPED_HOST;
+                    }
+                    failure
+                })?);
             } else if target.is_dir() {
                 let is_recording =
                     |name: &str| is_saved(name) || name.strip_suffix(".jsonl").is_some_and(is_id);
-                for file in files_in(target, is_recording)? {
+                for file in files_in(target, is_recording) {
+                    let file = file.map_err(|reason| Failure::text(Exit::Input, reason))?;
                     recordings.extend(self.read_file(&file)?);
                 }
             } else {
