@@ -4,6 +4,11 @@
 # `v1` to `v3` are those of three controllers that vote, if the release has a replicated control store.
 # `answers.json` is what commands told of `single`; the other files are of the release's own documents.
 #
+# If the folder contains `work.yaml`, the script also needs `resilient.wasm` in GUESTS, and also makes these fixtures:
+# - `work` is the data folder of a single host with jobs, a key that expires and a scheduled backup.
+# - `backups` contains a backup of each provider of `single`, and `lattice.tar` is an export of its control store.
+# - `lattice-init` is the output of `weft lattice init`. Its certificates expire after two years, and its authority after 20 years.
+#
 #   COMMIT=73a01f6 WEFT=.../weft NATS_SERVER=.../nats-server GUESTS=.../target/guests ./make.sh
 #
 # WEFT is built from that commit. The components in GUESTS must contain no paths of the machine; those of an earlier release will
@@ -43,10 +48,14 @@ tell() {
   done
   echo '}'
 }
-# keep NAME PID: ends the host, and keeps its folder without what each build makes anew; its components once for all
-keep() {
+# stop NAME PID: ends the host, and deletes its previous fixture and the files that each build creates again
+stop() {
   kill "$2"; wait "$2"
   rm -rf "$1" "$work/$1/aot" "$work/$1"/*.sock "$work/$1/lock"
+}
+# keep NAME PID: ends the host, and keeps its folder; its components are stored once for all folders
+keep() {
+  stop "$1" "$2"
   mkdir -p components
   mv "$work/$1"/artifacts/*.wasm components
   cp -r "$work/$1" "$1"
@@ -68,7 +77,45 @@ printf 'hunter2' | "$WEFT" secret put kept/password --data "$work/single"
 fill
 tell single 'get apps' 'get actors' 'get providers' 'get links' 'get subscriptions' 'get watches' 'get conditions' \
   'get artifacts' 'secret list' 'get quotas' >answers.json
+if [ -e work.yaml ]; then
+  rm -rf backups lattice.tar
+  mkdir backups
+  for provider in values tables objects; do
+    "$WEFT" provider backup "kept/$provider" --to "backups/$provider.tar" --data "$work/single"
+  done
+  "$WEFT" controller export lattice.tar --data "$work/single"
+fi
 keep single $pid
+
+if [ -e work.yaml ]; then
+  cp work.yaml "$GUESTS/resilient.wasm" "$work"
+  start work up
+  on_work() { "$WEFT" "$@" --data "$work/work"; }
+  # The first backup starts immediately after a deploy, so `backup` is added only after the keys are written.
+  sed '/^ *backup:/d' work.yaml >"$work/first.yaml"
+  on_work deploy "$work/first.yaml"
+  on_work sql work 'CREATE TABLE ran (name TEXT, attempt BIGINT)'
+  on_work sql work 'CREATE TABLE committed (name TEXT)'
+  year_ms=$((365 * 24 * 3600 * 1000))
+  for request in "enqueue?name=later&key=later&delay=$((9 * year_ms))" 'enqueue?name=dead&how=fail' 'enqueue?name=done&key=done' \
+    "kv/set?key=expiring&value=soon&ttl=$((10 * year_ms))" 'kv/set-if-absent?key=plain&value=kept'; do
+    curl -sSf "$http/$request"
+  done
+  # The jobs have ended when only `later` and `dead` are listed.
+  until [ "$(on_work get jobs --output json | grep -o '"state": *"[a-z]*"' | cut -d'"' -f4 | sort | xargs)" = 'dead scheduled' ]; do
+    sleep 0.2
+  done
+  on_work deploy "$work/work.yaml"
+  until on_work provider backups work/values | grep '^[0-9]*T[0-9]*Z'; do sleep 0.2; done
+  sleep 3
+  # The component stays in this folder, because `single` would list it as an artifact if it were in `components`.
+  stop work $pid
+  cp -r "$work/work" work
+
+  rm -rf lattice-init
+  # The port is below the range from which Linux assigns ports to other tests.
+  "$WEFT" lattice init lattice-init --server 127.0.0.1:24222 --host h1
+fi
 
 "$NATS_SERVER" -a 127.0.0.1 -p 42220 >"$work/nats.log" 2>&1 &
 sleep 1
