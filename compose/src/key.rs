@@ -2,7 +2,7 @@
 //!
 //! Owns all formats: `app/NS/APP`, `actor/NS/APP/NAME`, `provider/NS/APP/NAME`, `link/NS/APP/NAME/INTERFACE#LINK`,
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
-//! `home-labels/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
+//! `home-labels/NS/APP/NAME`, `store/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
 //! `token/NAME`, `fault/NS/APP/NAME/INTERFACE`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
@@ -46,6 +46,7 @@ const CORDONS: &str = "cordon/";
 const GONE: &str = "gone/";
 const TOKENS: &str = "token/";
 const HOME_LABELS: &str = "home-labels/";
+const STORES: &str = "store/";
 const POLICIES: &str = "policy/";
 const FAULTS: &str = "fault/";
 
@@ -70,6 +71,8 @@ pub enum Key {
     Home(ProviderName),
     /// The key of a [`crate::record::HomeLabelsRecord`].
     HomeLabels(ProviderName),
+    /// The key of a [`crate::store::StoreRecord`].
+    Store(ProviderName),
     /// The key of a [`crate::policy::PolicyRecord`], with the namespace.
     Policy(String),
     /// The key of a [`crate::backup::BackupRecord`].
@@ -139,6 +142,11 @@ pub fn migration(provider: &ProviderName) -> String {
 /// The key of the home of a provider's data.
 pub fn home(provider: &ProviderName) -> String {
     format!("{HOMES}{provider}")
+}
+
+/// The key of the identity of a provider's store.
+pub fn store(provider: &ProviderName) -> String {
+    format!("{STORES}{provider}")
 }
 
 /// The key of the labels that the home of a provider's data must have.
@@ -229,6 +237,7 @@ pub fn parse(key: &str) -> Option<Key> {
         MIGRATIONS => Key::Migration(rest.parse().ok()?),
         HOMES => Key::Home(rest.parse().ok()?),
         HOME_LABELS => Key::HomeLabels(rest.parse().ok()?),
+        STORES => Key::Store(rest.parse().ok()?),
         POLICIES => Key::Policy(is_label(rest).then(|| rest.to_owned())?),
         BACKUPS => Key::Backup(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),
@@ -294,6 +303,7 @@ mod tests {
         assert_eq!(parse("quota/a/b"), None);
         assert_eq!(migration(&goods), "move/default/shop/goods");
         assert_eq!(parse(&migration(&goods)), Some(Key::Migration(goods.clone())));
+        assert_eq!(parse(&store(&goods)), Some(Key::Store(goods.clone())));
         assert_eq!(parse(&home(&goods)), Some(Key::Home(goods.clone())));
         for (key, trigger) in [
             (

@@ -40,6 +40,7 @@ pub mod scope;
 pub mod secret;
 pub mod settings;
 pub mod spin;
+pub mod store;
 pub mod text;
 pub mod token;
 pub mod trigger;

@@ -7,6 +7,7 @@
 //! objects/n.NAMESPACE/a.APP/c.CONTAINER/o.NAME    names as in `name.rs`; long ones continue in folders `p.PART`
 //! objects/c.CONTAINER/...                         containers that apps share
 //! staging/                                        unfinished objects; see staging.rs
+//! identity                                        the id and the epoch of the store, which the host writes
 //! ```
 
 mod disk;

@@ -437,8 +437,8 @@ pub enum KeyValueError {
         /// The key.
         key: String,
     },
-    /// The store has reached its size limit.
-    #[error("the store is full (limit: {bytes_max} bytes); delete keys or raise its limit")]
+    /// The store has reached its size limit, or its disk is full.
+    #[error("the store is full at {bytes_max} bytes: delete keys, or give the store more space")]
     Full {
         /// The size limit in bytes.
         bytes_max: usize,

@@ -10,6 +10,8 @@ pub mod schema;
 pub mod tables;
 
 use std::error::Error;
+use std::io;
+use std::path::Path;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -128,6 +130,29 @@ pub trait Sql: Send + Sync + 'static {
         None
     }
 
+    /// Tells other hosts that a job for `actor` has been committed, if the backend has notifications. This does not wait.
+    fn announce_job(&self, _actor: &str) {}
+
+    /// Like [`Self::query`], for a short statement of Weft's own that must not wait for the statements of actors. A backend
+    /// with a pool of connections runs it on an additional connection.
+    fn query_reserved<'a>(
+        &'a self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+        deadline: Option<Instant>,
+    ) -> BoxFuture<'a, Result<Rows, SqlError>> {
+        self.query(statement, params, deadline)
+    }
+
+    /// Like [`crate::KeyValue::copy_to`], through one of the backend's open connections. This also works after the
+    /// database's file was deleted.
+    ///
+    /// # Errors
+    /// By default, [`io::ErrorKind::Unsupported`].
+    fn copy_to(&self, _path: &Path, _progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// The interface for copying tables, if supported.
     fn tables(&self) -> Option<&dyn SqlTables> {
         None
@@ -153,6 +178,15 @@ pub trait SqlTransaction: Send {
         statement: &'a str,
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>>;
+
+    /// Like [`Self::execute`], but with the privileges of the provider's login, whatever role the transaction has set.
+    fn execute_as_login<'a>(
+        &'a mut self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+    ) -> BoxFuture<'a, Result<Executed, SqlError>> {
+        self.execute(statement, params)
+    }
 
     /// Makes the changes durable and visible. Fails with [`SqlError::MayHaveCommitted`] if the outcome is unknown.
     fn commit(self: Box<Self>) -> BoxFuture<'static, Result<(), SqlError>>;

@@ -49,7 +49,7 @@ use weft_tls::Trust;
 use crate::address::{Address, SslMode};
 use crate::connect::{Connections, Connector};
 pub use crate::error::OpenError;
-use crate::notifications::Listener;
+use crate::notifications::{Announcer, Listener};
 use crate::pool::Pool;
 use crate::session::{Failure, Lease};
 use crate::transaction::Transaction;
@@ -139,10 +139,13 @@ impl fmt::Debug for PostgresOptions {
 /// An SQL database on Postgres.
 pub struct PostgresSql {
     pool: Arc<Pool>,
+    /// One further connection for the leases and notifications of jobs. It is opened at its first use.
+    reserved: Arc<Pool>,
     connector: Arc<Connector>,
     tasks: TaskTracker,
     isolation: Isolation,
     listener: Listener,
+    announcer: Arc<Announcer>,
 }
 
 impl PostgresSql {
@@ -169,10 +172,12 @@ impl PostgresSql {
         let pool = Pool::new(Connections::new(connector.clone()), options.connections.max(1));
         Ok(Self {
             pool,
+            reserved: Pool::new(Connections::new(connector.clone()), 1),
             connector,
             tasks,
             isolation: options.isolation,
             listener: Listener::default(),
+            announcer: Arc::default(),
         })
     }
 
@@ -182,6 +187,7 @@ impl PostgresSql {
 
     async fn run(
         &self,
+        pool: &Arc<Pool>,
         text: &str,
         params: Vec<SqlValue>,
         effect: Effect,
@@ -189,14 +195,12 @@ impl PostgresSql {
     ) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
         let deadline = deadline_of(deadline);
-        let mut lease = self.lease(deadline).await?;
+        let mut lease = Lease::new(pool.get(deadline).await?);
         let mut ran = lease.run_alone(text, &params, effect, deadline).await;
         // Behind a pooler, only a new session learns a type that was created since.
         if matches!(ran, Err(Failure::Reported(SqlError::Busy))) && lease.is_retired() {
             drop(lease);
-            ran = self
-                .lease(deadline)
-                .await?
+            ran = Lease::new(pool.get(deadline).await?)
                 .run_alone(text, &params, effect, deadline)
                 .await;
         }
@@ -215,7 +219,9 @@ impl Sql for PostgresSql {
         deadline: Option<Instant>,
     ) -> BoxFuture<'a, Result<Rows, SqlError>> {
         async move {
-            let output = self.run(statement, params, Effect::Rows, deadline).await?;
+            let output = self
+                .run(&self.pool, statement, params, Effect::Rows, deadline)
+                .await?;
             Ok(output.rows())
         }
         .boxed()
@@ -228,7 +234,9 @@ impl Sql for PostgresSql {
         deadline: Option<Instant>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
-            let output = self.run(statement, params, Effect::Changes, deadline).await?;
+            let output = self
+                .run(&self.pool, statement, params, Effect::Changes, deadline)
+                .await?;
             Ok(output.executed())
         }
         .boxed()
@@ -253,6 +261,7 @@ impl Sql for PostgresSql {
         async move {
             self.listener.close();
             self.pool.close();
+            self.reserved.close();
             self.tasks.close();
             if tokio::time::timeout(CLOSE_WAIT, self.tasks.wait()).await.is_err() {
                 tracing::warn!("some connections to Postgres were still busy when the pool was closed");
@@ -263,6 +272,29 @@ impl Sql for PostgresSql {
 
     fn job_notifications(&self) -> Option<tokio::sync::broadcast::Receiver<String>> {
         Some(self.listener.subscribe(&self.connector))
+    }
+
+    fn announce_job(&self, actor: &str) {
+        self.announcer.announce(actor, &self.connector, &self.reserved);
+    }
+
+    fn query_reserved<'a>(
+        &'a self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+        deadline: Option<Instant>,
+    ) -> BoxFuture<'a, Result<Rows, SqlError>> {
+        async move {
+            let ran = self.run(&self.reserved, statement, params.clone(), Effect::Rows, deadline);
+            match ran.await {
+                // The server may allow no further connection.
+                Err(SqlError::Unavailable { .. } | SqlError::Busy) => {
+                    self.query(statement, params, deadline).await
+                }
+                ran => ran.map(Output::rows),
+            }
+        }
+        .boxed()
     }
 
     fn tables(&self) -> Option<&dyn SqlTables> {

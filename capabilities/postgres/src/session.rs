@@ -50,6 +50,11 @@ const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UN
                      SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD SEQUENCES; DISCARD TEMP; \
                      SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE from_sql)";
 
+/// Reads the roles that a transaction has set, and returns to those of the login until the transaction ends.
+const LEAVE_ROLE: &str = "SELECT pg_catalog.format('SET LOCAL SESSION AUTHORIZATION %L; SET LOCAL ROLE %L', \
+                          pg_catalog.current_setting('session_authorization'), pg_catalog.current_setting('role')); \
+                          SET LOCAL SESSION AUTHORIZATION DEFAULT; SET LOCAL role TO DEFAULT";
+
 /// A connection to the server.
 pub(crate) struct Session {
     client: Client,
@@ -374,6 +379,33 @@ impl Lease {
             Cleanup::Transaction
         };
         ran
+    }
+
+    /// Makes the open transaction continue with the role of the login. Returns the command that restores the present
+    /// role, unless no statement can have changed the role.
+    pub(crate) async fn leave_role(&mut self, deadline: Instant) -> Result<Option<String>, Failure> {
+        if !self.session.as_ref().is_some_and(|session| session.needs_reset) {
+            return Ok(None);
+        }
+        self.run_in_transaction(LEAVE_ROLE, deadline).await
+    }
+
+    /// Runs commands of the pool within the open transaction, and returns the first value of their results.
+    pub(crate) async fn run_in_transaction(
+        &mut self,
+        commands: &str,
+        deadline: Instant,
+    ) -> Result<Option<String>, Failure> {
+        let session = self.session.as_deref().ok_or(Failure::Lost)?;
+        self.left = Cleanup::Statement;
+        let answers = timeout_at(deadline.into(), session.client.simple_query(commands)).await;
+        let answers = answers.map_err(|_| Failure::Lost)?;
+        self.left = Cleanup::Transaction;
+        let answers = answers.map_err(|error| session.failure(error))?;
+        Ok(answers.iter().find_map(|answer| match answer {
+            SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
+            _ => None,
+        }))
     }
 
     /// Reports that the transaction has ended.

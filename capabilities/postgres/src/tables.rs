@@ -2,6 +2,7 @@
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use weft_capabilities::sql::jobs::is_table_of_jobs;
 use weft_capabilities::sql::tables::{
     Column, Dialect, Index, Kind, NotCopied, Reference, Schema, SqlTables, Table, TablesError, listed, quoted,
 };
@@ -10,7 +11,8 @@ use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use crate::PostgresSql;
 
 /// Relations with rows, by oid.
-const RELATIONS: &str = "SELECT c.oid, c.relname, c.relkind = 'r' AND NOT c.relispartition
+const RELATIONS: &str = "SELECT c.oid, c.relname, c.relkind = 'r' AND NOT c.relispartition,
+        has_table_privilege(c.oid, 'UPDATE')
     FROM pg_catalog.pg_class c
     WHERE c.relnamespace = current_schema()::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
     ORDER BY c.oid";
@@ -50,7 +52,7 @@ const TRIGGERS: &str =
     "SELECT tgname FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND NOT tgisinternal ORDER BY tgname";
 
 /// Lists the objects that the role can use other than the plain tables of the current schema, and whether each holds
-/// data. An extension is listed instead of its objects.
+/// data. An extension is listed instead of its objects. The tables of jobs are left out, because jobs are copied separately.
 const NOT_COPIED: &str = "WITH schemas AS (
         SELECT oid, nspname = current_schema() AS is_current,
             CASE WHEN nspname = current_schema() THEN '' ELSE nspname || '.' END AS prefix
@@ -62,6 +64,7 @@ const NOT_COPIED: &str = "WITH schemas AS (
         SELECT c.oid, c.relkind, c.relispartition, s.is_current, s.prefix || c.relname AS name
         FROM pg_catalog.pg_class c JOIN schemas s ON s.oid = c.relnamespace
         WHERE ('pg_class'::regclass::oid, c.oid) NOT IN (SELECT * FROM of_extensions)
+            AND c.relname !~ '^weft_jobs(_owners|_[0-9a-f]{8})*$'
     )
     SELECT CASE relkind WHEN 'p' THEN 'the partitioned table ' WHEN 'm' THEN 'the materialized view '
             WHEN 'v' THEN 'the view ' WHEN 'f' THEN 'the foreign table ' ELSE 'the table ' END || name,
@@ -304,7 +307,8 @@ impl SqlTables for PostgresSql {
             let mut names = Vec::new();
             for mut row in self.rows(RELATIONS, Vec::new()).await? {
                 let (_, name, is_table) = (row.0.next(), row.text(), row.truth());
-                names.extend(is_table.then_some(name));
+                let is_of_other_user = !row.truth() && is_table_of_jobs(&name);
+                names.extend((is_table && !is_of_other_user).then_some(name));
             }
             if names.is_empty() {
                 return Ok(());

@@ -59,10 +59,15 @@ impl Transaction {
             _alarm: AbortOnDropHandle::new(connector.spawn(alarm)),
         })
     }
-}
 
-impl Execute for Transaction {
-    async fn run(&mut self, text: &str, params: Vec<SqlValue>, effect: Effect) -> Result<Output, SqlError> {
+    /// Runs a statement, with the role of the login if `as_login` is set.
+    async fn run_statement(
+        &mut self,
+        text: &str,
+        params: Vec<SqlValue>,
+        effect: Effect,
+        as_login: bool,
+    ) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
         // A statement that is refused here never reaches the server, and so does not fail the transaction.
         crate::statement::check(text, true)?;
@@ -74,7 +79,19 @@ impl Execute for Transaction {
             self.ended.set(EndReason::TIME_UP);
             return Err(self.ended.error());
         }
-        match lease.run(text, &params, effect, self.deadline).await {
+        let ran = async {
+            let restore_role = if as_login {
+                lease.leave_role(self.deadline).await?
+            } else {
+                None
+            };
+            let output = lease.run(text, &params, effect, self.deadline).await?;
+            if let Some(command) = restore_role {
+                lease.run_in_transaction(&command, self.deadline).await?;
+            }
+            Ok(output)
+        };
+        match ran.await {
             Ok(output) => {
                 *slot = Some(lease);
                 Ok(output)
@@ -89,6 +106,16 @@ impl Execute for Transaction {
                 Err(self.ended.error())
             }
         }
+    }
+}
+
+impl Execute for Transaction {
+    async fn run(&mut self, text: &str, params: Vec<SqlValue>, effect: Effect) -> Result<Output, SqlError> {
+        self.run_statement(text, params, effect, false).await
+    }
+
+    async fn run_as_login(&mut self, text: &str, params: Vec<SqlValue>) -> Result<Output, SqlError> {
+        self.run_statement(text, params, Effect::Changes, true).await
     }
 
     async fn commit(self) -> Result<(), SqlError> {

@@ -7,6 +7,7 @@
 
 mod copy;
 mod error;
+mod identity;
 mod tables;
 mod writer;
 
@@ -26,6 +27,7 @@ use weft_capabilities::ordered::{Ordered, Watchers, Write, Written};
 
 pub use crate::copy::verify;
 pub use crate::error::OpenError;
+pub use crate::identity::{read_identity, write_identity};
 use crate::tables::{FORMAT_EXPIRING, FORMAT_KEY, FORMAT_PLAIN, KEYS, META, Reading};
 use crate::writer::Writer;
 

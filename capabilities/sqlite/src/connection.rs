@@ -172,13 +172,15 @@ impl Connection {
 
     /// Runs one of the backend's own statements.
     pub(crate) fn own(&self, statement: &str) -> Result<()> {
+        self.unrestricted(|sqlite| sqlite.prepare_cached(statement)?.raw_execute().map(drop))
+    }
+
+    /// Runs `work` without the restrictions on the statements of actors.
+    pub(crate) fn unrestricted<T>(&self, work: impl FnOnce(&rusqlite::Connection) -> T) -> T {
         self.rules.own.store(true, Ordering::Relaxed);
-        let done = self
-            .sqlite
-            .prepare_cached(statement)
-            .and_then(|mut statement| statement.raw_execute());
+        let done = work(&self.sqlite);
         self.rules.own.store(false, Ordering::Relaxed);
-        done.map(drop)
+        done
     }
 
     /// Resets `last_insert_rowid()` to 0, which is its value on a new connection.

@@ -18,10 +18,19 @@ const STEP_PAGES: i32 = 1_024;
 /// # Errors
 /// The error of SQLite, or the first error of `progress`.
 pub fn copy(from: &Path, to: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+    let source = Connection::open_with_flags(from, OpenFlags::SQLITE_OPEN_READ_ONLY);
+    copy_from(&source.map_err(io::Error::other)?, to, progress)
+}
+
+/// Like [`copy`], through an open connection.
+pub(crate) fn copy_from(
+    source: &Connection,
+    to: &Path,
+    progress: &dyn Fn(u64) -> io::Result<()>,
+) -> io::Result<()> {
     let failed = io::Error::other::<rusqlite::Error>;
-    let source = Connection::open_with_flags(from, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(failed)?;
     // The read transaction fixes the commit. Without it, each write of an actor would restart the copy.
-    source.execute_batch("BEGIN").map_err(failed)?;
+    let _reading = source.unchecked_transaction().map_err(failed)?;
     source
         .query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))
         .map_err(failed)?;
@@ -30,7 +39,7 @@ pub fn copy(from: &Path, to: &Path, progress: &dyn Fn(u64) -> io::Result<()>) ->
         .map_err(failed)?;
     let mut target = Connection::open(to).map_err(failed)?;
     target.execute_batch("PRAGMA synchronous = OFF").map_err(failed)?;
-    let backup = Backup::new(&source, &mut target).map_err(failed)?;
+    let backup = Backup::new(source, &mut target).map_err(failed)?;
     loop {
         let step = backup.step(STEP_PAGES).map_err(failed)?;
         let pages = backup.progress();

@@ -17,6 +17,7 @@
 mod connection;
 mod copy;
 mod error;
+mod identity;
 mod job;
 mod readers;
 mod schema;
@@ -27,6 +28,7 @@ mod transaction;
 mod writer;
 
 use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,6 +44,7 @@ use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlV
 use crate::connection::{Connection, Role};
 pub use crate::copy::{copy, verify};
 pub use crate::error::{DISK_FULL, OpenError};
+pub use crate::identity::{read_identity, write_identity};
 use crate::job::Call;
 use crate::readers::{Inline, Readers};
 use crate::schema::Schema;
@@ -180,6 +183,13 @@ impl Sql for Connections {
             self.writer.close().await;
         }
         .boxed()
+    }
+
+    fn copy_to(&self, path: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        let copied = self
+            .readers
+            .with_connection(|source| copy::copy_from(source, path, progress));
+        copied.unwrap_or_else(|| Err(io::Error::other(SqlError::Closed)))
     }
 
     /// No function that statements may call here changes anything.

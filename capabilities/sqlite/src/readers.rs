@@ -165,6 +165,14 @@ impl Readers {
         }
     }
 
+    /// Lends a read connection for the backend's own statements. Blocks, and returns `None` once the database is closed.
+    pub(crate) fn with_connection<T>(&self, work: impl FnOnce(&rusqlite::Connection) -> T) -> Option<T> {
+        let reader = self.pool.take()?;
+        let done = reader.connection.unrestricted(work);
+        self.pool.return_to_pool(reader);
+        Some(done)
+    }
+
     pub(crate) async fn close(&self) {
         self.queue.close();
         while self.ended.clone().changed().await.is_ok() {}

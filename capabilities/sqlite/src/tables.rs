@@ -3,6 +3,8 @@
 //! SQLite describes it by pragmas. Only checks, collations and conflict clauses have to be parsed from the statement
 //! that created the table.
 
+use std::io;
+use std::path::Path;
 use std::time::Instant;
 
 use futures::FutureExt as _;
@@ -63,6 +65,10 @@ impl<D: Sql> Sql for WithTables<D> {
 
     fn only_reads(&self, statement: &str) -> bool {
         self.0.only_reads(statement)
+    }
+
+    fn copy_to(&self, path: &Path, progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
+        self.0.copy_to(path, progress)
     }
 
     fn tables(&self) -> Option<&dyn SqlTables> {

@@ -25,8 +25,8 @@ pub struct BeginRestore {
     pub host: Option<String>,
     /// Name of a scheduled backup to read. Without it, the client uploads the backup.
     pub backup: Option<String>,
-    /// Accept a backup of a different provider, and accept a different `host` even though the host with the data is
-    /// running.
+    /// Accept a backup of a different provider or store, and accept a different `host` even though the host with the data
+    /// is running or `host` lacks the provider's `hostLabels`.
     #[serde(default)]
     pub force: bool,
 }
@@ -101,10 +101,18 @@ pub struct StoredBackups {
 /// A scheduled backup.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StoredBackup {
-    /// Name of the backup, which is its start time, such as `20260301T120000Z`.
+    /// Name of the backup, which is its start time, such as `20260301T120000Z`. The name of another lattice's backup also
+    /// contains that lattice's id.
     pub name: String,
     /// Size of the backup in bytes.
     pub bytes: u64,
+    /// Id of the lattice that wrote the backup; null if Weft 0.3 wrote it. A lattice gets a new id when its records are
+    /// imported, restored or recovered.
+    #[serde(default)]
+    pub origin: Option<String>,
+    /// Whether this lattice wrote the backup under its present id. It deletes no other backups.
+    #[serde(default)]
+    pub own: bool,
 }
 
 /// The state of a provider's scheduled backups.

@@ -55,6 +55,9 @@ pub struct HostFacts {
     /// The actors whose scheduled runs the host is executing or waiting for. Stopping the host would end those runs.
     #[serde(default)]
     pub scheduled_runs: Vec<String>,
+    /// The actors whose jobs the host is running. If the host stopped, those jobs would start again elsewhere.
+    #[serde(default)]
+    pub running_jobs: Vec<String>,
     /// The state of the host's NATS servers, if the host is in a lattice.
     pub nats: Option<NatsFacts>,
 }

@@ -200,6 +200,7 @@ pub struct MoveToHost {
     #[serde(default)]
     pub replace: bool,
     /// With `no_copy`: move the provider even though its current host is running. The data stays behind on that host.
+    /// Also accept a destination that lacks the provider's `hostLabels`.
     #[serde(default)]
     pub force: bool,
     /// A name that the client chooses for itself. It is recorded after the authenticated sender.
@@ -214,7 +215,7 @@ pub struct Moves {
     /// Full names of the providers whose new settings name the store that they already use. Nothing is copied for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchanged: Vec<String>,
-    /// Notes about how the new stores were prepared before the migrations began.
+    /// Notes about how the new stores were prepared before the migrations began, and warnings about their hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

@@ -90,9 +90,11 @@ impl From<HostError> for Failure {
             | HostError::RootKey(_)
             | HostError::Control(_)
             | HostError::Records(_) => Exit::Environment,
-            HostError::Engine(_) | HostError::Link(_) | HostError::TlsSetup(_) | HostError::Executable(_) => {
-                Exit::Failed
-            }
+            HostError::Engine(_)
+            | HostError::Link(_)
+            | HostError::TlsSetup(_)
+            | HostError::Executable(_)
+            | HostError::PauseWatch(_) => Exit::Failed,
         };
         Self::new(exit, &error)
     }

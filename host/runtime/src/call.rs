@@ -28,6 +28,7 @@ use wasmtime::component::{ComponentExportIndex, Instance, Linker, Val, types};
 use weft_observability::metrics::CallPath;
 
 use self::observed::Observed;
+use crate::admission::Permit;
 use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
@@ -546,12 +547,31 @@ async fn within_deadline<S: Step>(
 ///
 /// # Errors
 /// [`CallError`], which has been logged and counted.
-pub async fn run<S: Step>(call: Arc<Invocation>, function: usize, step: S) -> Result<S::Output, CallError> {
+pub fn run<S: Step>(
+    call: Arc<Invocation>,
+    function: usize,
+    step: S,
+) -> impl Future<Output = Result<S::Output, CallError>> {
+    run_admitted(call, function, step, None)
+}
+
+/// Like [`run`], but uses `permit` if the caller has acquired the actor's slot already.
+///
+/// # Errors
+/// [`CallError`], which has been logged and counted.
+pub async fn run_admitted<S: Step>(
+    call: Arc<Invocation>,
+    function: usize,
+    step: S,
+    permit: Option<Permit>,
+) -> Result<S::Output, CallError> {
     let mut record = Record::new(call.clone());
-    let admission = &call.target().actor.admission;
-    let _permit = match admission.admit(call.hops == 0).await {
-        Ok(permit) => permit,
-        Err(reason) => return Err(record.shed(reason)),
+    let _permit = match permit {
+        Some(permit) => permit,
+        None => match call.target().actor.admission.admit(call.hops == 0).await {
+            Ok(permit) => permit,
+            Err(reason) => return Err(record.shed(reason)),
+        },
     };
     record.admitted = Some(call.arrived.elapsed());
     let component = match call.target().actor.component.get().await {

@@ -1,14 +1,17 @@
 //! Providers: named, configured backends that are open on this host.
 //!
 //! This module opens a backend from its record, and closes it when no snapshot links to it any more. Every provider has
-//! health checks ([`health`]). A provider that stores data can be migrated to another backend ([`gate`]). This module
-//! must not know which actors are linked to a provider.
+//! health checks ([`health`]). A provider that stores data can be migrated to another backend ([`gate`]), and
+//! the home of an embedded store serves it only while it has its [`custody`]. This module must not know which actors are linked to a provider.
 
 pub mod blob_store;
+pub mod confirmation;
+pub mod custody;
 pub mod custom;
 pub mod files;
 pub(crate) mod gate;
 pub mod health;
+pub mod identity;
 pub mod key_value;
 pub mod reach;
 pub mod sql;
@@ -476,6 +479,7 @@ impl Provider {
     pub fn switch_backend(&self, revision: u64, target: &Self) -> Option<(Self, Self)> {
         let gate = self.guard.gate.as_ref()?;
         let old = gate.replace_backend(target.guard.gate.as_ref()?)?;
+        self.guard.health.set_custody(target.guard.health.custody());
         let health_checks = gate.health_checks(&self.name, &self.guard.health, target.check_interval);
         let switched = Self {
             health_checks: Some(spawned(health_checks)),
@@ -493,16 +497,12 @@ impl Provider {
         Some((switched, old))
     }
 
-    /// Reuses the open backend of a provider that was about to be closed, for `record`.
-    pub fn reopen(&self, record: &ProviderRecord) -> Self {
-        match self.health_checks {
-            Some(_) => self.with_revision(record.revision),
-            // The backend is left over from a migration, and has no gate or health checks.
-            None => Self {
-                provided: self.provided.clone(),
-                ..Self::from_backend(record, self.backend.clone())
-            },
-        }
+    /// Reuses the open backend of a provider that was about to be closed, for `record`. Returns `None` for the old backend
+    /// of a migration, which has no gate, health checks or custody.
+    pub fn reopen(&self, record: &ProviderRecord) -> Option<Self> {
+        self.health_checks
+            .as_ref()
+            .map(|_| self.with_revision(record.revision))
     }
 
     /// Whether a snapshot still holds the backend, so that an invocation may be using it.
@@ -642,9 +642,16 @@ pub fn data_path(record: &ProviderRecord, folder: &Path) -> Option<PathBuf> {
 }
 
 /// Whether a store exists at `path`. An empty file is not a store, but the start of a copy or the result of a failed
-/// copy. A backend that opened such a file would turn it into an empty store.
+/// copy. A backend that opened such a file, or a folder without `objects`, would turn it into an empty store.
 pub fn has_data(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|found| found.is_dir() || found.len() > 0)
+    let is_store = |found: std::fs::Metadata| {
+        if found.is_dir() {
+            path.join("objects").is_dir()
+        } else {
+            found.len() > 0
+        }
+    };
+    std::fs::metadata(path).is_ok_and(is_store)
 }
 
 /// `providers/NAMESPACE/APP/NAME.EXTENSION`. Names are labels, so they stay within the folder.

@@ -7,6 +7,7 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
@@ -127,6 +128,17 @@ impl Snapshot {
     /// Splits the calls of an app between two revisions.
     pub fn set_split(&mut self, app: &AppName, split: Split) {
         self.splits.insert(format!("{app}/"), split);
+    }
+
+    /// The names of the actors whose jobs this host is running.
+    pub fn actors_with_running_jobs(&self) -> Vec<String> {
+        let working = self
+            .queues
+            .iter()
+            .filter(|(_, queue)| queue.state.is_working.load(Relaxed));
+        let mut actors: Vec<_> = working.map(|(name, _)| name.actor.to_string()).collect();
+        actors.dedup();
+        actors
     }
 
     /// How the calls of an actor's app are split, during a rollout.

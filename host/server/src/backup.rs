@@ -2,7 +2,7 @@
 //!
 //! Each of these is a [`transfer`]: a task on the host that has the files, which clients start and then poll. A task that
 //! reads a store first makes a consistent copy in a staging folder beside it, and then streams the copy through a bounded
-//! pipe. A task that writes a store fills a staging folder, verifies it, and asks the reconciler to swap it in. So a failure
+//! pipe. The copy of a backup must pass the checks of a restore. A task that writes a store fills a staging folder, verifies it, and asks the reconciler to swap it in. So a failure
 //! at any earlier point leaves the store as it was.
 //!
 //! [`archive`] is the format of a backup, [`stored`] keeps scheduled backups in a blob store, [`moving`] fetches a file for
@@ -11,44 +11,52 @@
 pub mod archive;
 mod blocks;
 mod moving;
+mod names;
+mod newest;
 mod peers;
 mod staging;
-pub(crate) mod stored;
+mod stored;
 mod transfer;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tempfile::TempDir;
-use tokio::sync::{RwLock, mpsc, oneshot, watch};
+use tokio::sync::{RwLock, mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use weft_api::{StoreFile, StoreFiles, Transfer, TransferStep};
+use weft_api::{StoreFile, StoreFiles, StoredBackup, Transfer, TransferStep};
 use weft_capabilities::BlobStore;
 use weft_compose::capability::has_files;
 use weft_compose::record::ProviderRecord;
-use weft_compose::{Capability, HostName, ProviderName};
+use weft_compose::store::StoreIdentity;
+use weft_compose::{Capability, HostName, LinkTarget, ProviderName};
 use weft_observability::step;
 use weft_observability::trace::step::traced;
-use weft_runtime::provider::{Backend, data_path, files};
+use weft_runtime::provider::{Backend, data_path, files, has_data, identity};
 
 use self::archive::Header;
+use self::names::BackupName;
 pub(crate) use self::peers::PeerJob;
-pub(crate) use self::stored::scope;
 pub use self::transfer::PART_LEN;
 use self::transfer::{Job, PipeWriter, Transfers};
+use crate::copy::keys::Scope;
 use crate::desired::Desired;
+use crate::ingress::host_lattice::HostLattice as _;
+use crate::lattice_identity::LatticeIdentity;
 use crate::locks::Locks;
-use crate::mesh::Mesh;
-use crate::progress::Progress;
+use crate::progress::NewestBackups;
 use crate::reconcile::Replacement;
 use crate::shutdown::Shutdown;
 
 /// The name of a store's copy within a staging folder.
 const STAGED: &str = "data";
+/// How long a restore waits until the leader has recorded the new epoch. A leader that runs Weft 0.3 never does.
+const RECORD_WAIT: Duration = Duration::from_secs(5);
 
 /// The transfers of this host. Clones share them.
 #[derive(Clone)]
@@ -57,8 +65,7 @@ pub(crate) struct Backups(Arc<Shared>);
 struct Shared {
     /// The folder with the files of providers.
     folder: PathBuf,
-    progress: watch::Receiver<Progress>,
-    mesh: Option<Arc<Mesh>>,
+    lattice: LatticeIdentity,
     replacements: mpsc::Sender<Replacement>,
     transfers: Transfers,
     /// A store must not be replaced while it is being copied.
@@ -77,21 +84,21 @@ impl Backups {
     pub(crate) fn start(
         host: &str,
         folder: PathBuf,
-        progress: watch::Receiver<Progress>,
-        mesh: Option<Arc<Mesh>>,
+        lattice: LatticeIdentity,
+        newest: NewestBackups,
         replacements: mpsc::Sender<Replacement>,
         shutdown: &Shutdown,
     ) -> Self {
         staging::delete_leftovers(&folder);
         let backups = Self(Arc::new(Shared {
             folder,
-            progress,
-            mesh,
+            lattice,
             replacements,
             transfers: Transfers::new(host, shutdown.clone()),
             locks: Locks::default(),
             fetches: Mutex::default(),
         }));
+        shutdown.spawn_until_end(backups.clone().follow_newest(newest));
         let this = backups.clone();
         let sweep = async move {
             loop {
@@ -117,7 +124,7 @@ impl Backups {
     }
 
     fn desired(&self) -> Arc<Desired> {
-        self.0.progress.borrow().desired.clone()
+        self.0.lattice.progress.borrow().desired.clone()
     }
 
     /// The record of a provider that has files, and their path on this host.
@@ -130,6 +137,7 @@ impl Backups {
 
     fn is_home(&self, record: &ProviderRecord) -> bool {
         self.0
+            .lattice
             .mesh
             .as_ref()
             .is_none_or(|mesh| mesh.homes().is_home(record) == Some(true))
@@ -137,7 +145,7 @@ impl Backups {
 
     /// The host that has the data of a provider, unless that is this host or unknown.
     pub(crate) fn other_home(&self, record: &ProviderRecord) -> Option<HostName> {
-        let mesh = self.0.mesh.as_ref()?;
+        let mesh = self.0.lattice.mesh.as_ref()?;
         mesh.homes()
             .home_of(record.host.as_ref())
             .filter(|home| *home != mesh.name)
@@ -151,7 +159,7 @@ impl Backups {
                 record.name
             )));
         };
-        let guard = self.0.progress.borrow().guards.get(&policy.to).cloned();
+        let guard = self.0.lattice.progress.borrow().guards.get(&policy.to).cloned();
         match guard.and_then(|guard| guard.gate).map(|gate| gate.backend()) {
             Some(Backend::BlobStore(store)) => Ok((store, policy.keep)),
             _ => Err(refused(format!(
@@ -159,6 +167,41 @@ impl Backups {
                 policy.to
             ))),
         }
+    }
+
+    fn lattice_id(&self) -> io::Result<String> {
+        self.0
+            .lattice
+            .id()
+            .ok_or_else(|| refused("this host has no records yet: try again"))
+    }
+
+    /// When the schedule of a provider's backups began for its present store.
+    fn scheduled_since(&self, name: &ProviderName) -> Option<Timestamp> {
+        Timestamp::from_second(self.desired().backups.get(name)?.since.try_into().ok()?).ok()
+    }
+
+    /// The identity of a provider's store, if it is open on this host.
+    fn open_identity(&self, name: &ProviderName) -> Option<StoreIdentity> {
+        self.0
+            .lattice
+            .progress
+            .borrow()
+            .guards
+            .get(name)?
+            .health
+            .custody()?
+            .file()?
+            .identity
+    }
+
+    /// Lists the scheduled backups of a provider, whichever lattice wrote them.
+    ///
+    /// # Errors
+    /// If the provider has no blob store for backups, or that store fails.
+    pub(crate) async fn list(&self, record: &ProviderRecord) -> io::Result<Vec<StoredBackup>> {
+        let (store, _) = self.blob_store(record)?;
+        stored::list(&*store, &record.name, &self.lattice_id()?).await
     }
 
     /// Lists the files of providers on this host.
@@ -189,12 +232,13 @@ impl Backups {
         let (record, path) = self.record(name)?;
         let gate = self
             .0
+            .lattice
             .progress
             .borrow()
             .guards
             .get(name)
             .and_then(|guard| guard.gate.clone());
-        let Some(gate) = gate.filter(|_| self.is_home(&record) && path.exists()) else {
+        let Some(gate) = gate.filter(|_| self.is_home(&record)) else {
             return Err(refused(format!(
                 "{name} is not open on this host: see `weft get conditions`"
             )));
@@ -204,8 +248,16 @@ impl Backups {
         job.begin(TransferStep::Copying, len);
         let reporting = job.clone();
         let progress = Arc::new(move |bytes| reporting.report(bytes));
-        gate.copy_files(&path, &staging.path().join(STAGED), progress)
-            .await?;
+        let copy = staging.path().join(STAGED);
+        gate.copy_files(&path, &copy, progress).await?;
+        // SQLite copies the identity with the file's header.
+        if let Some(own) = self
+            .open_identity(name)
+            .filter(|_| record.capability != Capability::Sql)
+        {
+            let capability = record.capability;
+            spawn_blocking(move || identity::write(capability, &copy, own)).await??;
+        }
         Ok((record, staging))
     }
 
@@ -217,10 +269,17 @@ impl Backups {
 
     async fn copy_and_write(&self, job: &Arc<Job>, at: Timestamp, mut pipe: PipeWriter) -> io::Result<()> {
         let (record, staging) = self.copy(job).await?;
-        let job = job.clone();
+        let (store, job) = (self.open_identity(&job.provider), job.clone());
         let written = spawn_blocking(move || {
             let data = staging.path().join(STAGED);
-            let header = Header::new(Some(&record.name), &record.backend, at, &data)?;
+            files::verify(record.capability, &data).map_err(|error| {
+                refused(format!(
+                    "the store is damaged, so a backup of it could not be restored ({error}): the earlier backups are kept; \
+                     save what the store can still read, and then restore one of them"
+                ))
+            })?;
+            let mut header = Header::new(Some(&record.name), &record.backend, at, &data)?;
+            header.store = store;
             job.begin(TransferStep::Sending, header.bytes);
             archive::write(&header, &data, &mut pipe)
         });
@@ -239,7 +298,7 @@ impl Backups {
         })
     }
 
-    /// Starts a backup to the provider's blob store. Once it is complete, the oldest backups there are deleted.
+    /// Starts a backup to the provider's blob store. Once it is verified, this lattice's oldest backups there are deleted.
     ///
     /// # Errors
     /// If too many transfers are running, or the provider has no blob store for backups.
@@ -249,16 +308,13 @@ impl Backups {
             .transfers
             .start(name, TransferStep::Copying, |job| async move {
                 let (at, (pipe, parts)) = (Timestamp::now(), job.pipe());
-                let upload = stored::Upload::begin(&*store, &job.provider, at).await?;
+                let name = BackupName::new(at, &this.lattice_id()?);
+                let name = name.ok_or_else(|| refused("the clock of this host is wrong"))?;
+                let upload = stored::Upload::begin(&*store, &job.provider, name).await?;
                 // The pipe also ends when the archive fails, so the upload is committed only after both have succeeded.
                 let (upload, ()) =
                     tokio::try_join!(upload.write_all(parts), this.write_archive(&job, at, pipe))?;
-                let since = this
-                    .desired()
-                    .backups
-                    .get(&job.provider)
-                    .map(|record| record.since);
-                let since = since.and_then(|since| Timestamp::from_second(since.try_into().ok()?).ok());
+                let since = this.scheduled_since(&job.provider);
                 upload.commit(&*store, keep, since.unwrap_or(at)).await
             })
     }
@@ -275,7 +331,7 @@ impl Backups {
     ) -> io::Result<Transfer> {
         let (this, (record, path)) = (self.clone(), self.record(name)?);
         crate::reconcile::refuse_during_migration(&self.desired(), name).map_err(refused)?;
-        let was_home = self.is_home(&record);
+        let (was_home, is_stored) = (self.is_home(&record), backup.is_some());
         let stored = backup
             .map(|backup| self.blob_store(&record).map(|(store, _)| (store, backup)))
             .transpose()?;
@@ -291,19 +347,79 @@ impl Backups {
             async move {
                 let download = async {
                     match parts {
-                        Some(((store, backup), parts)) => stored::download(&*store, &job.provider, &backup, parts).await,
+                        Some(((store, backup), parts)) => this.download(&*store, &job.provider, &backup, parts).await,
                         None => Ok(()),
                     }
                 };
                 let (unpacking, restored) = (job.clone(), record.clone());
-                let unpack = spawn_blocking(move || unpack(&unpacking, &restored, &path, force, pipe));
+                let protected = if is_stored && !force {
+                    this.protected_store(&record, &path).await
+                } else {
+                    None
+                };
+                let fit = Fit { force, protected };
+                let unpack = spawn_blocking(move || unpack(&unpacking, &restored, &path, fit, pipe));
                 let ((), staging) = tokio::try_join!(download, async { unpack.await? })?;
                 let kept = this.install(&job, &record.backend, staging, None, was_home).await?;
                 tracing::warn!(provider = %job.provider, kept = ?kept, "replaced the provider's data with a backup");
                 job.set_kept(kept);
+                if was_home {
+                    this.wait_until_recorded(&job.provider).await;
+                }
                 Ok(())
             }
         })
+    }
+
+    /// Sends the bytes of the scheduled backup that an operator has named to `parts`.
+    async fn download(
+        &self,
+        store: &dyn BlobStore,
+        name: &ProviderName,
+        backup: &str,
+        parts: mpsc::Sender<bytes::Bytes>,
+    ) -> io::Result<()> {
+        let all = stored::names(store, name).await?;
+        let found = names::find(&all, backup, &self.lattice_id()?, self.scheduled_since(name));
+        let missing = || {
+            refused(format!(
+                "{name} has no backup `{backup}`: `weft provider backups {name}` lists its backups"
+            ))
+        };
+        stored::download(store, name, found.ok_or_else(missing)?, parts).await
+    }
+
+    /// The identity of the store at `path`, if a restore would replace data in it. A store that can't be searched counts as
+    /// one with data.
+    async fn protected_store(&self, record: &ProviderRecord, path: &Path) -> Option<StoreIdentity> {
+        let (name, desired) = (&record.name, self.desired());
+        let guard = self.0.lattice.progress.borrow().guards.get(name).cloned();
+        let has_data = match guard
+            .and_then(|guard| guard.gate)
+            .filter(|_| self.is_home(record))
+        {
+            Some(gate) => crate::copy::is_empty(&gate.store(), &scopes(&desired, name)).await != Some(true),
+            None => has_data(path),
+        };
+        let recorded = desired.stores.get(name).map(|known| known.identity);
+        self.open_identity(name).or(recorded).filter(|_| has_data)
+    }
+
+    /// Waits briefly until the records have the identity of a store that was just replaced. From then on, the replaced file
+    /// is recognized as outdated.
+    async fn wait_until_recorded(&self, name: &ProviderName) {
+        let mut progress = self.0.lattice.progress.clone();
+        let is_recorded = progress.wait_for(|progress| {
+            let Some(guard) = progress.guards.get(name) else {
+                return false;
+            };
+            let own = guard
+                .health
+                .custody()
+                .and_then(|custody| custody.file()?.identity);
+            own.is_none() || own == progress.desired.stores.get(name).map(|known| known.identity)
+        });
+        drop(tokio::time::timeout(RECORD_WAIT, is_recorded).await);
     }
 
     /// Asks the reconciler to replace a store with the store in `staging`. Returns the path where the previous store is
@@ -338,6 +454,31 @@ impl Backups {
     }
 }
 
+/// The owners of the provider's keys or containers: its own app, the apps that are linked to it, and the backups that it
+/// stores.
+pub(crate) fn scopes(desired: &Desired, name: &ProviderName) -> Vec<Scope> {
+    let links = desired.links.values().flat_map(|links| links.iter());
+    let linked = links.filter_map(|link| match &link.target {
+        LinkTarget::Provider {
+            name: target, shared, ..
+        } if target == name => {
+            let (namespace, app) = (link.actor.namespace().to_owned(), link.actor.app().to_owned());
+            Some((!shared).then_some((namespace, app)))
+        }
+        _ => None,
+    });
+    let own = Some((name.namespace().to_owned(), name.app().to_owned()));
+    let mut backups = desired
+        .providers
+        .values()
+        .filter_map(|provider| provider.backup.as_ref());
+    let backups = backups
+        .any(|backup| backup.to == *name)
+        .then(|| Some(stored::scope(name)));
+    let scopes: BTreeSet<Scope> = linked.chain([own]).chain(backups).collect();
+    scopes.into_iter().collect()
+}
+
 /// Says that a provider has no files that Weft could copy.
 pub(crate) fn no_files(record: &ProviderRecord) -> String {
     debug_assert!(!has_files(&record.backend));
@@ -348,17 +489,26 @@ pub(crate) fn no_files(record: &ProviderRecord) -> String {
     )
 }
 
+/// The facts that decide whether a backup may replace a store.
+#[derive(Clone, Copy)]
+struct Fit {
+    /// Whether the operator accepts the backup of another provider.
+    force: bool,
+    /// The store that only a backup of its own may replace.
+    protected: Option<StoreIdentity>,
+}
+
 /// Unpacks a backup into a staging folder beside `path`, and verifies it. Blocks.
 fn unpack(
     job: &Job,
     record: &ProviderRecord,
     path: &Path,
-    force: bool,
+    fit: Fit,
     input: impl Read,
 ) -> io::Result<TempDir> {
     let mut staging = None;
     archive::read(input, |header| {
-        check_fit(header, record, force)?;
+        check_fit(header, record, fit)?;
         job.set_total(header.bytes);
         Ok(Some(
             staging
@@ -381,12 +531,18 @@ fn unpack(
 }
 
 /// Checks that a backup belongs to the provider of `record`.
-fn check_fit(header: &Header, record: &ProviderRecord, force: bool) -> io::Result<()> {
+fn check_fit(header: &Header, record: &ProviderRecord, Fit { force, protected }: Fit) -> io::Result<()> {
     let (name, backend) = (&record.name, &record.backend);
     if header.backend != *backend {
         return Err(refused(format!(
             "the backup is of a {} store, but {name} uses {backend}",
             header.backend
+        )));
+    }
+    if let Some((of, own)) = header.store.zip(protected).filter(|(of, own)| of.id != own.id) {
+        return Err(refused(format!(
+            "the backup is of another store with the same name ({of}), and would replace the data of {name} ({own}): check \
+             its origin with `weft provider backups {name}`, and add --force if that is intended"
         )));
     }
     match &header.provider {

@@ -11,6 +11,7 @@
 //! artifacts/   components by their digest; see artifact.rs
 //! control.redb the control store: what is deployed
 //! records      the copy of the control store on a host that is not a controller
+//! peers        whether the lattice has ever had another host; see mesh/confirm.rs
 //! providers/   files of embedded backends, NAMESPACE/APP/NAME
 //! root.key     the root keys of secrets, 0600; --root-key can name another file
 //! admin.token  the token for the admin API over TCP, 0600; only if that is enabled

@@ -712,12 +712,7 @@ fn backups_beside_their_data(
     let warnings = manifest.providers.values().filter_map(|provider| {
         let (name, to) = (&provider.name.value, &provider.backup.as_ref()?.value.to);
         let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);
-        (is_local && home(name) == home(to)).then(|| {
-            format!(
-                "the backups of {name} are on the same host as its data, so they do not survive the loss of that host: \
-                 move {to} to another host, or use a backend such as `s3`"
-            )
-        })
+        (is_local && home(name) == home(to)).then(|| crate::mesh::homes::backups_beside_their_data(name, to))
     });
     warnings.collect()
 }

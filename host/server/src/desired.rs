@@ -21,6 +21,7 @@ use weft_compose::record::{
     QuotaRecord, SecretRecord,
 };
 use weft_compose::rollout::RolloutRecord;
+use weft_compose::store::StoreRecord;
 use weft_compose::token::TokenRecord;
 use weft_compose::{
     ActorName, AppName, HostName, LinkTarget, ProviderName, RevisionRecord, ScheduleRecord, SecretName,
@@ -72,6 +73,8 @@ pub struct Desired {
     pub homes: BTreeMap<ProviderName, Arc<HomeRecord>>,
     /// The labels that those hosts must have.
     pub home_labels: BTreeMap<ProviderName, Arc<HomeLabelsRecord>>,
+    /// The identities of the stores that homes have reported.
+    pub stores: BTreeMap<ProviderName, Arc<StoreRecord>>,
     /// The policies that admins have set for namespaces.
     pub policies: BTreeMap<String, Arc<PolicyRecord>>,
     /// The results of scheduled backups.
@@ -94,14 +97,19 @@ impl Desired {
     /// If the store can't be read.
     pub async fn read(control: &dyn ControlStore) -> Result<Self, ReadError> {
         let (entries, index) = read_all(control, &[""]).await?;
+        Ok(Self::of_entries(&entries, index))
+    }
+
+    /// Decodes all entries of a store that is at `index`.
+    pub(crate) fn of_entries(entries: &[Entry], index: Index) -> Self {
         let mut desired = Self {
             index,
             ..Self::default()
         };
-        for Entry { key, value, .. } in &entries {
+        for Entry { key, value, .. } in entries {
             desired.set(key, Some(value));
         }
-        Ok(desired)
+        desired
     }
 
     /// Returns this state with all later changes applied, or `None` if the store's history does not reach
@@ -182,6 +190,7 @@ impl Desired {
             Key::Migration(name) => put(&mut self.migrations, name, key, value),
             Key::Home(name) => put(&mut self.homes, name, key, value),
             Key::HomeLabels(name) => put(&mut self.home_labels, name, key, value),
+            Key::Store(name) => put(&mut self.stores, name, key, value),
             Key::Policy(namespace) => put(&mut self.policies, namespace, key, value),
             Key::Backup(name) => put(&mut self.backups, name, key, value),
             Key::Fault(..) => put(&mut self.faults, key.to_owned(), key, value),
@@ -310,6 +319,7 @@ impl Desired {
             migrations: of(&self.migrations, |name, _| name.namespace() == namespace),
             homes: of(&self.homes, |name, _| name.namespace() == namespace),
             home_labels: of(&self.home_labels, |name, _| name.namespace() == namespace),
+            stores: of(&self.stores, |name, _| name.namespace() == namespace),
             policies: of(&self.policies, |name, _| name == namespace),
             backups: of(&self.backups, |name, _| name.namespace() == namespace),
             faults: of(&self.faults, |_, fault| fault.actor.namespace() == namespace),

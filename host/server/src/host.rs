@@ -216,7 +216,22 @@ impl Host {
                 );
             }
             let app = &manifest.app.value;
-            let deployed = deployer.deploy(&manifest, files, migrations, by).await?;
+            let deployed = deployer.deploy(&manifest, files, migrations, by).await;
+            // The host must keep running for the other apps, and for the commands that bring the store back.
+            let is_withheld = progress.borrow().withheld.has_store_of(app);
+            let deployed = match deployed {
+                Err(error) if is_withheld => {
+                    let error = weft_capabilities::error_chain(&error);
+                    tracing::error!(
+                        app = app.as_str(),
+                        error,
+                        "the manifest was not deployed: deploy it again when \
+                        `weft get conditions` no longer reports a store of this app"
+                    );
+                    continue;
+                }
+                deployed => deployed?,
+            };
             for line in &deployed.summary {
                 tracing::info!(app = app.as_str(), "{line}");
             }
@@ -229,7 +244,7 @@ impl Host {
                 .iter()
                 .filter(|condition| condition.app.as_ref() == Some(app));
             let own: Vec<_> = own.map(ToString::to_string).collect();
-            if !own.is_empty() {
+            if !own.is_empty() && !is_withheld {
                 return Err(HostError::NotServed(own));
             }
         }

@@ -14,6 +14,7 @@ mod capture;
 pub(crate) mod forward;
 pub(crate) mod forwarded;
 pub mod handler;
+pub(crate) mod host_lattice;
 pub(crate) mod invoke;
 pub(crate) mod invoker;
 pub mod io;

@@ -12,6 +12,7 @@ mod outages;
 mod placements;
 pub(crate) mod rollouts;
 pub(crate) mod schedules;
+mod stores;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,7 @@ impl Leader {
                 self.drive_rollouts(),
                 self.tick_schedules(),
                 self.make_backups(),
+                self.record_stores(),
                 self.record_outages(),
                 self.end_faults(),
                 self.trim_events()

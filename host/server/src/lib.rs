@@ -29,6 +29,7 @@ mod events;
 pub mod host;
 pub mod ingress;
 pub mod lattice_http;
+mod lattice_identity;
 mod leader;
 mod locks;
 pub mod logs;

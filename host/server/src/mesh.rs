@@ -15,6 +15,7 @@
 mod artifacts;
 mod ask;
 mod clients;
+mod confirm;
 pub mod continuation;
 mod control_store;
 mod controllers;
@@ -30,6 +31,7 @@ mod providers;
 mod records;
 pub mod service;
 mod settings;
+mod stand_in;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,12 +57,13 @@ use self::ask::Peers;
 pub use self::ask::api_call;
 pub(crate) use self::ask::reach_soon;
 pub(crate) use self::clients::NAMESPACE;
+pub(crate) use self::confirm::Confirmer;
 use self::continuation::Continuations;
 pub use self::control_store::{OwnRecords, TakeOverError};
 use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub(crate) use self::controllers::silence;
-pub use self::details::Details;
+pub use self::details::{Details, UnrecordedStore};
 pub(crate) use self::details::{
     KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_POLICIES, KNOWS_PREINITIALIZE,
     KNOWS_RECORDING, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB, LEVEL,
@@ -78,6 +81,7 @@ use self::providers::SharedProviders;
 pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_name};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
+pub(crate) use self::stand_in::follow_while_impaired;
 use crate::desired::Desired;
 
 /// How long after joining a host trusts its member list. By then, every other host has reported, and this host's
@@ -524,9 +528,11 @@ impl Mesh {
     /// Returns the [`fault`](Self::fault), or else a lesser problem such as an unreachable controller, with the Unix
     /// time in seconds at which it was first seen.
     pub(crate) fn last_error(&self) -> Option<(String, u64)> {
+        // A controller that can't write its store loses sight of the leader too, but the disk is the cause.
         let fault = self
-            .fault()
-            .or_else(|| self.controllers().full_disk())
+            .controllers()
+            .full_disk()
+            .or_else(|| self.fault())
             .or_else(|| self.controllers().oversized_message())
             .or_else(|| self.controllers().silent_controller());
         let mut last_error = self.faults.last.lock();

@@ -72,6 +72,8 @@ pub struct Progress {
     pub(crate) guards: Arc<BTreeMap<ProviderName, Guard>>,
     /// Health and write control of each migration target that is open here.
     pub(crate) targets: Arc<BTreeMap<ProviderName, Guard>>,
+    /// The embedded stores that this host does not serve.
+    pub(crate) withheld: Arc<Withheld>,
     /// The quotas of namespaces, with their use.
     pub(crate) quotas: Arc<Quotas>,
     /// Actors that do not run yet on all hosts on which they are placed.
@@ -82,10 +84,48 @@ pub struct Progress {
     pub(crate) live: Option<Arc<dyn ConditionSource>>,
 }
 
+/// The stores that a round has not opened.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Withheld {
+    /// The host has not been confirmed.
+    pub unconfirmed: BTreeSet<ProviderName>,
+    /// The file is missing or outdated, so that only an operator can help.
+    pub lost: BTreeSet<ProviderName>,
+    /// Whether a store waits for its previous backend to be closed, which takes a moment.
+    pub waits_for_close: bool,
+}
+
+impl Withheld {
+    /// Whether a store of `app` is withheld.
+    pub(crate) fn has_store_of(&self, app: &AppName) -> bool {
+        self.unconfirmed
+            .iter()
+            .chain(&self.lost)
+            .any(|name| name.app_name() == *app)
+    }
+}
+
+/// The newest scheduled backup of each store that needs a restore, as far as its blob store has been listed.
+pub(crate) type NewestBackups = Arc<Mutex<BTreeMap<ProviderName, NewestBackup>>>;
+
+/// The result of looking for the newest backup of a store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum NewestBackup {
+    /// The backup with this name began at this time, in seconds since 1970.
+    Found(String, u64),
+    /// The blob store has no backup of the store.
+    Nothing,
+    /// The blob store can't be listed.
+    Unknown,
+}
+
 /// Knows the conditions that arise without a change of the desired state, such as a provider that stops answering.
 pub(crate) trait ConditionSource: Send + Sync {
     /// The conditions that hold at the moment, besides those in `progress`.
     fn current(&self, progress: &Progress) -> Vec<Condition>;
+
+    /// Advice to append to a condition of the last round.
+    fn advice(&self, progress: &Progress, condition: &Condition) -> String;
 
     /// The conditions that report an actor with too few hosts.
     fn unplaced(&self, progress: &Progress) -> Vec<Condition>;
@@ -95,7 +135,12 @@ impl Progress {
     /// All conditions of this host.
     pub(crate) fn all_conditions(&self) -> Vec<Condition> {
         let live = self.live.iter().flat_map(|live| live.current(self));
-        self.conditions.iter().cloned().chain(live).collect()
+        let of_round = self.conditions.iter().cloned().map(|mut condition| {
+            let advice = self.live.as_ref().map(|live| live.advice(self, &condition));
+            condition.reason.extend(advice);
+            condition
+        });
+        of_round.chain(live).collect()
     }
 
     /// The conditions of actors that have fewer hosts than requested, or whose hosts are all unavailable.

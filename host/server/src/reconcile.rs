@@ -4,15 +4,18 @@
 //! ([`weft_runtime::snapshot`]). It compares states instead of processing events. After each change of the control store,
 //! it reads the changed records and runs a *round* over the whole desired state:
 //!
-//! 1. It opens providers within the quota on [`connections`], and applies the current step of [`migrations`].
+//! 1. It opens providers within the quota on [`connections`], checks embedded [`stores`], and applies the current step of
+//!    [`migrations`].
 //! 2. It loads actors, the files of routes ([`web`]), and the new revisions of [`rollouts`]. [`placing`] decides which hosts
 //!    get an actor's calls.
 //! 3. It links everything into a new [`snapshot`] and swaps that in. [`scope`] checks links into other apps.
-//! 4. It starts [`probes`], [`triggers`] and the workers of queues, closes unused providers, and publishes its [`Progress`].
+//! 4. It starts [`probes`], [`triggers`] and the workers of queues, closes unused providers, looks for [`abandoned`]
+//!    files, and publishes its [`Progress`].
 //!
 //! Providers and actors that already match are kept. Anything that fails becomes a condition and is retried with
 //! backoff, while the rest is served. [`conditions`] adds the problems that arise between rounds.
 
+mod abandoned;
 mod conditions;
 mod connections;
 mod files;
@@ -26,11 +29,13 @@ mod routes;
 mod scope;
 mod servers;
 mod snapshot;
+mod store_conditions;
+mod stores;
 mod triggers;
 mod web;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,7 +51,7 @@ use weft_compose::migration::BackendConfig;
 use weft_compose::record::{ActorRecord, ProviderRecord};
 use weft_compose::{ActorName, AppName, ProviderName, SecretName};
 use weft_http::HttpClient;
-use weft_lattice::control::{ControlStore, Index, ReadError, Watch};
+use weft_lattice::control::{ControlStore, Index, ReadError, Replica, Watch};
 use weft_observability::trace::step::{fail, follow, traced_as};
 use weft_observability::{HostMetrics, step};
 use weft_runtime::actor::Actor;
@@ -54,8 +59,9 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
+use weft_runtime::provider::custody::OpenFile;
 use weft_runtime::provider::usage::peer_of;
-use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path, has_data};
+use weft_runtime::provider::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::quota::{Quota, Quotas};
 use weft_runtime::snapshot::Snapshot;
 
@@ -63,13 +69,14 @@ pub(crate) use self::files::{Replacement, refuse_during_migration};
 use self::placing::PlacementTracker;
 use self::rollouts::Rollouts;
 pub(crate) use self::scope::link_subject;
+pub(crate) use self::stores::StoreChecks;
 use crate::command::ProviderProcesses;
 use crate::commit_trace;
 use crate::desired::Desired;
 use crate::ingress::invoker::Invoker;
 use crate::ingress::triggers::{Context, Triggers};
 use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
-use crate::progress::{Condition, Progress};
+use crate::progress::{Condition, NewestBackups, Progress, Withheld};
 use crate::recording::Recordings;
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
@@ -103,6 +110,13 @@ impl NewCondition {
 /// The reconciler of a host.
 pub(crate) struct Reconciler {
     control: Arc<dyn ControlStore>,
+    /// The records that replace those of `control` while this controller can't write its store.
+    stand_in: watch::Receiver<Option<Replica>>,
+    /// `None` on the host of `weft dev` or `weft test`.
+    checks: Option<StoreChecks>,
+    withheld: Withheld,
+    abandoned: abandoned::Abandoned,
+    newest_backups: NewestBackups,
     components: Arc<Components>,
     metrics: HostMetrics,
     pool_slots: PoolSlots,
@@ -144,6 +158,14 @@ pub(crate) struct Parts {
     pub(crate) http: HttpClient,
     /// The control store with the desired state.
     pub control: Arc<dyn ControlStore>,
+    /// Publishes the outcome of each round.
+    pub progress: watch::Sender<Progress>,
+    /// Has a copy of the records while this controller can't write its store.
+    pub stand_in: watch::Receiver<Option<Replica>>,
+    /// The checks of embedded stores, unless the host's data is disposable.
+    pub checks: Option<StoreChecks>,
+    /// The newest backups of the stores that need a restore.
+    pub newest_backups: NewestBackups,
     /// The components of actors.
     pub components: Arc<Components>,
     /// Records metrics.
@@ -171,10 +193,13 @@ pub(crate) struct Parts {
 }
 
 impl Reconciler {
-    /// Creates a reconciler, and a receiver for its progress.
-    pub(crate) fn new(parts: Parts) -> (Self, watch::Receiver<Progress>) {
-        let (progress, follow) = watch::channel(Progress::default());
+    /// Creates a reconciler that has not applied anything yet.
+    pub(crate) fn new(parts: Parts) -> Self {
         let Parts {
+            progress,
+            stand_in,
+            checks,
+            newest_backups,
             control,
             components,
             metrics,
@@ -190,8 +215,13 @@ impl Reconciler {
             http,
             recordings,
         } = parts;
-        let reconciler = Self {
+        Self {
             control,
+            stand_in,
+            checks,
+            withheld: Withheld::default(),
+            abandoned: Arc::default(),
+            newest_backups,
             components,
             metrics,
             pool_slots,
@@ -218,8 +248,7 @@ impl Reconciler {
             secrets: OpenSecrets::new(vault),
             recordings,
             started: seconds_now(),
-        };
-        (reconciler, follow)
+        }
     }
 
     /// Reconciles until `stop`, then closes all providers. Stop it only when no invocation runs any more.
@@ -229,12 +258,18 @@ impl Reconciler {
         stop: CancellationToken,
     ) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+        let mut proofs = self.confirmer().map(|confirmer| confirmer.proofs.subscribe());
         if let Some(mesh) = &self.mesh {
             // Data may have moved away from this host while it was stopped.
-            let _ = stop
-                .run_until_cancelled(timeout(CATCH_UP_MAX, mesh.wait_until_caught_up()))
-                .await;
+            let caught_up = async {
+                mesh.wait_until_caught_up().await;
+                if let Some(proofs) = proofs.as_mut().filter(|_| self.has_files()) {
+                    drop(proofs.wait_for(Option::is_some).await);
+                }
+            };
+            let _ = stop.run_until_cancelled(timeout(CATCH_UP_MAX, caught_up)).await;
         }
+        let mut stand_in = self.stand_in.clone();
         loop {
             let started = Instant::now();
             let reconciled = tokio::select! {
@@ -247,9 +282,13 @@ impl Reconciler {
             if settled {
                 backoff.reset();
             }
-            let retry = backoff.next_pause();
+            let retry = if self.withheld.waits_for_close {
+                RETRY_MIN
+            } else {
+                backoff.next_pause()
+            };
             let changed = match reconciled {
-                Ok((index, _)) => self.control.watch(index).ok(),
+                Ok((index, _)) => self.source().watch(index).ok(),
                 Err(error) => {
                     tracing::error!(error = error_chain(&error), "failed to read the control store");
                     None
@@ -274,6 +313,8 @@ impl Reconciler {
                 () = stop.cancelled() => break,
                 Some(replacement) = replacements.recv() => Some(replacement),
                 () = wait => None,
+                Some(()) = async { proofs.as_mut()?.changed().await.ok() } => None,
+                Ok(()) = stand_in.changed() => None,
                 () = self.triggers.closed() => None,
                 () = self.rollouts.expired() => None,
                 () = self.placing.changed(self.mesh.as_deref(), &displaced) => None,
@@ -293,6 +334,31 @@ impl Reconciler {
         self.http.close().await;
     }
 
+    /// The records that this host follows.
+    fn source(&self) -> Arc<dyn ControlStore> {
+        match &*self.stand_in.borrow() {
+            Some(copy) => Arc::new(copy.clone()),
+            None => self.control.clone(),
+        }
+    }
+
+    /// Whether this host has ever had the files of a provider.
+    fn has_files(&self) -> bool {
+        self.provider_folder.exists()
+    }
+
+    /// Whether a backend on this host has the store at `path` open.
+    fn has_open_file(&self, path: &Path) -> bool {
+        let mut open = self
+            .providers
+            .values()
+            .chain(&self.retiring)
+            .chain(self.targets.values());
+        open.any(|(record, provider)| {
+            !provider.is_remote() && data_path(record, &self.provider_folder).is_some_and(|own| own == path)
+        })
+    }
+
     /// Runs one round, as part of the trace of the last change that it applies. `true` if it found no conditions.
     async fn reconcile(&mut self) -> Result<(Index, bool), ReadError> {
         let desired = self.desired().await?;
@@ -303,7 +369,7 @@ impl Reconciler {
             (progress.rounds > 0).then_some(progress.desired.index)
         };
         if let Some(applied) = applied {
-            follow(&step, &commit_trace::between(&*self.control, applied, index));
+            follow(&step, &commit_trace::between(&*self.source(), applied, index));
         }
         Ok((index, self.apply(desired).instrument(step).await))
     }
@@ -318,6 +384,7 @@ impl Reconciler {
                 reason: reason.clone(),
             });
         }
+        self.check_custody(&desired);
         self.follow_rollouts(&desired);
         self.secrets.follow(&desired, &self.rollouts.records()).await;
         self.quotas = Arc::new(Quota::follow(&self.quotas, &desired.quotas));
@@ -360,6 +427,7 @@ impl Reconciler {
             self.retire(provider);
         }
         self.close_unused(&desired).await;
+        self.find_abandoned_files(&desired).await;
         let applied = self.progress.borrow().desired.clone();
         self.recordings.forget_deleted(&applied, &desired).await;
 
@@ -392,6 +460,7 @@ impl Reconciler {
             desired,
             guards: Arc::new(self.providers.iter().map(guard).collect()),
             targets: Arc::new(self.targets.iter().map(guard).collect()),
+            withheld: Arc::new(self.withheld.clone()),
             quotas: self.quotas.clone(),
             pending_hosts: Arc::new(self.placing.pending_hosts()),
             canaries: Arc::new(self.rollouts.statuses()),
@@ -403,6 +472,9 @@ impl Reconciler {
                 recordings: self.recordings.clone(),
                 state: self.state.clone(),
                 started: self.started,
+                confirmer: self.confirmer().cloned(),
+                abandoned: self.abandoned.clone(),
+                newest_backups: self.newest_backups.clone(),
             })),
         });
         succeeded
@@ -414,9 +486,9 @@ impl Reconciler {
             let progress = self.progress.borrow();
             (progress.rounds > 0).then(|| progress.desired.clone())
         };
-        match known.and_then(|known| known.follow(&*self.control)) {
+        match known.and_then(|known| known.follow(&*self.source())) {
             Some(desired) => Ok(desired),
-            None => Desired::read(&*self.control).await.map(Arc::new),
+            None => Desired::read(&*self.source()).await.map(Arc::new),
         }
     }
 
@@ -471,7 +543,7 @@ impl Reconciler {
             let opened = match self.take_target(record).or_else(|| self.reuse_retiring(record)) {
                 Some(provider) => Ok(Ok(provider)),
                 None => {
-                    self.open_provider(record, &used, false)
+                    self.open_provider(desired, record, &used, false)
                         .instrument(step.clone())
                         .await
                 }
@@ -482,7 +554,7 @@ impl Reconciler {
                     if let Some(path) =
                         data_path(record, &self.provider_folder).filter(|_| !provider.is_remote())
                     {
-                        self.copied_files.remove(&path);
+                        self.set_copied(path, false);
                     }
                     let open = (record.clone(), Arc::new(provider));
                     if let Some(before) = self.providers.insert(name.clone(), open) {
@@ -522,11 +594,19 @@ impl Reconciler {
         if record.backend == MEMORY || !is_single_host(&record.backend) {
             return None;
         }
-        let has_its_files =
-            |(open, _): &(ProviderRecord, Arc<Provider>)| is_same_store(self.mesh.as_deref(), open, record);
-        let at = self.retiring.iter().position(has_its_files)?;
-        let (_, provider) = self.retiring.swap_remove(at);
-        let provider = provider.reopen(record);
+        let (at, provider) = self
+            .retiring
+            .iter()
+            .enumerate()
+            .find_map(|(at, (open, provider))| {
+                let custody = provider.guard.health.custody();
+                let is_unfit = custody.is_some_and(|custody| {
+                    custody.is_revoked() || custody.file().is_some_and(OpenFile::is_deleted)
+                });
+                let has_its_files = is_same_store(self.mesh.as_deref(), open, record) && !is_unfit;
+                Some((at, provider.reopen(record).filter(|_| has_its_files)?))
+            })?;
+        self.retiring.swap_remove(at);
         Some(match &self.mesh {
             Some(mesh) if provider.provided.is_none() && !provider.is_remote() => {
                 provider.served_by(|backend| mesh.providers().provided(backend))
@@ -538,13 +618,14 @@ impl Reconciler {
     /// Opens a provider's backend on this host, or connects to the provider remotely. With `is_target`, opens the
     /// target store of the provider's migration.
     async fn open_provider(
-        &self,
+        &mut self,
+        desired: &Desired,
         record: &ProviderRecord,
         used: &SecretValues,
         is_target: bool,
     ) -> Result<Result<Provider, ProviderError>, JoinError> {
         let pinned = is_single_host(&record.backend);
-        match &self.mesh {
+        match &self.mesh.clone() {
             None if record.backend == OUTSIDE => Ok(Err(ProviderError::no_lattice(record))),
             Some(mesh) if record.backend == OUTSIDE && !record.capability.is_store() => Ok(mesh
                 .providers()
@@ -573,52 +654,22 @@ impl Reconciler {
                 Ok(used.and_then(|(remote, held)| Provider::remote(record, remote, held)))
             }
             mesh => {
-                if let Some(reason) = self.missing_data(record) {
-                    return Ok(Err(ProviderError::refused(record, reason)));
-                }
                 let wanted = match Expanded::new(record, used) {
                     Ok(wanted) => wanted,
                     Err(reason) => return Ok(Err(ProviderError::refused(record, reason))),
                 };
                 let folder = self.provider_folder.clone();
-                let opened = tokio::task::spawn_blocking(move || Provider::open(wanted.record(), &folder));
-                let opened = opened.await?;
+                let opened = if pinned {
+                    self.open_store(desired, wanted.record()).await?
+                } else {
+                    tokio::task::spawn_blocking(move || Provider::open(wanted.record(), &folder)).await?
+                };
                 Ok(opened.map(|provider| match mesh {
                     Some(mesh) if pinned => provider.served_by(|backend| mesh.providers().provided(backend)),
                     _ => provider,
                 }))
             }
         }
-    }
-
-    /// Returns the reason if a provider's files are missing and must not be created.
-    fn missing_data(&self, record: &ProviderRecord) -> Option<String> {
-        let path = data_path(record, &self.provider_folder).filter(|path| !has_data(path))?;
-        if !record.has_files {
-            // A stale record may not show that the files were already created.
-            let is_known = self.mesh.as_ref().is_none_or(|mesh| mesh.has_caught_up());
-            return (!is_known)
-                .then(|| "waiting for a controller to confirm that this store is new".to_owned());
-        }
-        let (path, name) = (path.display(), &record.name);
-        Some(match (&self.mesh, &record.host) {
-            (Some(mesh), _) => format!(
-                "the provider's data is missing on {host} ({path}), and the host does not create an empty store \
-                 automatically: restore a backup with `weft provider restore {name} --from FILE`, or, if no other \
-                 host has the file, start with an empty store by running `weft provider move {name} --to {host} \
-                 --no-copy`",
-                host = mesh.name
-            ),
-            (None, Some(host)) => {
-                format!("the provider's data is on the host {host}, but this host is not in a lattice")
-            }
-            (None, None) => {
-                format!(
-                    "the provider's data is missing ({path}): restore a backup with `weft provider restore {name} \
-                     --from FILE`; to begin with an empty store, delete the app and deploy it again"
-                )
-            }
-        })
     }
 
     /// Serves the open providers to other hosts.
@@ -654,9 +705,12 @@ impl Reconciler {
         let (used, unused): (Vec<_>, Vec<_>) = retiring.partition(|(_, provider)| provider.is_used());
         self.retiring = used;
         for (record, provider) in unused {
+            let path = data_path(&record, &self.provider_folder)
+                .filter(|path| path.is_file() && !provider.is_remote());
+            let written = path.as_deref().and_then(abandoned::last_write);
             provider.close().await;
             if !provider.is_remote() {
-                self.leave_files(&record, desired);
+                self.leave_files(&record, desired, written);
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::subject::Address;
 const HOSTS_MAX: u64 = 8_192;
 
 /// The longest details of a host, in bytes.
-pub(crate) const DETAILS_LEN_MAX: usize = 4_096;
+pub const DETAILS_LEN_MAX: usize = 4_096;
 
 /// The status that a host announces every second.
 #[derive(Debug, Clone, PartialEq, Eq)]

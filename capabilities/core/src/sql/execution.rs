@@ -94,6 +94,15 @@ pub trait Execute: Send + Sized + 'static {
         effect: Effect,
     ) -> impl Future<Output = Result<Output, SqlError>> + Send;
 
+    /// See [`SqlTransaction::execute_as_login`].
+    fn run_as_login(
+        &mut self,
+        statement: &str,
+        params: Vec<SqlValue>,
+    ) -> impl Future<Output = Result<Output, SqlError>> + Send {
+        self.run(statement, params, Effect::Changes)
+    }
+
     /// Commits the transaction.
     fn commit(self) -> impl Future<Output = Result<(), SqlError>> + Send;
 
@@ -117,6 +126,15 @@ impl<T: Execute> SqlTransaction for T {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         let run = self.run(statement, params, Effect::Changes);
+        run.map(|output| output.map(Output::executed)).boxed()
+    }
+
+    fn execute_as_login<'a>(
+        &'a mut self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+    ) -> BoxFuture<'a, Result<Executed, SqlError>> {
+        let run = self.run_as_login(statement, params);
         run.map(|output| output.map(Output::executed)).boxed()
     }
 

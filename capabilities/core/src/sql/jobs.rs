@@ -1,6 +1,7 @@
-//! The table `weft_jobs`, which stores durable calls in SQLite or Postgres.
+//! The table of jobs, which stores durable calls in SQLite or Postgres.
 //!
 //! This module owns the table and every statement about it. It must not know what a job calls, or when a job is retried.
+//! [`JobsTable`] finds and creates the table, and [`Claimant`] keeps other lattices away from a queue.
 //!
 //! A job is `waiting`, `running`, `dead` or `done`. The column `run_at` is the time from which a host may claim the job:
 //! its due time while it waits, and the end of its lease while it runs. A job whose host has died is therefore claimed
@@ -9,12 +10,19 @@
 //! clocks of hosts do not matter.
 
 mod inspect;
+mod owners;
+mod table;
 
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 pub use self::inspect::{Counts, JobState, Listed, Selection, Signature};
+pub use self::owners::{Claimant, OWNER_SILENCE_MAX, Ownership};
+pub use self::table::{JobsTable, is_table_of_jobs};
+use super::tables::Dialect;
 use super::{Rows, Sql, SqlError, SqlValue};
 
 /// The Postgres channel on which new jobs are announced. The payload is the name of the job's actor.
@@ -32,44 +40,19 @@ pub const ARGS_LEN_MAX: usize = 4 << 20;
 pub const KEY_LEN_MAX: usize = 1_024;
 /// The largest arguments that a claim returns. The largest claim then still fits into one result.
 const INLINE_ARGS_LEN_MAX: usize = 16 << 10;
+/// The most characters of a name or a trace that a claim returns. The app can write longer ones into its table, and one
+/// such row must not make every claim fail.
+const TEXT_LEN_MAX: usize = 1_024;
 /// The most finished jobs that one statement removes.
 const SWEEP_LEN_MAX: u64 = 5_000;
 /// The time limit of a statement. It is well below [`LEASE`], so that a host can try again to renew its claims.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The SQL dialect of a database.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
-    /// SQLite.
-    Sqlite,
-    /// Postgres.
-    Postgres,
-}
-
-impl Dialect {
-    /// An expression for the current time, which an index can use.
-    fn now(self) -> &'static str {
-        match self {
-            Self::Sqlite => "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)",
-            Self::Postgres => "CAST(floor(date_part('epoch', statement_timestamp()) * 1000) AS BIGINT)",
-        }
-    }
-
-    /// The statements that create the table. The last one creates the index `weft_jobs_key`.
-    pub fn schema(self) -> [String; 4] {
-        let bytes = if self == Self::Sqlite { "BLOB" } else { "BYTEA" };
-        let table = format!(
-            "CREATE TABLE IF NOT EXISTS weft_jobs (id TEXT NOT NULL PRIMARY KEY, app TEXT NOT NULL, actor TEXT NOT NULL, \
-             interface_name TEXT NOT NULL, function_name TEXT NOT NULL, types TEXT NOT NULL, args {bytes} NOT NULL, \
-             job_key TEXT, trace TEXT NOT NULL, state TEXT NOT NULL, attempts BIGINT NOT NULL, run_at BIGINT, \
-             created_at BIGINT NOT NULL, ended_at BIGINT, reason TEXT)"
-        );
-        [
-            table,
-            "CREATE INDEX IF NOT EXISTS weft_jobs_due ON weft_jobs (app, actor, run_at) WHERE run_at IS NOT NULL".to_owned(),
-            "CREATE INDEX IF NOT EXISTS weft_jobs_ended ON weft_jobs (app, actor, state, ended_at) WHERE ended_at IS NOT NULL".to_owned(),
-            "CREATE UNIQUE INDEX IF NOT EXISTS weft_jobs_key ON weft_jobs (app, actor, job_key) WHERE job_key IS NOT NULL".to_owned(),
-        ]
+/// An expression for the current time, which an index can use.
+fn now(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::Sqlite => "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)",
+        Dialect::Postgres => "CAST(floor(date_part('epoch', statement_timestamp()) * 1000) AS BIGINT)",
     }
 }
 
@@ -136,12 +119,12 @@ pub enum Release {
 }
 
 /// The jobs that one app has stored for one actor: a queue.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct Jobs<'a> {
     /// The database with the table.
     pub database: &'a dyn Sql,
-    /// The dialect of the database.
-    pub dialect: Dialect,
+    /// The table.
+    pub table: Arc<JobsTable>,
     /// The app whose actors store the jobs, as `NAMESPACE/APP`.
     pub app: &'a str,
     /// The full name of the actor that runs the jobs.
@@ -149,67 +132,24 @@ pub struct Jobs<'a> {
 }
 
 impl Jobs<'_> {
-    /// Whether the table exists with all its indexes.
-    ///
-    /// # Errors
-    /// The database's error. This holds for all methods.
-    pub async fn exists(&self) -> Result<bool, SqlError> {
-        let statement = match self.dialect {
-            Dialect::Sqlite => "SELECT 1 FROM sqlite_master WHERE name = 'weft_jobs_key'",
-            Dialect::Postgres => "SELECT 1 WHERE to_regclass('weft_jobs_key') IS NOT NULL",
-        };
-        Ok(!self
-            .database
-            .query(statement, Vec::new(), deadline())
-            .await?
-            .rows
-            .is_empty())
-    }
-
-    /// Creates the table, unless it exists.
-    pub async fn prepare(&self) -> Result<(), SqlError> {
-        // The check comes first, because `CREATE INDEX IF NOT EXISTS` locks a Postgres table even if the index exists.
-        if self.exists().await? {
-            return Ok(());
-        }
-        let created = async {
-            let mut transaction = self.database.begin(deadline()).await?;
-            for statement in self.dialect.schema() {
-                transaction.execute(&statement, Vec::new()).await?;
-            }
-            transaction.commit().await
-        };
-        match created.await {
-            // Another host has created the table at the same time.
-            Err(_) if self.exists().await? => Ok(()),
-            created => created,
-        }
-    }
-
-    /// The statement that stores a job, with its parameters. The caller runs it with [`Sql::query`], or in a transaction.
+    /// The statement that stores a job, with its parameters. The caller runs it with [`Sql::execute`], or in the app's
+    /// transaction with [`super::SqlTransaction::execute_as_login`], and calls [`Sql::announce_job`] after the commit.
     pub fn insert(&self, job: NewJob) -> (String, Vec<SqlValue>) {
-        let now = self.dialect.now();
-        let greatest = if self.dialect == Dialect::Sqlite {
-            "max"
-        } else {
-            "greatest"
+        let (table, now) = (self.table.qualified(), self.now());
+        let greatest = match self.table.dialect {
+            Dialect::Sqlite => "max",
+            Dialect::Postgres => "greatest",
         };
-        let insert = format!(
-            "INSERT INTO weft_jobs (app, actor, id, interface_name, function_name, types, trace, args, job_key, run_at, \
+        // With its columns named, the clause fails if the unique index is missing, and does not store a duplicate.
+        let on_conflict = match job.schedule.key {
+            Some(_) => " ON CONFLICT (app, actor, job_key) WHERE job_key IS NOT NULL DO NOTHING",
+            None => "",
+        };
+        let statement = format!(
+            "INSERT INTO {table} (app, actor, id, interface_name, function_name, types, trace, args, job_key, run_at, \
              state, attempts, created_at) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, {greatest}({now} + $10, $11), \
-             'waiting', 0, {now}){}",
-            if job.schedule.key.is_some() {
-                " ON CONFLICT DO NOTHING"
-            } else {
-                ""
-            }
+             'waiting', 0, {now}){on_conflict}"
         );
-        let statement = match self.dialect {
-            Dialect::Sqlite => insert,
-            Dialect::Postgres => format!(
-                "WITH job AS ({insert} RETURNING actor) SELECT count(pg_notify('{CHANNEL}', actor)) FROM job"
-            ),
-        };
         let texts = [job.id, job.interface, job.function, job.types, job.trace].map(SqlValue::Text);
         let others = [
             SqlValue::Blob(job.args),
@@ -221,10 +161,14 @@ impl Jobs<'_> {
     }
 
     /// The time until a job can be claimed, which is zero if one is due; `None` if the queue has no such job.
+    ///
+    /// # Errors
+    /// The database's error. This holds for all methods.
     pub async fn next_due(&self) -> Result<Option<Duration>, SqlError> {
         let statement = format!(
-            "SELECT run_at - {} FROM weft_jobs WHERE app = $1 AND actor = $2 AND run_at IS NOT NULL ORDER BY run_at LIMIT 1",
-            self.dialect.now()
+            "SELECT run_at - {} FROM {} WHERE app = $1 AND actor = $2 AND run_at IS NOT NULL ORDER BY run_at LIMIT 1",
+            self.now(),
+            self.table.reference()
         );
         let rows = self.query(&statement, []).await?.rows;
         Ok(rows
@@ -233,24 +177,37 @@ impl Jobs<'_> {
             .map(|row| Duration::from_millis(Row::of(row).count())))
     }
 
-    /// Claims at most `len_max` of the jobs that are due, the oldest first.
-    pub async fn claim(&self, len_max: usize) -> Result<Vec<Claimed>, SqlError> {
-        let now = self.dialect.now();
+    /// Claims at most `len_max` of the jobs that are due, the oldest first. With a `claimant`, nothing is claimed while
+    /// another lattice owns the queue, even if the claimant has not noticed that yet.
+    pub async fn claim(&self, len_max: usize, claimant: Option<&Claimant>) -> Result<Vec<Claimed>, SqlError> {
+        let (table, now) = (self.table.reference(), self.now());
+        let is_own = claimant.map_or_else(String::new, |claimant| {
+            format!(
+                "AND NOT EXISTS (SELECT 1 FROM {} WHERE app = $1 AND actor = $2 AND lattice_id <> $4 AND seen_at > {now} - {})",
+                claimant.table,
+                OWNER_SILENCE_MAX.as_millis()
+            )
+        });
         let due = format!(
-            "SELECT id FROM weft_jobs WHERE app = $1 AND actor = $2 AND run_at <= {now} ORDER BY run_at LIMIT $3"
+            "SELECT id FROM {table} WHERE app = $1 AND actor = $2 AND run_at <= {now} {is_own} ORDER BY run_at LIMIT $3"
         );
-        let chosen = match self.dialect {
+        let chosen = match self.table.dialect {
             Dialect::Sqlite => format!("IN ({due})"),
             // An array is computed once. Postgres may run a plain subquery again for each row, and exceed the limit.
             Dialect::Postgres => format!("= ANY (ARRAY({due} FOR UPDATE SKIP LOCKED))"),
         };
+        let texts = ["interface_name", "function_name", "types", "trace"]
+            .map(|column| format!("CASE WHEN length({column}) <= {TEXT_LEN_MAX} THEN {column} END"))
+            .join(", ");
         let statement = format!(
-            "UPDATE weft_jobs SET state = 'running', attempts = attempts + 1, run_at = {now} + {} WHERE id {chosen} \
-             RETURNING id, interface_name, function_name, types, trace, attempts, length(job_key), \
+            "UPDATE {table} SET state = 'running', attempts = attempts + 1, run_at = {now} + {} WHERE id {chosen} \
+             RETURNING id, {texts}, attempts, length(job_key), \
              CASE WHEN length(args) <= {INLINE_ARGS_LEN_MAX} THEN args END {SHORT_LIVED_PLAN}",
             LEASE.as_millis()
         );
-        let rows = self.query(&statement, [integer(len_max)]).await?.rows;
+        let lattice = claimant.map(|claimant| SqlValue::Text(claimant.id.clone()));
+        let params = std::iter::once(integer(len_max)).chain(lattice);
+        let rows = self.query(&statement, params).await?.rows;
         let job = |mut row: Row| Claimed {
             id: row.text(),
             interface: row.text(),
@@ -267,7 +224,8 @@ impl Jobs<'_> {
     /// The arguments of a job; `None` if the job no longer exists.
     pub async fn args(&self, id: &str) -> Result<Option<Bytes>, SqlError> {
         let statement = format!(
-            "SELECT args FROM weft_jobs WHERE app = $1 AND actor = $2 AND id = $3 {SHORT_LIVED_PLAN}"
+            "SELECT args FROM {} WHERE app = $1 AND actor = $2 AND id = $3 {SHORT_LIVED_PLAN}",
+            self.table.reference()
         );
         let rows = self
             .query(&statement, [SqlValue::Text(id.to_owned())])
@@ -276,14 +234,60 @@ impl Jobs<'_> {
         Ok(rows.into_iter().next().and_then(|row| Row::of(row).bytes()))
     }
 
-    /// Renews the claims on running jobs.
-    pub async fn renew(&self, ids: &[&str]) -> Result<(), SqlError> {
-        let change = format!(
-            "UPDATE weft_jobs SET run_at = {} + {}",
-            self.dialect.now(),
-            LEASE.as_millis()
+    /// Renews the leases on `jobs`, and returns those that no other attempt has taken over.
+    ///
+    /// SQLite has one writer, so a renewal may wait for a job's own transaction. It keeps its place in that line for as long
+    /// as the backend allows, and so comes before every claim that has found the lease expired.
+    pub async fn renew<'j>(&self, jobs: &[&'j Claimed]) -> Result<Vec<&'j Claimed>, SqlError> {
+        let (table, now) = (self.table.reference(), self.now());
+        let statement = |is_held: &str| {
+            format!(
+                "UPDATE {table} SET run_at = {now} + {} WHERE {is_held} RETURNING id, attempts",
+                LEASE.as_millis()
+            )
+        };
+        let deadline = deadline().filter(|_| self.table.dialect == Dialect::Postgres);
+        self.select_held(jobs, statement, deadline).await
+    }
+
+    /// Returns those of `jobs` that no other attempt has taken over, without renewing their leases.
+    pub async fn still_held<'j>(
+        &self,
+        jobs: &[&'j Claimed],
+        deadline: Instant,
+    ) -> Result<Vec<&'j Claimed>, SqlError> {
+        let table = self.table.reference();
+        let statement = |is_held: &str| format!("SELECT id, attempts FROM {table} WHERE {is_held}");
+        self.select_held(jobs, statement, Some(deadline)).await
+    }
+
+    /// Runs a statement that returns the id and the attempt of each job that matches the given condition.
+    async fn select_held<'j>(
+        &self,
+        jobs: &[&'j Claimed],
+        statement: impl Fn(&str) -> String,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<&'j Claimed>, SqlError> {
+        let ids: Vec<_> = jobs.iter().map(|job| job.id.as_str()).collect();
+        let attempts: Vec<_> = jobs
+            .iter()
+            .map(|job| format!("{} {}", job.id, job.attempt))
+            .collect();
+        let attempts: Vec<_> = attempts.iter().map(String::as_str).collect();
+        let Some((id_places, mut params)) = id_list(&ids, 1) else {
+            return Ok(Vec::new());
+        };
+        let (attempt_places, attempts) = id_list(&attempts, params.len() + 1).unwrap_or_default();
+        params.extend(attempts);
+        let is_held = format!(
+            "state = 'running' AND id IN ({id_places}) AND id || ' ' || attempts IN ({attempt_places})"
         );
-        self.change_ids(&change, "state = 'running' AND", ids).await
+        let statement = format!("{} {SHORT_LIVED_PLAN}", statement(&is_held));
+        let rows = self.database.query_reserved(&statement, params, deadline).await?;
+        let rows = rows.rows.into_iter().map(Row::of);
+        let held: HashSet<_> = rows.map(|mut row| (row.text(), row.count())).collect();
+        let is_held = |job: &&Claimed| held.contains(&(job.id.clone(), job.attempt.into()));
+        Ok(jobs.iter().copied().filter(is_held).collect())
     }
 
     /// Records that jobs have succeeded.
@@ -294,22 +298,23 @@ impl Jobs<'_> {
                 .map(|job| &*job.id)
                 .collect()
         };
-        self.change_ids("DELETE FROM weft_jobs", "", &ids(false)).await?;
+        let table = self.table.reference();
+        self.change_ids(&format!("DELETE FROM {table}"), &ids(false))
+            .await?;
+        let no_bytes = match self.table.dialect {
+            Dialect::Sqlite => "x''",
+            Dialect::Postgres => "''",
+        };
         let keep_key = format!(
-            "UPDATE weft_jobs SET state = 'done', run_at = NULL, ended_at = {}, reason = NULL, args = {}",
-            self.dialect.now(),
-            if self.dialect == Dialect::Sqlite {
-                "x''"
-            } else {
-                "''"
-            }
+            "UPDATE {table} SET state = 'done', run_at = NULL, ended_at = {}, reason = NULL, args = {no_bytes}",
+            self.now()
         );
-        self.change_ids(&keep_key, "", &ids(true)).await
+        self.change_ids(&keep_key, &ids(true)).await
     }
 
     /// Gives up the claim on a job that did not succeed. This does nothing if another host has taken the job over.
     pub async fn release(&self, job: &Claimed, release: Release, reason: &str) -> Result<(), SqlError> {
-        let now = self.dialect.now();
+        let (table, now) = (self.table.reference(), self.now());
         let mut params = vec![
             SqlValue::Text(job.id.clone()),
             integer(job.attempt),
@@ -326,7 +331,7 @@ impl Jobs<'_> {
             params.push(integer(pause.as_millis()));
         }
         let statement = format!(
-            "UPDATE weft_jobs SET reason = $5, {change} WHERE id = $3 AND app = $1 AND actor = $2 AND attempts = $4 AND state = 'running' \
+            "UPDATE {table} SET reason = $5, {change} WHERE id = $3 AND app = $1 AND actor = $2 AND attempts = $4 AND state = 'running' \
              {SHORT_LIVED_PLAN}"
         );
         self.execute(&statement, params).await.map(drop)
@@ -334,9 +339,10 @@ impl Jobs<'_> {
 
     /// Removes some of the finished jobs whose keys have expired. Returns whether more may be left.
     pub async fn sweep(&self) -> Result<bool, SqlError> {
+        let table = self.table.reference();
         let expired = format!(
-            "SELECT id FROM weft_jobs WHERE app = $1 AND actor = $2 AND state = 'done' AND ended_at < {} - {}",
-            self.dialect.now(),
+            "SELECT id FROM {table} WHERE app = $1 AND actor = $2 AND state = 'done' AND ended_at < {} - {}",
+            self.now(),
             KEY_RETENTION.as_millis()
         );
         // Reading first keeps an idle queue from taking SQLite's write lock.
@@ -348,20 +354,24 @@ impl Jobs<'_> {
         {
             return Ok(false);
         }
-        let statement = format!("DELETE FROM weft_jobs WHERE id IN ({expired} LIMIT {SWEEP_LEN_MAX})");
+        let statement = format!("DELETE FROM {table} WHERE id IN ({expired} LIMIT {SWEEP_LEN_MAX})");
         Ok(self.execute(&statement, []).await? == SWEEP_LEN_MAX)
     }
 
     /// Applies `change` to the jobs with these ids.
-    async fn change_ids(&self, change: &str, condition: &str, ids: &[&str]) -> Result<(), SqlError> {
+    async fn change_ids(&self, change: &str, ids: &[&str]) -> Result<(), SqlError> {
         let Some((list, params)) = id_list(ids, 1) else {
             return Ok(());
         };
-        let statement = format!("{change} WHERE {condition} id IN ({list}) {SHORT_LIVED_PLAN}");
+        let statement = format!("{change} WHERE id IN ({list}) {SHORT_LIVED_PLAN}");
         self.database
             .execute(&statement, params, deadline())
             .await
             .map(drop)
+    }
+
+    fn now(&self) -> &'static str {
+        now(self.table.dialect)
     }
 
     /// The parameters of a statement in which `$1` is the app and `$2` is the actor.
@@ -437,6 +447,10 @@ impl Row {
             SqlValue::Integer(number) => Some(number),
             _ => None,
         }
+    }
+
+    fn truth(&mut self) -> bool {
+        self.0.next() == Some(SqlValue::Boolean(true))
     }
 
     /// A number, or 0 if it is null or negative.

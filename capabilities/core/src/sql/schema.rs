@@ -11,6 +11,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
+use super::jobs::is_table_of_jobs;
 use super::{Sql, SqlError, SqlValue};
 
 /// The table that records which files have run.
@@ -110,19 +111,20 @@ pub struct Plan<'m> {
     pub misread: Vec<&'m Migration>,
 }
 
-/// Returns whether a database has any table.
+/// Returns whether a database has any table or view of the app. Weft's own tables do not count.
 ///
 /// # Errors
 /// If the database does not answer.
 pub async fn has_tables(database: &dyn Sql) -> Result<bool, SqlError> {
-    const OF_SQLITE: &str = "SELECT 1 FROM sqlite_schema LIMIT 1";
+    const OF_SQLITE: &str = "SELECT tbl_name FROM sqlite_schema WHERE substr(tbl_name, 1, 7) <> 'sqlite_'";
     const OF_POSTGRES: &str =
-        "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = current_schema() LIMIT 1";
+        "SELECT CAST(tablename AS TEXT) FROM pg_catalog.pg_tables WHERE schemaname = current_schema()";
     let tables = match database.query(OF_SQLITE, Vec::new(), None).await {
         Err(SqlError::Syntax { .. }) => database.query(OF_POSTGRES, Vec::new(), None).await,
         read => read,
     };
-    Ok(!tables?.rows.is_empty())
+    let is_own = |name: &SqlValue| matches!(name, SqlValue::Text(name) if name == HISTORY_TABLE || is_table_of_jobs(name));
+    Ok(!tables?.rows.iter().flatten().all(is_own))
 }
 
 impl History {

@@ -1,6 +1,7 @@
 //! State that one user leaves on a connection must not be visible to the next user.
 
-use weft_capabilities::sql::jobs::{Dialect, Jobs, Release};
+use weft_capabilities::sql::jobs::{Jobs, JobsTable, Release};
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
 use weft_servers::Postgres;
@@ -152,11 +153,13 @@ async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
     let database = of_one_connection(&server);
     let jobs = Jobs {
         database: &database,
-        dialect: Dialect::Postgres,
+        table: JobsTable::prepare(&database, Dialect::Postgres, "app")
+            .await
+            .unwrap()
+            .into(),
         app: "app",
         actor: "actor",
     };
-    jobs.prepare().await.unwrap();
     let add = async |count: i64| {
         let insert = format!(
             "INSERT INTO weft_jobs SELECT gen_random_uuid(), 'app', 'actor', '', '', '', '', NULL, '', 'waiting', 0, n, 0 \
@@ -167,8 +170,8 @@ async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
     // Each statement about single jobs runs often enough for Postgres to keep its plan.
     let work = async || {
         for _ in 0..10 {
-            let claimed = jobs.claim(2).await.unwrap();
-            jobs.renew(&[&claimed[0].id]).await.unwrap();
+            let claimed = jobs.claim(2, None).await.unwrap();
+            jobs.renew(&[&claimed[0]]).await.unwrap();
             jobs.args(&claimed[0].id).await.unwrap().unwrap();
             jobs.release(&claimed[0], Release::Dead, "").await.unwrap();
             jobs.finish(&[&claimed[1]]).await.unwrap();

@@ -181,18 +181,17 @@ async fn enqueue<S: SerializableStep>(
 
 async fn store(caller: &Invocation, queue: &QueueLink, job: NewJob) -> Result<(), SqlError> {
     let insert = async |job| {
-        queue.prepare().await?;
-        let (statement, params) = queue.jobs().insert(job);
+        let (statement, params) = queue.jobs().await?.insert(job);
         queue
             .database
-            .query(&statement, params, Some(caller.deadline))
+            .execute(&statement, params, Some(caller.deadline))
             .await
     };
     match insert(job.clone()).await {
         Err(error) if queue.state.note_error(&error) => insert(job).await,
         inserted => inserted,
     }?;
-    queue.state.wake.notify_one();
+    queue.announce();
     Ok(())
 }
 

@@ -8,11 +8,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use weft_capabilities::sql::jobs::{NewJob, Schedule};
+use weft_capabilities::sql::jobs::{JobsTable, NewJob, Schedule};
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
 use super::Invocation;
-use crate::link::queue::{QueueLink, QueueState};
+use crate::link::queue::QueueLink;
 pub use crate::tape::format::CurrentJob;
 
 /// The state is allocated only if the invocation uses durable calls.
@@ -95,9 +95,15 @@ impl Invocation {
         };
         // The table must exist first, because SQLite allows one writer. If it can't be created, only transactions that store
         // a job fail, and the queue's condition has the reason.
-        let _ = queue.prepare().await;
+        let mut table = queue.jobs().await.map(|jobs| jobs.table);
+        let transaction = database.begin(Some(self.deadline)).await?;
+        if table.is_ok() {
+            // The transaction may have waited for the switch of a migration, which has prepared the new database's table.
+            table = queue.jobs().await.map(|jobs| jobs.table);
+        }
         let open = Open {
-            transaction: Ok(database.begin(Some(self.deadline)).await?),
+            transaction: Ok(transaction),
+            table: table.map_err(Some),
             queues: Vec::new(),
         };
         let shared = Arc::new(Shared::new(open));
@@ -116,8 +122,10 @@ type Shared = tokio::sync::Mutex<Open>;
 struct Open {
     /// The transaction, or the error that has ended it, until the guest has seen that error.
     transaction: Result<Box<dyn SqlTransaction>, Option<SqlError>>,
+    /// The table of jobs, or why it could not be prepared.
+    table: Result<Arc<JobsTable>, Option<SqlError>>,
     /// The queues to wake after the commit.
-    queues: Vec<Arc<QueueState>>,
+    queues: Vec<Arc<QueueLink>>,
 }
 
 fn ended(error: Option<SqlError>) -> SqlError {
@@ -135,14 +143,19 @@ impl JobTransaction {
     ///
     /// # Errors
     /// The text of the failure, for telemetry.
-    pub(crate) async fn store(&self, queue: &QueueLink, job: Result<NewJob, SqlError>) -> Result<(), String> {
-        let mut open = self.0.lock().await;
+    pub(crate) async fn store(
+        &self,
+        queue: &Arc<QueueLink>,
+        job: Result<NewJob, SqlError>,
+    ) -> Result<(), String> {
+        let open = &mut *self.0.lock().await;
         let Ok(transaction) = &mut open.transaction else {
             return Err(ended(None).to_string());
         };
         let stored = async {
-            let (statement, params) = queue.jobs().insert(job?);
-            transaction.query(&statement, params).await
+            let table = open.table.as_mut().map_err(|error| ended(error.take()))?;
+            let (statement, params) = queue.jobs_in(table.clone()).insert(job?);
+            transaction.execute_as_login(&statement, params).await
         };
         if let Err(error) = stored.await {
             queue.state.note_error(&error);
@@ -150,13 +163,13 @@ impl JobTransaction {
             open.transaction = Err(Some(error));
             return Err(text);
         }
-        if !open.queues.iter().any(|known| Arc::ptr_eq(known, &queue.state)) {
-            open.queues.push(queue.state.clone());
+        if !open.queues.iter().any(|known| Arc::ptr_eq(known, queue)) {
+            open.queues.push(queue.clone());
         }
         Ok(())
     }
 
-    async fn take(self) -> (Result<Box<dyn SqlTransaction>, SqlError>, Vec<Arc<QueueState>>) {
+    async fn take(self) -> (Result<Box<dyn SqlTransaction>, SqlError>, Vec<Arc<QueueLink>>) {
         let mut open = self.0.lock().await;
         let transaction = std::mem::replace(&mut open.transaction, Err(None));
         (transaction.map_err(ended), std::mem::take(&mut open.queues))
@@ -198,7 +211,7 @@ impl SqlTransaction for JobTransaction {
         async move {
             let (transaction, queues) = self.take().await;
             transaction?.commit().await?;
-            queues.iter().for_each(|queue| queue.wake.notify_one());
+            queues.iter().for_each(|queue| queue.announce());
             Ok(())
         }
         .boxed()

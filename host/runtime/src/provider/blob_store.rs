@@ -15,6 +15,7 @@ use weft_capabilities::blob_store::{
     ObjectPage, send_object,
 };
 
+use super::custody::Access::{Reads, Writes};
 use super::gate::{self, PausedTooLong, WRITES_PAUSED};
 use super::health::BACKEND_FAILED;
 
@@ -90,7 +91,7 @@ macro_rules! reads {
     ($self:ident, |$store:ident| $read:expr) => {
         async move {
             let $store = $self.store_for_read()?;
-            $self.gate.health.measure($read).await
+            $self.gate.health.serve(Reads, $read).await
         }
         .boxed()
     };
@@ -101,7 +102,7 @@ macro_rules! writes {
     ($self:ident, $written:expr, |$store:ident| $write:expr) => {
         async move {
             let (_running, $store) = $self.store_for_write(|| $written).await?;
-            $self.gate.health.measure($write).await
+            $self.gate.health.serve(Writes, $write).await
         }
         .boxed()
     };
@@ -132,7 +133,7 @@ impl BlobStore for Guarded {
                 own => own.flatten(),
             };
             let page = store.list_objects(container, Listing { cursor, ..listing });
-            let mut page = self.gate.health.measure(page).await?;
+            let mut page = self.gate.health.serve(Reads, page).await?;
             page.cursor = page.cursor.map(|cursor| prefix + &cursor);
             Ok(page)
         }
@@ -151,7 +152,7 @@ impl BlobStore for Guarded {
     fn read<'a>(&'a self, object: &'a Object, range: Range<u64>) -> Answer<'a, BlobRead> {
         async move {
             let store = self.store_for_read()?;
-            let read = self.gate.health.measure(store.read(object, range)).await?;
+            let read = self.gate.health.serve(Reads, store.read(object, range)).await?;
             Ok(recorded(read, store, self.gate.clone()))
         }
         .boxed()
@@ -164,7 +165,7 @@ impl BlobStore for Guarded {
             // Wait while writes are paused, because a write that begins before the switch would go to the old store.
             drop(self.gate.begin_write().await.map_err(paused_too_long)?);
             let store = self.gate.store();
-            let inner = self.gate.health.measure(store.write(to)).await?;
+            let inner = self.gate.health.serve(Reads, store.write(to)).await?;
             let writer: Box<dyn BlobWriter> = Box::new(Writer {
                 inner,
                 store,
@@ -251,12 +252,12 @@ impl BlobWriter for Writer {
             let _running = gate.begin_tracked_write(written).await.map_err(paused_too_long)?;
             let current = gate.store();
             if Arc::ptr_eq(&store, &current) || store.is_elsewhere() {
-                return gate.health.measure(inner.commit(to)).await;
+                return gate.health.serve(Writes, inner.commit(to)).await;
             }
             // Commit one object at a time, so that the object that is sent is the object that was just committed.
             let _turn = late_commits.lock().await;
             gate.health
-                .measure(commit_late(inner, &*store, &*current, to))
+                .serve(Writes, commit_late(inner, &*store, &*current, to))
                 .await
         }
         .boxed()

@@ -12,7 +12,9 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::task::spawn_blocking;
 use weft_compose::Capability;
 use weft_compose::record::ProviderRecord;
+use weft_compose::store::StoreIdentity;
 
+use super::custody::{Custody, OpenFile, Trouble};
 use super::{Backend, Gate, Provider, open};
 use crate::files::rename_with_log;
 
@@ -25,13 +27,27 @@ pub type CopyProgress = Arc<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
 
 impl Gate {
     /// Copies the store in `path`, which this gate wraps, to the new file or folder `to` on the same file system. The
-    /// copy is a point-in-time copy that contains every write that was acknowledged before this call.
+    /// copy is a point-in-time copy that contains every write that was acknowledged before this call. A file that
+    /// was deleted while it is open can still be copied.
     ///
     /// # Errors
     /// The error of the backend, or of `progress`.
     pub async fn copy_files(&self, path: &Path, to: &Path, progress: CopyProgress) -> io::Result<()> {
-        let (path, to) = (path.to_owned(), to.to_owned());
+        let (path, to, custody) = (path.to_owned(), to.to_owned(), self.custody());
+        if let Some(custody) = &custody {
+            let is_home = custody.wait_for_home().await;
+            is_home.map_err(|trouble| io::Error::other(trouble.as_str()))?;
+        }
+        let is_deleted = || {
+            custody
+                .as_ref()
+                .and_then(|custody| custody.file())
+                .is_some_and(OpenFile::is_deleted)
+        };
         match self.store() {
+            Backend::Sql(database) if is_deleted() => {
+                spawn_blocking(move || database.copy_to(&to, &*progress)).await?
+            }
             Backend::KeyValue(store) => spawn_blocking(move || store.copy_to(&to, &*progress)).await?,
             Backend::Sql(_) => spawn_blocking(move || weft_sqlite::copy(&path, &to, &*progress)).await?,
             Backend::BlobStore(_) | Backend::Messaging(_) | Backend::Custom(_) => {
@@ -48,8 +64,20 @@ impl Gate {
                 };
                 mirror(None).await??;
                 let _held = self.hold_writes().await?;
-                mirror(Some(Instant::now() + MIRROR_PAUSE_MAX)).await?
+                mirror(Some(Instant::now() + MIRROR_PAUSE_MAX)).await??;
+                if is_deleted() {
+                    return Err(io::Error::other(Trouble::Deleted.as_str()));
+                }
+                Ok(())
             }
+        }
+    }
+
+    fn custody(&self) -> Option<Arc<Custody>> {
+        match self {
+            Self::KeyValue(gate) => gate.health.custody(),
+            Self::Sql(gate) => gate.health.custody(),
+            Self::BlobStore(gate) => gate.health.custody(),
         }
     }
 
@@ -90,6 +118,8 @@ pub struct Swap {
     pub new: PathBuf,
     /// The name that the previous store gets.
     pub previous: PathBuf,
+    /// The identity that the new store has, if any.
+    pub identity: Option<StoreIdentity>,
 }
 
 impl Swap {
@@ -139,6 +169,14 @@ impl Provider {
         let unsupported = || ReplaceError::Unchanged(io::ErrorKind::Unsupported.into());
         let gate = self.guard.gate.as_ref().ok_or_else(unsupported)?;
         let _held = gate.hold_writes().await.map_err(ReplaceError::Unchanged)?;
+        let custody = gate.custody();
+        let set_file = |file| {
+            self.guard
+                .health
+                .set_custody(custody.as_ref().map(|custody| custody.with_file(file)))
+        };
+        // The renames below are no deletion.
+        set_file(None);
         match gate.store() {
             Backend::KeyValue(store) => store.close().await,
             Backend::Sql(database) => database.close().await,
@@ -146,6 +184,7 @@ impl Provider {
             Backend::Messaging(_) | Backend::Custom(_) => {}
         }
         let (record, folder) = (record.clone(), folder.to_owned());
+        let previous_identity = custody.as_ref().and_then(|custody| custody.file()?.identity);
         let reopened = spawn_blocking(move || {
             let swapped = swap.run();
             if !swap.path.exists() {
@@ -155,12 +194,23 @@ impl Provider {
                     .unwrap_or_else(|| io::ErrorKind::NotFound.into())
                     .into());
             }
-            open(&record, &folder).map(|backend| (swapped, backend))
+            let backend = open(&record, &folder)?;
+            let identity = if swapped.is_ok() {
+                swap.identity
+            } else {
+                previous_identity
+            };
+            Ok((
+                swapped,
+                backend,
+                OpenFile::of(record.capability, &swap.path, identity)?,
+            ))
         });
         let reopened = reopened
             .await
             .map_err(|error| ReplaceError::Closed(error.into()))?;
-        let (swapped, backend) = reopened.map_err(ReplaceError::Closed)?;
+        let (swapped, backend, file) = reopened.map_err(ReplaceError::Closed)?;
+        set_file(Some(file));
         match (gate, backend) {
             (Gate::KeyValue(gate), Backend::KeyValue(store)) => drop(gate.replace(store)),
             (Gate::Sql(gate), Backend::Sql(database)) => drop(gate.replace(database)),

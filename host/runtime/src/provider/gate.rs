@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio::time::timeout;
 
-use super::health::{BackendError, Health};
+use super::health::{BackendError, Health, StoreError};
 
 /// The timeout of a paused write. It covers the longest pause, and is shorter than a request's deadline.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -163,7 +163,8 @@ impl<S: ?Sized, K: Eq + Hash> Gate<S, K> {
     }
 
     /// Records the result of an operation for the backend's health, and removes details that guests must not see.
-    pub(super) fn record_result<T, E: BackendError>(&self, result: Result<T, E>) -> Result<T, E> {
+    pub(super) fn record_result<T, E: StoreError>(&self, result: Result<T, E>) -> Result<T, E> {
+        self.health.note_if_full(&result);
         self.health.record(&result);
         result.map_err(BackendError::for_guest)
     }

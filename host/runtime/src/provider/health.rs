@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,6 +20,7 @@ use weft_observability::metrics::Latency;
 use weft_observability::trace::{Location, Peer};
 use weft_sqlite::DISK_FULL;
 
+use super::custody::{Access, Custody, Trouble};
 use super::usage::{Noted, note_error, note_peer};
 use crate::clock::unix_seconds;
 
@@ -75,6 +76,50 @@ pub trait BackendError {
     /// Removes details that guests must not see, such as addresses and file names. Operators find them in the log.
     #[must_use]
     fn for_guest(self) -> Self;
+}
+
+/// An error of a store that may be embedded.
+pub(super) trait StoreError: BackendError {
+    /// The error of an operation that the home has refused, or whose result it withholds if the operation `has_written`.
+    fn refused(has_written: bool) -> Self;
+
+    /// Whether the store had no room for a write.
+    fn is_full(&self) -> bool;
+}
+
+impl StoreError for KeyValueError {
+    fn refused(_: bool) -> Self {
+        Self::Unavailable(BACKEND_FAILED.to_owned())
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self, Self::Full { .. })
+    }
+}
+
+impl StoreError for BlobError {
+    fn refused(_: bool) -> Self {
+        Self::Unavailable(BACKEND_FAILED.to_owned())
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self, Self::Full)
+    }
+}
+
+impl StoreError for SqlError {
+    fn refused(has_written: bool) -> Self {
+        if has_written {
+            return Self::MayHaveCommitted;
+        }
+        Self::Unavailable {
+            message: BACKEND_FAILED.to_owned(),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self, Self::Unavailable { message } if message == DISK_FULL)
+    }
 }
 
 /// The error text that guests get while a backend fails.
@@ -260,6 +305,8 @@ pub struct Health {
     failure_logged: Mutex<Option<Instant>>,
     /// The end of the startup grace period of a backend that has never responded.
     starts_until: OnceLock<Instant>,
+    /// Present while this host is the home of the store.
+    custody: ArcSwapOption<Custody>,
 }
 
 /// Records a duration on drop, so that the slowest operations are measured too when their callers give up.
@@ -307,6 +354,7 @@ impl Health {
             refused: AtomicU64::new(0),
             failure_logged: Mutex::new(None),
             starts_until: OnceLock::new(),
+            custody: ArcSwapOption::empty(),
         })
     }
 
@@ -370,9 +418,26 @@ impl Health {
         has_time && *self.lock() == HealthState::Unknown
     }
 
-    /// The current health.
+    /// The current health. A store in [`Trouble`] counts as down.
     pub fn state(&self) -> HealthState {
-        self.lock().clone()
+        match self.custody().and_then(|custody| custody.trouble()) {
+            Some((trouble, since)) => HealthState::Down {
+                reason: trouble.as_str().to_owned(),
+                denied: false,
+                since,
+            },
+            None => self.lock().clone(),
+        }
+    }
+
+    /// The custody of the store, if this host is its home.
+    pub fn custody(&self) -> Option<Arc<Custody>> {
+        self.custody.load_full()
+    }
+
+    /// Sets the custody of the store, which changes with its file or its home.
+    pub fn set_custody(&self, custody: Option<Arc<Custody>>) {
+        self.custody.store(custody);
     }
 
     /// Whether calls fail at once. A server that denies access does not open the circuit, because the user may be
@@ -425,6 +490,63 @@ impl Health {
             .is_err_and(|error| error.backend_status() != BackendStatus::Answers);
         self.record(&result);
         result.map_err(BackendError::for_guest)
+    }
+
+    /// Like [`Self::measure`], for an operation of a store. It runs and returns its result only under the store's custody.
+    pub(super) async fn serve<T, E: StoreError>(
+        &self,
+        access: Access,
+        operation: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        self.check_store(access, false).await?;
+        let result = self.measure(operation).await;
+        self.note_if_full(&result);
+        self.check_store(access, true).await.and(result)
+    }
+
+    /// Checks the store's custody for an operation that is about to run, or that `has_run`.
+    #[inline]
+    pub(super) async fn check_store<E: StoreError>(&self, access: Access, has_run: bool) -> Result<(), E> {
+        match self.check_custody(access, has_run) {
+            Ok(()) => Ok(()),
+            // Boxed, because this rare path would otherwise enlarge the future of every operation.
+            Err(trouble) => Box::pin(self.wait_for_custody(trouble, access, has_run)).await,
+        }
+    }
+
+    #[inline]
+    fn check_custody(&self, access: Access, has_run: bool) -> Result<(), Trouble> {
+        let custody = self.custody.load();
+        custody
+            .as_ref()
+            .map_or(Ok(()), |custody| custody.check(access, has_run))
+    }
+
+    /// Waits for the confirmation if that is the `trouble`, and otherwise refuses the operation.
+    async fn wait_for_custody<E: StoreError>(
+        &self,
+        trouble: Trouble,
+        access: Access,
+        has_run: bool,
+    ) -> Result<(), E> {
+        if let (Trouble::Unconfirmed, Some(custody)) = (trouble, self.custody()) {
+            // The check below has the outcome.
+            custody.wait_for_home().await.ok();
+        }
+        self.check_custody(access, has_run).map_err(|trouble| {
+            self.refused.fetch_add(1, Relaxed);
+            self.latency.record(true, Duration::ZERO.into());
+            self.note_failure(trouble.as_str());
+            E::refused(has_run && access == Access::Writes)
+        })
+    }
+
+    pub(super) fn note_if_full<T, E: StoreError>(&self, result: &Result<T, E>) {
+        if result.as_ref().is_err_and(E::is_full)
+            && let Some(custody) = self.custody()
+        {
+            custody.note_full();
+        }
     }
 
     /// Records the result of a call.

@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use weft_capabilities::{Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Watch};
 
+use super::custody::Access::{Reads, Writes};
 use super::gate::{self, WRITES_PAUSED};
 use super::health::BACKEND_FAILED;
 
@@ -55,7 +56,7 @@ impl KeyValue for Guarded {
     fn get<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, Option<Bytes>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.health.measure(store.get(bucket, key)).await
+            self.0.health.serve(Reads, store.get(bucket, key)).await
         }
         .boxed()
     }
@@ -64,7 +65,7 @@ impl KeyValue for Guarded {
         async move {
             self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.health.measure(store.set(bucket, key, value)).await
+            self.0.health.serve(Writes, store.set(bucket, key, value)).await
         }
         .boxed()
     }
@@ -72,7 +73,7 @@ impl KeyValue for Guarded {
     fn delete<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, ()> {
         async move {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.health.measure(store.delete(bucket, key)).await
+            self.0.health.serve(Writes, store.delete(bucket, key)).await
         }
         .boxed()
     }
@@ -80,7 +81,7 @@ impl KeyValue for Guarded {
     fn exists<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, bool> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.health.measure(store.exists(bucket, key)).await
+            self.0.health.serve(Reads, store.exists(bucket, key)).await
         }
         .boxed()
     }
@@ -95,7 +96,7 @@ impl KeyValue for Guarded {
             let store = self.0.store_for_read()?;
             self.0
                 .health
-                .measure(store.list_keys(bucket, cursor, limit))
+                .serve(Reads, store.list_keys(bucket, cursor, limit))
                 .await
         }
         .boxed()
@@ -105,7 +106,10 @@ impl KeyValue for Guarded {
         async move {
             self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.health.measure(store.increment(bucket, key, delta)).await
+            self.0
+                .health
+                .serve(Writes, store.increment(bucket, key, delta))
+                .await
         }
         .boxed()
     }
@@ -122,7 +126,7 @@ impl KeyValue for Guarded {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
             self.0
                 .health
-                .measure(store.compare_and_swap(bucket, key, expected, new))
+                .serve(Writes, store.compare_and_swap(bucket, key, expected, new))
                 .await
         }
         .boxed()
@@ -131,7 +135,7 @@ impl KeyValue for Guarded {
     fn get_many<'a>(&'a self, bucket: &'a Bucket, keys: &'a [String]) -> Answer<'a, Vec<Option<Bytes>>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.health.measure(store.get_many(bucket, keys)).await
+            self.0.health.serve(Reads, store.get_many(bucket, keys)).await
         }
         .boxed()
     }
@@ -141,7 +145,7 @@ impl KeyValue for Guarded {
             self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             let keys = entries.iter().map(|(key, _)| key.as_str());
             let (_running, store) = self.0.store_for_write(bucket, keys).await?;
-            self.0.health.measure(store.set_many(bucket, entries)).await
+            self.0.health.serve(Writes, store.set_many(bucket, entries)).await
         }
         .boxed()
     }
@@ -150,7 +154,7 @@ impl KeyValue for Guarded {
         async move {
             let written = keys.iter().map(String::as_str);
             let (_running, store) = self.0.store_for_write(bucket, written).await?;
-            self.0.health.measure(store.delete_many(bucket, keys)).await
+            self.0.health.serve(Writes, store.delete_many(bucket, keys)).await
         }
         .boxed()
     }
@@ -161,7 +165,10 @@ impl KeyValue for Guarded {
                 self.0.health.check_room().map_err(KeyValueError::Unavailable)?;
             }
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
-            self.0.health.measure(store.update(bucket, key, update)).await
+            self.0
+                .health
+                .serve(Writes, store.update(bucket, key, update))
+                .await
         }
         .boxed()
     }
@@ -169,7 +176,7 @@ impl KeyValue for Guarded {
     fn time_left<'a>(&'a self, bucket: &'a Bucket, keys: &'a [String]) -> Answer<'a, Vec<Option<Duration>>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.health.measure(store.time_left(bucket, keys)).await
+            self.0.health.serve(Reads, store.time_left(bucket, keys)).await
         }
         .boxed()
     }
@@ -177,7 +184,7 @@ impl KeyValue for Guarded {
     fn buckets<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Answer<'a, Vec<Bucket>> {
         async move {
             let store = self.0.store_for_read()?;
-            self.0.health.measure(store.buckets(scope)).await
+            self.0.health.serve(Reads, store.buckets(scope)).await
         }
         .boxed()
     }

@@ -12,6 +12,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
+use super::custody::Access::{self, Reads, Writes};
 use super::gate::{self, PausedTooLong, WRITES_PAUSED};
 use super::health::BACKEND_FAILED;
 
@@ -38,6 +39,31 @@ impl Guarded {
         }
     }
 
+    async fn run_query(
+        &self,
+        statement: &str,
+        params: Vec<SqlValue>,
+        deadline: Option<Instant>,
+        is_reserved: bool,
+    ) -> Result<Rows, SqlError> {
+        self.check_circuit()?;
+        let (mut database, mut running) = (self.0.store(), None);
+        if !database.only_reads(statement) {
+            drop(database);
+            Self::check_room(&self.0, statement)?;
+            running = Some(self.0.begin_write().await.map_err(paused_too_long)?);
+            // Get the database after the wait, because a migration may have replaced it.
+            database = self.0.store();
+        }
+        let query = if is_reserved {
+            database.query_reserved(statement, params, deadline)
+        } else {
+            database.query(statement, params, deadline)
+        };
+        let access = if running.is_some() { Writes } else { Reads };
+        self.0.health.serve(access, query).await
+    }
+
     fn check_circuit(&self) -> Result<(), SqlError> {
         if self.0.health.refuses() {
             Err(SqlError::Unavailable {
@@ -62,27 +88,16 @@ impl Sql for Guarded {
         params: Vec<SqlValue>,
         deadline: Option<Instant>,
     ) -> BoxFuture<'a, Result<Rows, SqlError>> {
-        async move {
-            self.check_circuit()?;
-            let database = self.0.store();
-            if database.only_reads(statement) {
-                return self
-                    .0
-                    .health
-                    .measure(database.query(statement, params, deadline))
-                    .await;
-            }
-            drop(database);
-            Self::check_room(&self.0, statement)?;
-            let _running = self.0.begin_write().await.map_err(paused_too_long)?;
-            // Get the database after the wait, because a migration may have replaced it.
-            let database = self.0.store();
-            self.0
-                .health
-                .measure(database.query(statement, params, deadline))
-                .await
-        }
-        .boxed()
+        self.run_query(statement, params, deadline, false).boxed()
+    }
+
+    fn query_reserved<'a>(
+        &'a self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+        deadline: Option<Instant>,
+    ) -> BoxFuture<'a, Result<Rows, SqlError>> {
+        self.run_query(statement, params, deadline, true).boxed()
     }
 
     fn execute<'a>(
@@ -98,7 +113,7 @@ impl Sql for Guarded {
             let database = self.0.store();
             self.0
                 .health
-                .measure(database.execute(statement, params, deadline))
+                .serve(Writes, database.execute(statement, params, deadline))
                 .await
         }
         .boxed()
@@ -109,7 +124,7 @@ impl Sql for Guarded {
             self.check_circuit()?;
             let running = self.0.begin_owned_write().await.map_err(paused_too_long)?;
             let database = self.0.store();
-            let inner = self.0.health.measure(database.begin(deadline)).await?;
+            let inner = self.0.health.serve(Reads, database.begin(deadline)).await?;
             let transaction = Transaction {
                 inner,
                 gate: self.0.clone(),
@@ -124,13 +139,21 @@ impl Sql for Guarded {
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
         async move {
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
-            self.0.store().run_script(script, deadline).await
+            let health = &self.0.health;
+            // The script's own errors are for the operator, and say nothing about the backend's health.
+            health.check_store(Writes, false).await?;
+            let ran = self.0.store().run_script(script, deadline).await;
+            health.check_store(Writes, true).await.and(ran)
         }
         .boxed()
     }
 
     fn job_notifications(&self) -> Option<tokio::sync::broadcast::Receiver<String>> {
         self.0.store().job_notifications()
+    }
+
+    fn announce_job(&self, actor: &str) {
+        self.0.store().announce_job(actor);
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -157,7 +180,7 @@ impl SqlTransaction for Transaction {
             Guarded::check_room(&self.gate, statement)?;
             self.gate
                 .health
-                .measure(self.inner.query(statement, params))
+                .serve(Reads, self.inner.query(statement, params))
                 .await
         }
         .boxed()
@@ -172,18 +195,31 @@ impl SqlTransaction for Transaction {
             Guarded::check_room(&self.gate, statement)?;
             self.gate
                 .health
-                .measure(self.inner.execute(statement, params))
+                .serve(Reads, self.inner.execute(statement, params))
                 .await
         }
         .boxed()
     }
 
+    fn execute_as_login<'a>(
+        &'a mut self,
+        statement: &'a str,
+        params: Vec<SqlValue>,
+    ) -> BoxFuture<'a, Result<Executed, SqlError>> {
+        async move {
+            Guarded::check_room(&self.gate, statement)?;
+            let executed = self.inner.execute_as_login(statement, params);
+            self.gate.health.serve(Reads, executed).await
+        }
+        .boxed()
+    }
+
     fn commit(self: Box<Self>) -> BoxFuture<'static, Result<(), SqlError>> {
-        self.end(|inner| inner.commit())
+        self.end(Writes, |inner| inner.commit())
     }
 
     fn rollback(self: Box<Self>) -> BoxFuture<'static, Result<(), SqlError>> {
-        self.end(|inner| inner.rollback())
+        self.end(Reads, |inner| inner.rollback())
     }
 }
 
@@ -191,7 +227,8 @@ impl Transaction {
     /// Commits or rolls back, and holds the gate until that is done.
     fn end(
         self,
-        end: impl FnOnce(Box<dyn SqlTransaction>) -> BoxFuture<'static, Result<(), SqlError>>,
+        access: Access,
+        end: impl FnOnce(Box<dyn SqlTransaction>) -> BoxFuture<'static, Result<(), SqlError>> + Send + 'static,
     ) -> BoxFuture<'static, Result<(), SqlError>> {
         let Self {
             inner,
@@ -199,9 +236,8 @@ impl Transaction {
             _database,
             _running,
         } = self;
-        let ended = end(inner);
         async move {
-            let done = gate.health.measure(ended).await;
+            let done = gate.health.serve(access, async move { end(inner).await }).await;
             drop((_database, _running));
             done
         }

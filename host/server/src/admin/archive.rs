@@ -39,7 +39,7 @@ use super::access::Sender;
 use super::problem::{Checked, Problem};
 use super::{Admin, body};
 use crate::deploy::DeployError;
-use crate::desired::read_all;
+use crate::desired::{Desired, read_all};
 use crate::mesh::{Details, FetchFromHosts, Member, Mesh};
 use crate::secret::Vault;
 
@@ -217,9 +217,11 @@ pub(super) async fn import(
     let (replaced, wanted) = plan(mesh, store, &import).await?;
     let files = homes::ask_hosts(mesh, &admin.services.migrator.backups).await;
     let now = admin.services.deployer.progress().desired;
+    let archived = Desired::of_entries(&entries, Index(import.index));
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
-    let (entries, notes) =
+    let (entries, mut notes) =
         adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
+    notes.extend(homes::place_warnings(mesh, &archived, &entries));
     let records = entries.len() as u64;
     let index = if import.dry_run {
         store.index()

@@ -26,7 +26,7 @@ use super::access::Sender;
 use super::lattice::{FORWARDED, forward_to_host};
 use super::problem::{Checked, JsonBody, Problem};
 use super::{Admin, body, names, rights};
-use crate::backup::{PART_LEN, no_files, stored};
+use crate::backup::{PART_LEN, no_files};
 use crate::mesh::service::HOST_TARGET;
 use crate::mesh::{KNOWS_BACKUPS, reach_soon};
 
@@ -124,8 +124,7 @@ pub(super) async fn list(
     Checked(Query(query)): Checked<Query<BackupQuery>>,
 ) -> Result<Json<StoredBackups>, Problem> {
     let record = provider(&admin, &query.provider)?;
-    let (store, _) = admin.services.backups.blob_store(&record).map_err(failed)?;
-    let backups = stored::list(&*store, &record.name).await.map_err(failed)?;
+    let backups = admin.services.backups.list(&record).await.map_err(failed)?;
     Ok(Json(StoredBackups { backups }))
 }
 
@@ -185,6 +184,12 @@ pub(super) async fn restore(
                 return Err(Problem::new(StatusCode::CONFLICT, "conflict", detail));
             }
             _ => host = host.or(Some(home)),
+        }
+        // The move that follows makes the same check, but by then the backup would have replaced the host's files.
+        if let Some(wanted) = &wanted {
+            let desired = admin.services.deployer.progress().desired;
+            let fits = mesh.homes().check_place(&record, wanted, &desired, request.force);
+            fits.map_err(|reason| refused(format!("{name} can't be restored on {wanted}: {reason}")))?;
         }
     }
     if let Some(host) = host.filter(|host| host.as_str() != admin.status.host_id) {

@@ -108,14 +108,14 @@ pub(super) async fn list(
 }
 
 async fn read(queue: &QueueLink, query: &JobQuery, limit: usize) -> Result<(JobQueue, Vec<Job>), SqlError> {
-    queue.prepare().await?;
-    let (name, counts, mut jobs) = (&queue.state.name, queue.jobs().counts().await?, Vec::new());
+    let stored = queue.jobs().await?;
+    let (name, counts, mut jobs) = (&queue.state.name, stored.counts().await?, Vec::new());
     for state in JobState::ALL {
         if counts.of(state) > 0
             && jobs.len() < limit
             && query.state.is_none_or(|wanted| wanted == shown(state))
         {
-            let found = queue.jobs().list(state, limit - jobs.len()).await?;
+            let found = stored.list(state, limit - jobs.len()).await?;
             jobs.extend(
                 found
                     .into_iter()
@@ -218,7 +218,7 @@ async fn change(
     retain_own(&mut queues, scope)?;
     let mut changed = 0;
     for queue in queues {
-        let (jobs, name) = (queue.jobs(), &queue.state.name);
+        let name = &queue.state.name;
         let verb = if matches!(action, Action::Retry) {
             "retry"
         } else {
@@ -231,19 +231,24 @@ async fn change(
         };
         rights::report(admin, sender, &access).await?;
         let done = async {
+            let jobs = queue.jobs().await?;
             match action {
-                Action::Retry => jobs.retry(selection).await,
-                Action::Cancel => jobs.cancel(selection).await,
+                Action::Retry => jobs.retry(selection, &mut changed).await,
+                Action::Cancel => jobs.cancel(selection, &mut changed).await,
             }
         };
-        changed += called_by(queue.caller.clone(), done).await.map_err(|error| {
-            Problem::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "unavailable",
-                format!("failed to {verb} the {name}: {error}"),
-            )
+        let done = called_by(queue.caller.clone(), done).await;
+        queue.announce();
+        done.map_err(|error| {
+            let progress = match changed {
+                0 => String::new(),
+                _ => format!(
+                    "; {changed} jobs were changed before that, and the same command continues with the rest"
+                ),
+            };
+            let detail = format!("failed to {verb} the {name}: {error}{progress}");
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
         })?;
-        queue.state.wake.notify_one();
     }
     Ok(Json(ChangedJobs { changed }))
 }

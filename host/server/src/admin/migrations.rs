@@ -107,8 +107,12 @@ pub(super) async fn to_host(
         no_copy = request.no_copy,
         "moving a provider's data to another host"
     );
+    let mesh = admin.status.mesh.iter();
     Ok(Json(Moves {
         moves,
+        notes: mesh
+            .flat_map(|mesh| mesh.homes().place_warnings(&name, &host, &desired))
+            .collect(),
         ..Moves::default()
     }))
 }

@@ -1,7 +1,7 @@
 //! The file format of a backup. It is an uncompressed tar archive, so that ordinary tools can unpack it:
 //!
 //! ```text
-//! weft-backup.json    the header: format, provider, backend, time and size
+//! weft-backup.json    the header: format, provider, backend, identity, time and size
 //! data                the redb or SQLite file; for `fs`, a folder with the objects
 //! checksum            the sha256 of the names, sizes and contents of all earlier entries
 //! ```
@@ -22,6 +22,7 @@ use sha2::{Digest as _, Sha256};
 use tar::EntryType;
 use walkdir::WalkDir;
 use weft_compose::ProviderName;
+use weft_compose::store::StoreIdentity;
 use weft_runtime::digest::hex;
 
 use super::{STAGED, refused};
@@ -44,6 +45,9 @@ pub struct Header {
     pub at: String,
     /// The bytes of all files of the data.
     pub bytes: u64,
+    /// The identity of the store. Backups of Weft 0.3 and of bare files have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreIdentity>,
 }
 
 impl Header {
@@ -68,6 +72,7 @@ impl Header {
             backend: backend.to_owned(),
             at: format!("{at:.0}"),
             bytes,
+            store: None,
         })
     }
 }

@@ -118,6 +118,7 @@ impl Backups {
     ) -> io::Result<Started<'b>> {
         let mesh = self
             .0
+            .lattice
             .mesh
             .as_deref()
             .ok_or_else(|| refused("this host is not in a lattice"))?;

@@ -1,27 +1,26 @@
 //! Scheduled backups in a blob store.
 //!
-//! The backups of a provider are the objects `TIME.tar` of a container that has the provider's name. The container belongs
-//! to a scope that no app can have, so no actor that is linked to the blob store can read or delete them.
+//! The backups of a provider are objects with [`names`] in a container that has the provider's name. The container
+//! belongs to a scope that no app can have, so no actor that is linked to the blob store can read or delete them.
 
 use std::io;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use weft_api::StoredBackup;
 use weft_capabilities::blob_store::{CHUNK_LEN_MAX, PAGE_LEN_MAX};
 use weft_capabilities::{BlobError, BlobStore, BlobWriter, Container, Listing, Object, error_chain};
 use weft_compose::ProviderName;
 
+use super::names::{self, BackupName};
 use super::refused;
 
 const EXTENSION: &str = ".tar";
 /// Backups whose sizes are looked up at once.
 const AT_ONCE: usize = 16;
-/// How long the backups of an earlier store are protected from rotation, which gives an operator time to notice missing
-/// data.
-const INHERITED_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(14 * 24);
 
 /// The namespace and the app name under which the backups of `provider`'s app are stored. No app's name contains a dot.
 pub(crate) fn scope(provider: &ProviderName) -> (String, String) {
@@ -29,11 +28,6 @@ pub(crate) fn scope(provider: &ProviderName) -> (String, String) {
         provider.namespace().to_owned(),
         format!("{}.backups", provider.app()),
     )
-}
-
-/// The name of the backup that begins at a time. Names sort like their times.
-fn name_at(time: Timestamp) -> String {
-    time.strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 fn failed(error: BlobError) -> io::Error {
@@ -48,12 +42,13 @@ fn container(provider: &ProviderName) -> io::Result<Container> {
     Container::scoped(&namespace, &app, provider.name()).map_err(failed)
 }
 
-fn object(container: &Container, backup: &str) -> io::Result<Object> {
+fn object(container: &Container, backup: &BackupName) -> io::Result<Object> {
     container.object(&format!("{backup}{EXTENSION}")).map_err(failed)
 }
 
-/// The names of the backups in `container`, the oldest first. Other objects are left out, and so never deleted.
-async fn names(store: &dyn BlobStore, container: &Container) -> io::Result<Vec<String>> {
+/// The names of the backups of `provider`, the oldest first. Other objects are left out, and so never deleted.
+pub(super) async fn names(store: &dyn BlobStore, provider: &ProviderName) -> io::Result<Vec<BackupName>> {
+    let container = &container(provider)?;
     let (mut names, mut cursor) = (Vec::new(), None);
     loop {
         let listing = Listing {
@@ -65,11 +60,7 @@ async fn names(store: &dyn BlobStore, container: &Container) -> io::Result<Vec<S
             page => page.map_err(failed)?,
         };
         let found = page.names.iter().filter_map(|name| name.strip_suffix(EXTENSION));
-        names.extend(
-            found
-                .filter(|name| name.parse::<Timestamp>().is_ok())
-                .map(str::to_owned),
-        );
+        names.extend(found.filter_map(BackupName::parse));
         cursor = page.cursor;
         if cursor.is_none() {
             break;
@@ -79,18 +70,24 @@ async fn names(store: &dyn BlobStore, container: &Container) -> io::Result<Vec<S
     Ok(names)
 }
 
-/// Lists the backups of `provider`, the oldest first.
-pub(crate) async fn list(store: &dyn BlobStore, provider: &ProviderName) -> io::Result<Vec<StoredBackup>> {
+/// Lists the backups of `provider`, the oldest first, as the lattice with the id `own` shows them.
+pub(super) async fn list(
+    store: &dyn BlobStore,
+    provider: &ProviderName,
+    own: &str,
+) -> io::Result<Vec<StoredBackup>> {
     let container = &container(provider)?;
-    let backups = stream::iter(names(store, container).await?).map(|name| async move {
+    let backups = stream::iter(names(store, provider).await?).map(|name| async move {
         match store.object_info(&object(container, &name)?).await {
             // A new backup has just taken its place.
             Err(BlobError::NoSuchObject) => Ok(None),
             info => info
                 .map(|info| {
                     Some(StoredBackup {
-                        name,
+                        name: name.shown(own),
                         bytes: info.size,
+                        own: name.is_of(own),
+                        origin: name.origin,
                     })
                 })
                 .map_err(failed),
@@ -104,18 +101,13 @@ pub(crate) async fn list(store: &dyn BlobStore, provider: &ProviderName) -> io::
 pub(super) async fn download(
     store: &dyn BlobStore,
     provider: &ProviderName,
-    backup: &str,
+    backup: &BackupName,
     parts: mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
     let read = store
         .read(&object(&container(provider)?, backup)?, 0..u64::MAX)
         .await;
-    let mut read = read.map_err(|error| match error {
-        BlobError::NoSuchObject | BlobError::NoSuchContainer => refused(format!(
-            "{provider} has no backup `{backup}`: `weft provider backups {provider}` lists its backups"
-        )),
-        error => failed(error),
-    })?;
+    let mut read = read.map_err(failed)?;
     while let Some(chunk) = read.chunks.try_next().await.map_err(failed)?
         && parts.send(chunk).await.is_ok()
     {}
@@ -124,18 +116,21 @@ pub(super) async fn download(
 
 /// A backup that is being written. Unless it is committed, nothing remains of it.
 pub(super) struct Upload {
-    name: String,
+    provider: ProviderName,
+    name: BackupName,
     object: Object,
     writer: Box<dyn BlobWriter>,
+    /// The digest of what was written.
+    sum: Sha256,
 }
 
 impl Upload {
     pub(super) async fn begin(
         store: &dyn BlobStore,
         provider: &ProviderName,
-        at: Timestamp,
+        name: BackupName,
     ) -> io::Result<Self> {
-        let (container, name) = (container(provider)?, name_at(at));
+        let container = container(provider)?;
         match store.create_container(&container).await {
             Ok(()) | Err(BlobError::ContainerExists) => {}
             Err(error) => return Err(failed(error)),
@@ -143,11 +138,18 @@ impl Upload {
         let object = object(&container, &name)?;
         // Without a name, the writer stages the object. Copying a large store may take longer than an upload may pause.
         let writer = store.write(None).await.map_err(failed)?;
-        Ok(Self { name, object, writer })
+        Ok(Self {
+            provider: provider.clone(),
+            name,
+            object,
+            writer,
+            sum: Sha256::new(),
+        })
     }
 
     pub(super) async fn write_all(mut self, mut parts: mpsc::Receiver<Bytes>) -> io::Result<Self> {
         while let Some(mut part) = parts.recv().await {
+            self.sum.update(&part);
             while !part.is_empty() {
                 let chunk = part.split_to(part.len().min(CHUNK_LEN_MAX));
                 self.writer.write(chunk).await.map_err(failed)?;
@@ -156,19 +158,17 @@ impl Upload {
         Ok(self)
     }
 
-    /// Completes the backup, and then deletes the oldest ones until `keep` are left. `since` is when the schedule began for
-    /// this store. Backups from before then stay for [`INHERITED_FOR`], because the store may have started empty.
+    /// Completes the backup, reads it back, and only then deletes this lattice's oldest backups until `keep` are left.
+    /// `since` is when the schedule began for this store.
     pub(super) async fn commit(self, store: &dyn BlobStore, keep: u32, since: Timestamp) -> io::Result<()> {
         self.writer.commit(&self.object).await.map_err(failed)?;
+        if let Err(error) = read_back(store, &self.object, self.sum).await {
+            // If this fails too, a restore rejects the object by its checksum.
+            drop(store.delete_objects(std::slice::from_ref(&self.object)).await);
+            return Err(error);
+        }
         let container = self.object.container();
-        // The new backup stays even if a clock that was ahead has given later names to others.
-        let mut others = names(store, container).await?;
-        let (is_young, first) = (
-            Timestamp::now().duration_since(since) < INHERITED_FOR,
-            name_at(since),
-        );
-        others.retain(|name| *name != self.name && !(is_young && *name < first));
-        others.truncate((others.len() + 1).saturating_sub(keep as usize));
+        let others = names::surplus(names(store, &self.provider).await?, &self.name, keep, since);
         for names in others.chunks(PAGE_LEN_MAX) {
             let objects = names.iter().map(|name| object(container, name));
             store
@@ -178,6 +178,23 @@ impl Upload {
         }
         Ok(())
     }
+}
+
+/// Checks that the blob store returns the bytes whose digest is `written`.
+async fn read_back(store: &dyn BlobStore, object: &Object, written: Sha256) -> io::Result<()> {
+    let (mut read, mut sum) = (
+        store.read(object, 0..u64::MAX).await.map_err(failed)?,
+        Sha256::new(),
+    );
+    while let Some(chunk) = read.chunks.try_next().await.map_err(failed)? {
+        sum.update(&chunk);
+    }
+    if sum.finalize() != written.finalize() {
+        return Err(refused(
+            "the blob store returned other bytes than were written to it: check that store and its disk",
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -191,10 +208,11 @@ mod tests {
     async fn backups_of_a_new_store_do_not_push_out_those_of_the_lost_one() {
         let (store, provider) = (MemoryBlobStore::default(), "default/shop/db".parse().unwrap());
         let days_ago = |days: i64| Timestamp::now() - SignedDuration::from_hours(days * 24);
+        let name_at = |at| BackupName::new(at, "123456789").unwrap();
         let back_up = async |at, since| {
-            let upload = Upload::begin(&store, &provider, at).await.unwrap();
+            let upload = Upload::begin(&store, &provider, name_at(at)).await.unwrap();
             upload.commit(&store, 1, since).await.unwrap();
-            names(&store, &container(&provider).unwrap()).await.unwrap()
+            names(&store, &provider).await.unwrap()
         };
         let (good, empty, newest) = (days_ago(20), days_ago(2), days_ago(1));
         back_up(good, days_ago(30)).await;

@@ -25,10 +25,7 @@ impl Deployer {
             if !is_involved || !read.insert(&name.provider) {
                 continue;
             }
-            let stored = async {
-                queue.prepare().await?;
-                queue.jobs().signatures().await
-            };
+            let stored = async { queue.jobs().await?.signatures().await };
             match called_by(queue.caller.clone(), stored).await {
                 Ok(stored) => warnings.extend(
                     stored

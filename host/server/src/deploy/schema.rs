@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
+use weft_capabilities::sql::jobs::JobsTable;
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
-use weft_capabilities::{Sql, error_chain};
+use weft_capabilities::{Sql, SqlError, error_chain};
 use weft_compose::encoding::VERSION;
 use weft_compose::migration::Step;
 use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
@@ -290,7 +291,7 @@ async fn run_files(
     let migrations: Vec<_> = request.files.iter().map(migration).collect();
     let deadline = Instant::now() + TIME_MAX;
     let history = if request.is_new {
-        done.was_empty = !has_tables(database).await?;
+        done.was_empty = !has_tables(database).await? && !has_jobs(database, request).await?;
         History::read(database).await?
     } else {
         History::read_deployed(database).await?
@@ -322,6 +323,14 @@ async fn run_files(
         }
     }
     Ok(())
+}
+
+/// Whether the database contains jobs of the app that `request` is about.
+async fn has_jobs(database: &dyn Sql, request: &MigrateSchema) -> Result<bool, SqlError> {
+    match (database.tables(), request.provider.parse::<ProviderName>()) {
+        (Some(tables), Ok(provider)) => JobsTable::has_jobs(tables, provider.app_name().as_str()).await,
+        _ => Ok(false),
+    }
 }
 
 fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {

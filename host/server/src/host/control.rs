@@ -12,14 +12,16 @@ use super::guests::Guests;
 use super::{HostError, Setup};
 use crate::backup::Backups;
 use crate::command::ProviderProcesses;
+use crate::config::Purpose;
 use crate::deploy::Clients;
 use crate::deploy::Deployer;
 use crate::ingress::triggers;
+use crate::lattice_identity::LatticeIdentity;
 use crate::leader::Leader;
-use crate::mesh::OwnRecords;
+use crate::mesh::{Confirmer, OwnRecords, follow_while_impaired};
 use crate::migration::Migrator;
-use crate::progress::Progress;
-use crate::reconcile::{Parts, Reconciler};
+use crate::progress::{NewestBackups, Progress};
+use crate::reconcile::{Parts, Reconciler, StoreChecks};
 use crate::recording::Recordings;
 use crate::recording::replay::Replayer;
 use crate::secret::Vault;
@@ -107,10 +109,20 @@ impl ControlPlane {
             guests.invoker.slots.clone(),
         );
         let recordings = Recordings::new(data, vault.clone(), replayer);
-        let (reconciler, progress) = reconciler(
+        let (reports, progress) = watch::channel(Progress::default());
+        let lattice = LatticeIdentity {
+            control: records.control(),
+            mesh: mesh.clone(),
+            progress: progress.clone(),
+            purpose: config.purpose,
+        };
+        let stores = start_store_checks(setup, records)?;
+        let newest_backups = stores.newest_backups.clone();
+        let reconciler = reconciler(
             setup,
             guests,
-            records,
+            (&lattice, reports),
+            stores,
             &vault,
             commands.clone(),
             recordings.clone(),
@@ -120,8 +132,8 @@ impl ControlPlane {
         let backups = Backups::start(
             data.host_id(),
             data.providers(),
-            progress.clone(),
-            mesh.clone(),
+            lattice,
+            newest_backups,
             replacements,
             shutdown,
         );
@@ -174,6 +186,34 @@ impl ControlPlane {
     }
 }
 
+/// The parts by which the reconciler decides which embedded stores it serves.
+struct StoreParts {
+    checks: Option<StoreChecks>,
+    stand_in: watch::Receiver<Option<Replica>>,
+    newest_backups: NewestBackups,
+}
+
+/// Starts the tasks that keep a home's knowledge of its stores current.
+fn start_store_checks(setup: &Setup<'_>, records: &Records) -> Result<StoreParts, HostError> {
+    let (is_service, (copies, stand_in)) = (setup.config.purpose == Purpose::Service, watch::channel(None));
+    let mut confirmer = None;
+    if let Some(mesh) = setup.mesh.as_ref().filter(|_| is_service) {
+        let started = Confirmer::new(setup.data.path()).map_err(HostError::PauseWatch)?;
+        setup.shutdown.spawn_until_end(started.clone().run(mesh.clone()));
+        confirmer = Some(started);
+        if let Some(store) = records.store() {
+            let following = follow_while_impaired(mesh.clone(), Store::clone(store), copies);
+            setup.shutdown.spawn_until_end(following);
+        }
+    }
+    let host = setup.data.host_id().to_owned();
+    Ok(StoreParts {
+        checks: is_service.then_some(StoreChecks { host, confirmer }),
+        stand_in,
+        newest_backups: NewestBackups::default(),
+    })
+}
+
 /// External providers need a lattice, over which they are called.
 fn provider_processes(
     setup: &Setup<'_>,
@@ -207,17 +247,22 @@ fn http_client(setup: &Setup<'_>) -> HttpClient {
 fn reconciler(
     setup: &Setup<'_>,
     guests: &Guests,
-    records: &Records,
+    (lattice, progress): (&LatticeIdentity, watch::Sender<Progress>),
+    stores: StoreParts,
     vault: &Arc<Vault>,
     commands: Option<Arc<ProviderProcesses>>,
     recordings: Arc<Recordings>,
-) -> (Reconciler, watch::Receiver<Progress>) {
+) -> Reconciler {
     let invoker = &guests.invoker;
 
     Reconciler::new(Parts {
         recordings,
         http: http_client(setup),
-        control: records.control(),
+        control: lattice.control.clone(),
+        progress,
+        stand_in: stores.stand_in,
+        checks: stores.checks,
+        newest_backups: stores.newest_backups,
         components: guests.components.clone(),
         metrics: setup.metrics().clone(),
         pool_slots: invoker.slots.clone(),
@@ -231,6 +276,7 @@ fn reconciler(
             drain: setup.shutdown.drain.clone(),
             host: setup.mesh.as_ref().map(|mesh| mesh.name.clone()),
             closed: Notify::new(),
+            lattice: Arc::new(lattice.clone()),
         }),
         commands,
         mesh: setup.mesh.clone(),

@@ -14,6 +14,9 @@ use crate::stored_records::RecordsError;
 /// Why a host did not start. Nothing keeps running.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
+    /// The thread that notices pauses of the process can't be started.
+    #[error("failed to start a thread: raise the limit on the number of processes")]
+    PauseWatch(#[source] std::io::Error),
     /// An address can't be listened on.
     #[error("failed to listen for {what} on {address}: {}", listen_remedy(.source, .flag))]
     Listen {

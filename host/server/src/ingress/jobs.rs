@@ -1,13 +1,17 @@
 //! Workers, which run the jobs of queues.
 //!
 //! Every host has one worker for each queue. The worker claims jobs only while its host runs the queue's actor, but it always
-//! counts them, so that a queue whose actor runs nowhere is still reported. Each round of the worker renews its claims,
-//! records the outcomes of ended attempts, and claims as many jobs as it has free slots. It then waits for a job to end, for
-//! a notification, or for the next job to become due. [`attempt`] runs one job.
+//! counts them, so that a queue whose actor runs nowhere is still reported. Each round of the worker stores the
+//! [`outcomes`] of ended attempts, checks the [`ownership`] of the queue, and claims as many jobs as it and the actor have
+//! free slots. It then waits for a job to end, for a notification, or for the next job to become due. [`attempt`] runs one
+//! job, and [`leases`] are renewed beside the rounds.
 //!
 //! A worker ends when its queue leaves the snapshot or its host drains, after its running jobs have ended.
 
 mod attempt;
+mod leases;
+mod outcomes;
+mod ownership;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
-use weft_capabilities::sql::jobs::{Claimed, Counts, LEASE, Release};
+use weft_capabilities::sql::jobs::{Claimed, Counts, Jobs};
 use weft_capabilities::{Backoff, SqlError};
 use weft_compose::link_options::CONCURRENCY_DEFAULT;
 use weft_remote::called_by;
@@ -25,6 +29,9 @@ use weft_runtime::clock::seconds_now;
 use weft_runtime::link::queue::QueueLink;
 
 use self::attempt::Ended;
+use self::leases::Leases;
+use self::outcomes::Outcomes;
+use self::ownership::Owner;
 use super::triggers::Context;
 
 /// How often an idle worker looks for jobs. Polling finds the jobs that no notification has announced.
@@ -60,11 +67,11 @@ struct Worker {
     queue: Arc<QueueLink>,
     attempts: JoinSet<Ended>,
     running: HashMap<Id, Arc<Claimed>>,
-    /// The attempts whose outcome is not stored yet. They keep their slots and their claims.
-    ended: Vec<(Arc<Claimed>, Ended)>,
+    leases: Arc<Leases>,
+    outcomes: Outcomes,
+    owner: Owner,
     /// Whether a job is probably due, so that a claim is worth a write.
     expects_jobs: bool,
-    renew_at: Instant,
     count_at: Instant,
     notifications: Option<broadcast::Receiver<String>>,
 }
@@ -73,24 +80,35 @@ impl Worker {
     fn new(context: Arc<Context>, queue: Arc<QueueLink>) -> Self {
         Self {
             context,
+            leases: Arc::new(Leases::new(queue.clone())),
             queue,
             attempts: JoinSet::new(),
             running: HashMap::new(),
-            ended: Vec::new(),
+            outcomes: Outcomes::default(),
+            owner: Owner::default(),
             expects_jobs: false,
-            renew_at: Instant::now(),
             count_at: Instant::now(),
             notifications: None,
         }
     }
 
     async fn run(mut self) {
+        let leases = self.leases.clone();
+        tokio::select! {
+            () = self.run_rounds() => {}
+            _ = leases.keep() => {}
+        }
+    }
+
+    async fn run_rounds(&mut self) {
         let (mut backoff, mut failing_since) = (Backoff::new(RETRY_MIN, RETRY_MAX), None);
         loop {
             let is_ending = !self.follow_snapshot() || self.context.drain.is_cancelled();
             let result = called_by(self.queue.caller.clone(), self.round(is_ending)).await;
-            // If an outcome can't be stored, its claim expires and another host runs the job again.
-            if is_ending && self.running.is_empty() && (self.ended.is_empty() || result.is_err()) {
+            let is_working = !self.running.is_empty() || !self.outcomes.is_empty();
+            self.queue.state.is_working.store(is_working, Relaxed);
+            // If an outcome can't be stored, its lease expires and another host runs the job again.
+            if is_ending && self.running.is_empty() && (self.outcomes.is_empty() || result.is_err()) {
                 return;
             }
             match result {
@@ -123,6 +141,7 @@ impl Worker {
         if current.links.is_empty() && !self.queue.links.is_empty() {
             self.count_at = Instant::now();
         }
+        self.leases.follow(current.clone());
         self.queue = current.clone();
         true
     }
@@ -138,91 +157,75 @@ impl Worker {
         while let Some(joined) = self.attempts.try_join_next_with_id() {
             self.note_ended(joined);
         }
-        if !is_ending {
-            self.queue.prepare().await?;
-        }
-        // A store that refuses a renewal, for example at its disk limit, may still delete the jobs that have succeeded.
-        let renewed = self.renew().await;
-        self.store_outcomes().await?;
-        renewed?;
-        if is_ending {
+        if is_ending && self.outcomes.is_empty() {
             return Ok(POLL_INTERVAL);
         }
-        let wait = self.claim().await?;
-        self.count().await?;
-        Ok(wait)
-    }
-
-    async fn renew(&mut self) -> Result<(), SqlError> {
-        let now = Instant::now();
-        if now >= self.renew_at {
-            let held = self.running.values().chain(self.ended.iter().map(|(job, _)| job));
-            let ids: Vec<_> = held.map(|job| job.id.as_str()).collect();
-            self.queue.jobs().renew(&ids).await?;
-            self.renew_at = now + LEASE / 5;
+        let queue = self.queue.clone();
+        let jobs = queue.jobs().await?;
+        if self.outcomes.has_dead() {
+            self.count_at = self.count_at.min(Instant::now() + POLL_INTERVAL);
         }
-        Ok(())
-    }
-
-    async fn store_outcomes(&mut self) -> Result<(), SqlError> {
-        let (jobs, counts) = (self.queue.jobs(), &self.queue.state.attempts);
-        let done: Vec<_> = self
-            .ended
-            .iter()
-            .filter(|(_, ended)| ended.is_ok())
-            .map(|(job, _)| &**job)
-            .collect();
-        jobs.finish(&done).await?;
-        counts.done.fetch_add(done.len() as u64, Relaxed);
-        self.ended.retain(|(_, ended)| ended.is_err());
-        while let Some((job, Err(failed))) = self.ended.last() {
-            jobs.release(job, failed.release, &failed.reason).await?;
-            let counter = match failed.release {
-                Release::Retry(_) => &counts.failed,
-                Release::Postpone(_) => &counts.postponed,
-                Release::Dead => {
-                    self.count_at = self.count_at.min(Instant::now() + POLL_INTERVAL);
-                    &counts.dead
-                }
-            };
-            counter.fetch_add(1, Relaxed);
-            self.ended.pop();
+        let stored = self
+            .outcomes
+            .store(&jobs, &self.leases, &queue.state.attempts)
+            .await;
+        if is_ending {
+            return stored.map(|()| POLL_INTERVAL);
         }
-        Ok(())
+        let wait = self.claim(&jobs).await?;
+        self.count(&jobs).await?;
+        stored.map(|()| wait)
     }
 
     /// Starts as many jobs as there are free slots. Returns the time until it should be called again.
-    async fn claim(&mut self) -> Result<Duration, SqlError> {
-        let queue = self.queue.clone();
-        let slots = queue
-            .links
-            .iter()
-            .filter_map(|(_, options)| options.concurrency)
-            .min();
-        let free = (slots.unwrap_or(CONCURRENCY_DEFAULT) as usize).saturating_sub(self.running.len());
-        if free == 0 || !self.runs_jobs() {
+    async fn claim(&mut self, jobs: &Jobs<'_>) -> Result<Duration, SqlError> {
+        let (queue, lattice) = (self.queue.clone(), self.context.lattice.clone());
+        if !self.runs_jobs() {
+            *queue.state.other_owner.lock() = None;
+            return Ok(POLL_INTERVAL);
+        }
+        if !self.owner.check(jobs, &queue.state, &*lattice).await? {
+            return Ok(POLL_INTERVAL);
+        }
+        let free = self.free_slots();
+        if free == 0 || lattice.leaves_jobs_to_others(&queue.state.name.actor) {
             return Ok(POLL_INTERVAL);
         }
         if self.expects_jobs {
-            let claimed = queue.jobs().claim(free).await?;
+            queue.state.is_working.store(true, Relaxed);
+            let claimed_at = Instant::now();
+            let claimed = jobs.claim(free, self.owner.claimant()).await?;
             self.expects_jobs = claimed.len() == free;
             let is_empty = claimed.is_empty();
             for job in claimed.into_iter().map(Arc::new) {
-                let task =
-                    self.attempts
-                        .spawn(attempt::run(self.context.clone(), queue.clone(), job.clone()));
-                self.running.insert(task.id(), job);
+                let lost = self.leases.add(job.clone(), claimed_at);
+                let attempt = attempt::run(self.context.clone(), queue.clone(), job.clone(), lost);
+                self.running.insert(self.attempts.spawn(attempt).id(), job);
             }
             // The end of an attempt begins the next round.
             return Ok(if is_empty { CONTENTION_PAUSE } else { POLL_INTERVAL });
         }
-        let due = queue.jobs().next_due().await?;
+        let due = jobs.next_due().await?;
         self.expects_jobs = due == Some(Duration::ZERO);
         Ok(due.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL))
     }
 
+    /// The number of jobs that could start now. One job may always wait for the actor, so that other calls that keep the
+    /// actor busy do not starve the queue.
+    fn free_slots(&self) -> usize {
+        if self.outcomes.is_full() {
+            return 0;
+        }
+        let (own, state) = (self.running.len(), self.context.state.load());
+        let concurrency = self.queue.links.concurrency().unwrap_or(CONCURRENCY_DEFAULT) as usize;
+        let of_actor = attempt::free_slots(&state, &self.queue.state.name.actor, own);
+        concurrency
+            .saturating_sub(own)
+            .min(of_actor.max(usize::from(own == 0)))
+    }
+
     /// Counts the jobs for metrics and conditions, and removes finished jobs whose keys have expired.
-    async fn count(&mut self) -> Result<(), SqlError> {
+    async fn count(&mut self, jobs: &Jobs<'_>) -> Result<(), SqlError> {
         let (begun, state) = (Instant::now(), &self.queue.state);
         if begun < self.count_at {
             return Ok(());
@@ -231,15 +234,16 @@ impl Worker {
         if self.runs_jobs() {
             self.count_at = begun + COUNT_INTERVAL;
         }
-        let counts = self.queue.jobs().counts().await?;
+        let counts = jobs.counts().await?;
         let needs_attention =
             |counts: Counts| counts.dead > 0 || self.queue.links.is_empty() && !counts.is_empty();
+        state.note_former_table(&jobs.table);
         if !state.counts.lock().replace(counts).is_some_and(needs_attention) {
             state.attention_since.store(seconds_now(), Relaxed);
         }
         let pause = begun.elapsed() * COUNT_PAUSE_FACTOR;
         // A condition should end soon after an operator has retried or cancelled the jobs on any host.
-        let is_urgent = self.queue.jobs().sweep().await? || needs_attention(counts);
+        let is_urgent = jobs.sweep().await? || needs_attention(counts);
         self.count_at = begun + pause.max(if is_urgent { POLL_INTERVAL } else { COUNT_INTERVAL });
         Ok(())
     }
@@ -257,14 +261,18 @@ impl Worker {
 
     fn note_ended(&mut self, joined: Result<(Id, Ended), JoinError>) {
         let (id, ended) = joined.unwrap_or_else(|error| (error.id(), attempt::panicked()));
-        self.ended
-            .extend(self.running.remove(&id).map(|job| (job, ended)));
+        if let Some(job) = self.running.remove(&id) {
+            self.outcomes.push(job, ended);
+        }
     }
 
     fn note_error(&self, error: &SqlError, failing_since: Instant) {
         let state = &self.queue.state;
         state.note_error(error);
-        if failing_since.elapsed() < CONDITION_AFTER {
+        // The worker's own jobs may use all connections, or SQLite's write lock.
+        let waits_for_jobs =
+            !self.running.is_empty() && matches!(error, SqlError::Busy | SqlError::DeadlineExceeded);
+        if waits_for_jobs || failing_since.elapsed() < CONDITION_AFTER {
             return;
         }
         let mut known = state.error.lock();
@@ -274,7 +282,7 @@ impl Worker {
         }
         let reason = match error {
             SqlError::Denied { .. } => {
-                format!("{error}: let the database's user create the table, and read and write it")
+                format!("{error}: let the database's user create tables in its first schema")
             }
             _ => error.to_string(),
         };

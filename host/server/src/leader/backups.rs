@@ -168,9 +168,6 @@ impl Leader {
                     });
                 }
             }
-            if self.mesh.is_none() && record.failure.is_none() {
-                write = self.with_files_recorded(write, name).await?;
-            }
             // Only a change between success and failure is an event, so that backups do not push out other events.
             if before.is_some() != record.failure.is_some() {
                 let outcome = if before.is_some() {
@@ -184,27 +181,6 @@ impl Leader {
         }
         control.commit(write.put(&key, encode(&record))).await?;
         Ok(())
-    }
-
-    /// Records that a provider has files on a standalone host. A lattice records that for every provider. If the files
-    /// are lost, the host then does not create an empty store, whose backups would displace the good backups.
-    async fn with_files_recorded(
-        &self,
-        write: Transaction,
-        name: &ProviderName,
-    ) -> Result<Transaction, DeployError> {
-        let key = key::provider(name);
-        let Some(entry) = self.deployer.control().get(&key).await? else {
-            return Ok(write);
-        };
-        let mut record: ProviderRecord = decode(&key, &entry.value)?;
-        if record.has_files || record.backup.is_none() {
-            return Ok(write);
-        }
-        record.has_files = true;
-        Ok(write
-            .expect(&key, Expected::Modified(entry.modified))
-            .put(&key, encode(&record)))
     }
 
     /// Asks a provider's home to make a backup, and returns the backup's size.

@@ -82,6 +82,14 @@ impl Peers<'_> {
         serde_json::from_slice(&answer).map_err(|error| error.to_string())
     }
 
+    /// Sends a `POST` to the leader, or to a controller that forwards it there.
+    pub(crate) async fn post_to_leader(self, path: &str, body: &impl Serialize) -> Result<Bytes, String> {
+        let leader = self.mesh.controllers().leader().await;
+        let leader = leader.ok_or("no controller can be reached")?;
+        self.request_of(&leader, Method::POST, path, json!(body).to_string().into())
+            .await
+    }
+
     /// The body of a successful response of the host `name`, or why there is none.
     pub(crate) async fn request(
         self,
@@ -90,9 +98,17 @@ impl Peers<'_> {
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, String> {
-        let reach = reach_soon(&self.mesh.host(name))
-            .await
-            .ok_or("the host can't be reached")?;
+        self.request_of(&self.mesh.host(name), method, path, body).await
+    }
+
+    async fn request_of(
+        self,
+        host: &HostGroup,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
+        let reach = reach_soon(host).await.ok_or("the host can't be reached")?;
         let request = Request::builder()
             .method(method)
             .uri(path)

@@ -343,7 +343,7 @@ impl Records<'_> {
     }
 
     /// Fetches the copy that another host has.
-    async fn copy_of(self, member: &Member) -> Result<Replica, String> {
+    pub(super) async fn copy_of(self, member: &Member) -> Result<Replica, String> {
         let group = self.mesh.host(
             &member
                 .host

@@ -151,6 +151,14 @@ impl<'a> Controllers<'a> {
         is_unfit && self.other_controllers().iter().any(works)
     }
 
+    /// Whether the records can be changed even if this host can't write them.
+    pub(crate) fn can_spare_this_host(self) -> bool {
+        self.status().is_none_or(|status| {
+            status.voters().count() >= 3
+                || !status.voters().any(|voter| voter.name == self.mesh.name.as_str())
+        })
+    }
+
     /// Whether this controller belongs to no store, and another controller has a store that it can join.
     pub(super) fn joins(self) -> bool {
         let is_member = self.status().is_none_or(|status| status.is_member());
@@ -322,7 +330,6 @@ impl<'a> Controllers<'a> {
             tokio::join!(
                 self.find_store(&store),
                 self.exchange(&store),
-                self.mesh.homes().record_files(&store),
                 self.catch_up(&store)
             );
         };

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use weft_compose::store::StoreIdentity;
+use weft_lattice::envelope::DETAILS_LEN_MAX;
 
 /// The feature level that added multiple controllers.
 pub(super) const KNOWS_CONTROLLERS: u32 = 1;
@@ -84,12 +86,32 @@ pub struct Details {
     /// Providers whose files it has created, until the control store records that fact.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrecorded_files: Vec<String>,
+    /// The identities of the stores that it serves, until the control store records them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrecorded_stores: Vec<UnrecordedStore>,
     /// The controller's store, if this host refuses its records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuses: Option<String>,
 }
 
+/// A store whose identity differs from its record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnrecordedStore {
+    /// The full name of the provider.
+    pub provider: String,
+    /// The revision of the provider's record that the host has applied. A report about an earlier revision is ignored.
+    pub revision: u64,
+    /// The identity in the store's file.
+    pub identity: StoreIdentity,
+}
+
 impl Details {
+    /// Leaves out reports of stores until the details fit into a heartbeat. They follow when the first ones are recorded.
+    pub(super) fn shortened(mut self) -> Self {
+        while self.to_bytes().len() > DETAILS_LEN_MAX && self.unrecorded_stores.pop().is_some() {}
+        self
+    }
+
     /// Encodes the details.
     pub fn to_bytes(&self) -> Bytes {
         serde_json::to_vec(self).unwrap_or_default().into()

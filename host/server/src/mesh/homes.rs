@@ -1,31 +1,24 @@
 //! Chooses and finds the *home* of a provider: the host that stores the data of an embedded backend.
 //!
 //! A home is chosen at deploy time and stored in the provider's record. After the home has created the provider's
-//! files, it reports them in its heartbeat, and the leader sets `has_files` in the record. A host that later loses the
-//! files can then tell that they are missing, and does not replace them with empty files. This module must not know
-//! what a backend does.
+//! files, it reports them and their identity in its heartbeat, and the leader records both (`leader/stores.rs`). A host that
+//! later loses the files, or gets older ones back, can then tell. This module must not know what a backend does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
 
-use tokio::time::sleep;
 use weft_compose::capability::{has_files, is_single_host};
-use weft_compose::encoding::{VERSION, decode, encode};
+use weft_compose::encoding::VERSION;
 use weft_compose::manifest::HostSelector;
 use weft_compose::placement::has_labels;
 use weft_compose::record::{HomeRecord, ProviderRecord};
-use weft_compose::{HostName, MigrationRecord, ProviderName, key};
-use weft_control::Store;
-use weft_lattice::control::{ControlStore as _, Expected, Transaction};
+use weft_compose::{HostName, ProviderName};
 use weft_runtime::provider::{data_path, has_data};
 
-use super::details::KNOWS_HOMES;
+use super::details::{KNOWS_HOMES, UnrecordedStore};
 use super::{Member, Mesh};
 use crate::desired::Desired;
-
-/// How often the leader looks for files that hosts have made.
-const RECORD_INTERVAL: Duration = Duration::from_secs(1);
+use crate::progress::Progress;
 
 /// The maximum number of providers that a host reports at once, because hosts exchange their details constantly.
 /// Further providers are reported after these are recorded.
@@ -41,7 +34,7 @@ pub(crate) fn home_record(provider: &ProviderName, host: &HostName) -> HomeRecor
 }
 
 /// Refuses new data on a drained host, because its operator has been told that the host can be stopped.
-pub(crate) fn check_not_drained(host: &HostName, desired: &Desired) -> Result<(), String> {
+fn check_not_drained(host: &HostName, desired: &Desired) -> Result<(), String> {
     if desired.cordons.get(host).is_some_and(|cordon| cordon.drain) {
         return Err(format!(
             "host `{host}` is drained and may stop at any time: choose another host, or run `weft uncordon {host}` if it stays"
@@ -136,6 +129,84 @@ impl Homes<'_> {
         Ok(chosen)
     }
 
+    /// A running host that could take the place of a provider's lost home. It is not the home of the backups, if possible.
+    pub(crate) fn successor(self, record: &ProviderRecord, desired: &Desired) -> Option<HostName> {
+        let serving = self.mesh.serving_hosts()?.into_keys();
+        let fitting = serving.filter(|host| self.check_place(record, host, desired, false).is_ok());
+        fitting.min_by_key(|host| self.place_warnings(&record.name, host, desired).len())
+    }
+
+    /// Makes the checks of a deploy for a command that makes `host` the home of an existing provider. With `force`, a host
+    /// that lacks the provider's labels is accepted, because it may be the only one that is left.
+    ///
+    /// # Errors
+    /// Why `host` cannot be the home.
+    pub(crate) fn check_place(
+        self,
+        record: &ProviderRecord,
+        host: &HostName,
+        desired: &Desired,
+        force: bool,
+    ) -> Result<(), String> {
+        self.check_home_is_known(host)?;
+        if self.home_of(record.host.as_ref()).as_ref() == Some(host) {
+            return Ok(());
+        }
+        check_not_drained(host, desired)?;
+        match self
+            .missing_labels(&record.name, host, desired)
+            .filter(|_| !force)
+        {
+            Some(missing) => Err(format!(
+                "{missing}: choose another host, or change `hostLabels` in the manifest; in an emergency, a restore or a \
+                 move with --no-copy accepts any host with --force"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The warnings that a deploy would give if `host` were the home of `name`.
+    pub(crate) fn place_warnings(
+        self,
+        name: &ProviderName,
+        host: &HostName,
+        desired: &Desired,
+    ) -> Vec<String> {
+        let is_on_host = |provider: &ProviderName| {
+            let record = desired
+                .providers
+                .get(provider)
+                .filter(|record| is_single_host(&record.backend));
+            record.is_some_and(|record| {
+                provider == name || self.home_of(record.host.as_ref()).as_ref() == Some(host)
+            })
+        };
+        let beside = desired.providers.values().filter_map(|record| {
+            let (from, to) = (&record.name, &record.backup.as_ref()?.to);
+            ((from == name || to == name) && is_on_host(from) && is_on_host(to))
+                .then(|| backups_beside_their_data(from, to))
+        });
+        beside.chain(self.missing_labels(name, host, desired)).collect()
+    }
+
+    /// Says that the running host `host` lacks the `hostLabels` of a provider, if it does.
+    fn missing_labels(self, name: &ProviderName, host: &HostName, desired: &Desired) -> Option<String> {
+        let (wanted, members) = (&desired.home_labels.get(name)?.labels, self.mesh.members());
+        let member = members
+            .iter()
+            .find(|member| member.is_available() && member.host.name == host.as_str())?;
+        let labels: Vec<_> = wanted
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        (!has_labels(&member.details.labels, wanted)).then(|| {
+            format!(
+                "{host} lacks the labels that the `hostLabels` of {name} require ({})",
+                labels.join(", ")
+            )
+        })
+    }
+
     /// Whether `host` is running in the lattice.
     pub(crate) fn is_available(self, host: &HostName) -> bool {
         let members = self.mesh.members();
@@ -228,67 +299,34 @@ impl Homes<'_> {
             .take(REPORTED_MAX)
             .collect()
     }
+}
 
-    /// As the leader, records the files that hosts report. Never returns.
-    pub(super) async fn record_files(self, store: &Store) {
-        loop {
-            sleep(RECORD_INTERVAL).await;
-            if !self.mesh.controllers().leads() {
-                continue;
-            }
-            for member in self.mesh.members().iter() {
-                let Ok(host) = member.host.name.parse::<HostName>() else {
-                    continue;
-                };
-                for name in &member.details.unrecorded_files {
-                    if let Err(error) = self.record_file(store, &host, name).await {
-                        // The host keeps reporting the files, so the next round retries.
-                        tracing::debug!(
-                            provider = name,
-                            error,
-                            "failed to record in the control store that a provider's data files exist"
-                        );
-                    }
-                }
-            }
-        }
-    }
+/// The stores that `host` serves, and whose identity the control store does not have yet.
+pub(crate) fn unrecorded_stores(progress: &Progress, host: &str) -> Vec<UnrecordedStore> {
+    let desired = &progress.desired;
+    let unrecorded = progress.guards.iter().filter_map(|(name, guard)| {
+        let (custody, provider) = (guard.health.custody()?, desired.providers.get(name)?);
+        let (file, recorded) = (custody.file()?, desired.stores.get(name));
+        let identity = file.identity?;
+        let is_recorded =
+            recorded.is_some_and(|known| known.binds(provider, host) && known.identity == identity);
+        let is_migrating = desired
+            .migrations
+            .get(name)
+            .is_some_and(|migration| migration.is_active());
+        (!is_recorded && !is_migrating && !file.is_deleted()).then(|| UnrecordedStore {
+            provider: name.to_string(),
+            revision: provider.revision,
+            identity,
+        })
+    });
+    unrecorded.take(REPORTED_MAX).collect()
+}
 
-    async fn record_file(self, store: &Store, host: &HostName, name: &str) -> Result<(), String> {
-        let text = |error: &dyn std::error::Error| error.to_string();
-        let name: ProviderName = name.parse().map_err(|error| text(&error))?;
-        let (provider_key, migration_key) = (key::provider(&name), key::migration(&name));
-        let Some(entry) = store.get(&provider_key).await.map_err(|error| text(&error))? else {
-            return Ok(());
-        };
-        let record: ProviderRecord = decode(&provider_key, &entry.value).map_err(|error| text(&error))?;
-        if record.has_files || self.home_of(record.host.as_ref()).as_ref() != Some(host) {
-            return Ok(());
-        }
-        let migration = store.get(&migration_key).await.map_err(|error| text(&error))?;
-        let expected = match &migration {
-            Some(migration) => {
-                let decoded = decode::<MigrationRecord>(&migration_key, &migration.value);
-                if decoded.map_err(|error| text(&error))?.is_active() {
-                    // Leave the record unchanged, because a running migration compares it with the record that it
-                    // started from.
-                    return Ok(());
-                }
-                Expected::Modified(migration.modified)
-            }
-            None => Expected::Absent,
-        };
-        let record = ProviderRecord {
-            host: Some(host.clone()),
-            has_files: true,
-            ..record
-        };
-        let write = Transaction::by("weft")
-            .expect(&provider_key, Expected::Modified(entry.modified))
-            .expect(&migration_key, expected)
-            .put(&provider_key, encode(&record))
-            .put(key::home(&name), encode(&home_record(&name, host)));
-        store.commit(write).await.map_err(|error| text(&error))?;
-        Ok(())
-    }
+/// The warning for a provider whose backups in the blob store `to` would be lost together with its data.
+pub(crate) fn backups_beside_their_data(provider: &ProviderName, to: &ProviderName) -> String {
+    format!(
+        "the backups of {provider} are on the same host as its data, so they do not survive the loss of that host: \
+         move {to} to another host, or use a backend such as `s3`"
+    )
 }

@@ -446,7 +446,9 @@ impl Mesh {
             unrecorded_files: self
                 .homes()
                 .unrecorded_files(&progress.desired, &links.provider_folder),
+            unrecorded_stores: super::homes::unrecorded_stores(&progress, self.name.as_str()),
         }
+        .shortened()
     }
 }
 

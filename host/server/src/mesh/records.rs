@@ -100,7 +100,8 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
     }
 }
 
-async fn call(mesh: Arc<Mesh>, body: Bytes, wait: Duration) -> Result<Bytes, Failure> {
+/// Asks a controller for records.
+pub(super) async fn call(mesh: Arc<Mesh>, body: Bytes, wait: Duration) -> Result<Bytes, Failure> {
     let call = records_call(&mesh, "follow", body, wait);
     let answer = match mesh.controller().and_then(|group| group.reach()) {
         Some(reach) => reach.client.call(&reach.targets, call).await?,

@@ -18,7 +18,6 @@ use super::prepare::Wanted;
 use crate::deploy::{DeployError, DeployOptions};
 use crate::desired::Desired;
 use crate::events::with_event;
-use crate::mesh::homes::check_not_drained;
 use crate::mesh::homes::home_record;
 
 /// How long to wait until this host has read what was written.
@@ -282,7 +281,7 @@ impl Migrator {
         let app = name.app_name();
         let _alone = self.deployer.exclude_deploys(&app).await?;
         refuse_during_rollout(&*self.deployer.desired().await?, &app)?;
-        let (record, stored) = self.on_one_host(name, host).await?;
+        let (record, stored) = self.on_one_host(name, host, false).await?;
         let from = self.here(&record);
         match from.host.clone() {
             Some(home) if home == *host => return Ok(Vec::new()),
@@ -331,7 +330,7 @@ impl Migrator {
         force: bool,
         by: &str,
     ) -> Result<(), BeginError> {
-        let (record, stored) = self.on_one_host(name, host).await?;
+        let (record, stored) = self.on_one_host(name, host, force).await?;
         if let Some(home) = self.here(&record).host
             && home != *host
             && !force
@@ -415,6 +414,7 @@ impl Migrator {
         &self,
         name: &ProviderName,
         host: &HostName,
+        force: bool,
     ) -> Result<(ProviderRecord, Entry), BeginError> {
         let provider_key = key::provider(name);
         let stored = self.control.get(&provider_key).await?;
@@ -427,12 +427,10 @@ impl Migrator {
         if !self.is_available(host) {
             return Err(BeginError::UnknownHost(mesh.homes().unknown_host_message(host)));
         }
-        let known = mesh.homes().check_home_is_known(host);
-        known.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
-        if self.here(&record).host.as_ref() != Some(host) {
-            check_not_drained(host, &*self.deployer.desired().await?)
-                .map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
-        }
+        let fits = mesh
+            .homes()
+            .check_place(&record, host, &*self.deployer.desired().await?, force);
+        fits.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
         Ok((record, stored))
     }
 

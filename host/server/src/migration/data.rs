@@ -1,18 +1,18 @@
 //! Carries out the steps of a migration that touch data: the check of the new store, the copy, and the final comparison.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use weft_capabilities::{BlobStore, KeyValue, Sql, SqlTables, TablesError, error_chain};
+use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
-use weft_compose::{LinkTarget, ProviderName};
 use weft_lattice::control::Index;
 use weft_runtime::provider::{Backend, Gate, blob_store, key_value};
 
 use super::same::is_same_store;
+use super::tables::Included;
 use super::triggers::without_triggers;
 use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema, tables};
 use crate::copy::keys::{Scope, copy_all, copy_keys, first_in_use};
@@ -62,30 +62,8 @@ impl Migrator {
         guard.is_some_and(|guard| matches!(guard.gate, Some(Gate::KeyValue(_) | Gate::BlobStore(_))))
     }
 
-    /// The owners of the provider's keys or containers: its own app, the apps that are linked to it, and the backups that it
-    /// stores.
     fn scopes(&self, name: &ProviderName) -> Vec<Scope> {
-        let desired = self.progress.borrow().desired.clone();
-        let links = desired.links.values().flat_map(|links| links.iter());
-        let linked = links.filter_map(|link| match &link.target {
-            LinkTarget::Provider {
-                name: target, shared, ..
-            } if target == name => {
-                let (namespace, app) = (link.actor.namespace().to_owned(), link.actor.app().to_owned());
-                Some((!shared).then_some((namespace, app)))
-            }
-            _ => None,
-        });
-        let own = Some((name.namespace().to_owned(), name.app().to_owned()));
-        let mut backups = desired
-            .providers
-            .values()
-            .filter_map(|provider| provider.backup.as_ref());
-        let backups = backups
-            .any(|backup| backup.to == *name)
-            .then(|| Some(crate::backup::scope(name)));
-        let scopes: BTreeSet<Scope> = linked.chain([own]).chain(backups).collect();
-        scopes.into_iter().collect()
+        crate::backup::scopes(&self.progress.borrow().desired, name)
     }
 
     /// Checks that the new backend responds and, unless its data may be replaced, has none yet.
@@ -161,7 +139,7 @@ impl Migrator {
                 let used = if self.copies_file(record).await? {
                     tables::first_with_rows(to).await?
                 } else {
-                    tables::first_in_use(from, to, record.keeps_history).await?
+                    tables::first_in_use(from, to, included(record)).await?
                 };
                 used.map(|table| format!("rows in the table {table}"))
             }
@@ -223,7 +201,7 @@ impl Migrator {
             Stores::Tables(from, to) => {
                 let quiet = without_triggers(to.clone()).await?;
                 let (from, quiet) = both_tables(&from, &quiet)?;
-                tables::copy_while_used(from, quiet, record.keeps_history, &report.copied).await?;
+                tables::copy_while_used(from, quiet, included(record), &report.copied).await?;
                 let to = tables_of(&to).map_err(TablesError::Refused)?;
                 if !is_single_host(&record.to.backend) {
                     // A file that passed on empty tables may still fail on the rows.
@@ -279,7 +257,14 @@ impl Migrator {
             return self.fetch_file(record, true).await;
         }
         let report = self.migrations.report(name).unwrap_or_default();
-        Ok(tables::copy_while_paused(from, to, record.keeps_history, &report.copied).await?)
+        Ok(tables::copy_while_paused(from, to, included(record), &report.copied).await?)
+    }
+}
+
+fn included(record: &MigrationRecord) -> Included<'_> {
+    Included {
+        app: record.provider.app_prefix().trim_end_matches('/'),
+        keeps_history: record.keeps_history,
     }
 }
 

@@ -3,10 +3,14 @@
 //! The copy compares both databases by key and content. It writes only rows that differ, and deletes rows that exist
 //! only in the new database. The host cannot tell which rows a statement changes, so all rows are compared again while
 //! writes are paused. The earlier copy keeps that pause short. This module must not know why anything is copied.
+//!
+//! The table of jobs is not translated like the app's tables. It is prepared in the new database with all of its indexes,
+//! and gets only the rows of the provider's app, because other apps may have jobs in the same tables.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 
+use weft_capabilities::sql::jobs::{JobsTable, is_table_of_jobs};
 use weft_capabilities::sql::schema::HISTORY_TABLE;
 use weft_capabilities::sql::tables::{Dialect, SqlTables, Table, TablePlan, TablesError, plan};
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
@@ -17,7 +21,16 @@ use crate::copy::keys::Copied;
 /// Rows that are compared at once.
 const PAGE_LEN: usize = 250;
 
-/// Returns the tables to copy, with referenced tables first. With `keeps_history`, the table with the history of schema
+/// The parts of a database that a copy includes, besides the app's tables.
+#[derive(Clone, Copy)]
+pub(crate) struct Included<'a> {
+    /// The app whose jobs are copied.
+    pub app: &'a str,
+    /// Whether the new database keeps its own history of schema migrations.
+    pub keeps_history: bool,
+}
+
+/// Returns the app's tables to copy, with referenced tables first. With `keeps_history`, the table with the history of schema
 /// migrations is omitted.
 ///
 /// # Errors
@@ -30,7 +43,7 @@ pub(super) async fn planned(
     let mut schema = from.schema().await?;
     schema
         .tables
-        .retain(|table| !(keeps_history && table.name == HISTORY_TABLE));
+        .retain(|table| !(is_table_of_jobs(&table.name) || keeps_history && table.name == HISTORY_TABLE));
     plan(&schema, &to.schema().await?).map_err(TablesError::Refused)
 }
 
@@ -54,16 +67,18 @@ pub(super) async fn first_with_rows(database: &dyn SqlTables) -> Result<Option<S
 pub(crate) async fn first_in_use(
     from: &dyn SqlTables,
     to: &dyn SqlTables,
-    keeps_history: bool,
+    included: Included<'_>,
 ) -> Result<Option<String>, TablesError> {
-    let planned = planned(from, to, keeps_history).await?;
+    let planned = planned(from, to, included.keeps_history).await?;
     to.create(&planned, false).await?;
     for planned in planned.iter().filter(|planned| !planned.create) {
         if !to.is_empty(&planned.table).await? {
             return Ok(Some(planned.table.name.clone()));
         }
     }
-    Ok(None)
+    Ok(JobsTable::has_jobs(to, included.app)
+        .await?
+        .then(|| "of jobs".to_owned()))
 }
 
 /// Copies the tables of `from` to `to` while `from` is in use. Rows that temporarily violate a constraint, and tables
@@ -74,11 +89,11 @@ pub(crate) async fn first_in_use(
 pub(crate) async fn copy_while_used(
     from: &dyn SqlTables,
     to: &dyn SqlTables,
-    keeps_history: bool,
+    included: Included<'_>,
     copied: &Copied,
 ) -> Result<(), TablesError> {
     Copy {
-        keeps_history,
+        included,
         from,
         to,
         copied,
@@ -95,11 +110,11 @@ pub(crate) async fn copy_while_used(
 pub(crate) async fn copy_while_paused(
     from: &dyn SqlTables,
     to: &dyn SqlTables,
-    keeps_history: bool,
+    included: Included<'_>,
     copied: &Copied,
 ) -> Result<(), TablesError> {
     let copy = Copy {
-        keeps_history,
+        included,
         from,
         to,
         copied,
@@ -108,7 +123,7 @@ pub(crate) async fn copy_while_paused(
     match copy.run().await {
         // A unique value has moved from one row to another.
         Err(error) if is_key_conflict(&error) => {
-            let planned = planned(from, to, keeps_history).await?;
+            let planned = planned(from, to, included.keeps_history).await?;
             for planned in planned.iter().rev() {
                 to.clear(&planned.table).await?;
             }
@@ -141,15 +156,37 @@ struct Copy<'c> {
     copied: &'c Copied,
     /// Whether writes to the old database are paused.
     writes_paused: bool,
-    /// See [`planned`].
-    keeps_history: bool,
+    included: Included<'c>,
+}
+
+/// A table as each of the two databases names it.
+#[derive(Clone, Copy)]
+struct Pair<'t> {
+    from: &'t Table,
+    to: &'t Table,
+    /// If set, only the rows with this value in their second column are copied and deleted.
+    only: Option<&'t SqlValue>,
+}
+
+impl<'t> Pair<'t> {
+    fn whole(table: &'t Table) -> Self {
+        Self {
+            from: table,
+            to: table,
+            only: None,
+        }
+    }
+
+    fn includes(self, row: &[SqlValue]) -> bool {
+        self.only.is_none_or(|only| row.get(1) == Some(only))
+    }
 }
 
 impl Copy<'_> {
     async fn run(&self) -> Result<(), TablesError> {
         // An interrupted copy may still be writing.
         self.to.fence().await?;
-        let planned = planned(self.from, self.to, self.keeps_history).await?;
+        let planned = planned(self.from, self.to, self.included.keeps_history).await?;
         self.to.create(&planned, true).await?;
         let tables: Vec<_> = planned.into_iter().map(|planned| planned.table).collect();
         // Tables that refer to others come first.
@@ -157,15 +194,18 @@ impl Copy<'_> {
             match table.key.as_slice() {
                 [] if self.writes_paused => self.to.clear(table).await?,
                 [] => {}
-                _ => self.delete_stale(table).await?,
+                _ => self.delete_stale(Pair::whole(table)).await?,
             }
         }
         let schema = self.to.schema().await?;
         for table in &tables {
             if self.writes_paused || !table.key.is_empty() {
                 let there = schema.tables.iter().find(|there| there.name == table.name);
-                self.copy_rows(table, there.filter(|_| schema.dialect == Dialect::Postgres))
-                    .await?;
+                self.copy_rows(
+                    Pair::whole(table),
+                    there.filter(|_| schema.dialect == Dialect::Postgres),
+                )
+                .await?;
             }
             if self.writes_paused
                 && let Some(last) = self.from.last_number(table).await?
@@ -173,16 +213,40 @@ impl Copy<'_> {
                 self.to.set_last_number(table, last).await?;
             }
         }
-        Ok(())
+        self.copy_jobs().await
+    }
+
+    /// Copies the app's jobs, if either database has a table for them.
+    async fn copy_jobs(&self) -> Result<(), TablesError> {
+        let (app, from, to) = (self.included.app, self.from, self.to);
+        if JobsTable::find(from, from.dialect(), app).await?.is_none()
+            && !JobsTable::has_jobs(to, app).await?
+        {
+            return Ok(());
+        }
+        let (from, to) = (
+            table_of_jobs(from, app, "old").await?,
+            table_of_jobs(to, app, "new").await?,
+        );
+        let app = SqlValue::Text(app.to_owned());
+        let pair = Pair {
+            from: &from,
+            to: &to,
+            only: Some(&app),
+        };
+        self.delete_stale(pair).await?;
+        self.copy_rows(pair, None).await
     }
 
     /// Deletes rows that only the new database has.
-    async fn delete_stale(&self, table: &Table) -> Result<(), TablesError> {
+    async fn delete_stale(&self, pair: Pair<'_>) -> Result<(), TablesError> {
+        let table = pair.to;
         let mut cursor: Option<Vec<SqlValue>> = None;
         loop {
             let page = self.to.page(table, cursor.as_deref(), PAGE_LEN).await?;
-            let keys: Vec<_> = page.rows.iter().map(|row| table.key_of(row)).collect();
-            let found = self.from.find(table, &keys).await?;
+            let rows = page.rows.iter().filter(|row| pair.includes(row));
+            let keys: Vec<_> = rows.map(|row| table.key_of(row)).collect();
+            let found = self.from.find(pair.from, &keys).await?;
             let found: HashSet<_> = found.iter().map(|row| name(&table.key_of(row))).collect();
             let mut stale = keys;
             stale.retain(|key| !found.contains(&name(key)));
@@ -196,10 +260,12 @@ impl Copy<'_> {
     }
 
     /// Writes rows that the new database lacks, or that differ there. `in_postgres` is the table there, if it is in Postgres.
-    async fn copy_rows(&self, table: &Table, in_postgres: Option<&Table>) -> Result<(), TablesError> {
+    async fn copy_rows(&self, pair: Pair<'_>, in_postgres: Option<&Table>) -> Result<(), TablesError> {
+        let table = pair.to;
         let mut cursor: Option<Vec<SqlValue>> = None;
         loop {
-            let mut page = self.from.page(table, cursor.as_deref(), PAGE_LEN).await?;
+            let mut page = self.from.page(pair.from, cursor.as_deref(), PAGE_LEN).await?;
+            page.rows.retain(|row| pair.includes(row));
             self.copied.keys.fetch_add(page.rows.len() as u64, Relaxed);
             if !table.key.is_empty() {
                 let keys: Vec<_> = page.rows.iter().map(|row| table.key_of(row)).collect();
@@ -234,6 +300,25 @@ impl Copy<'_> {
     }
 }
 
+/// Prepares the table of jobs in the old or the new database, and describes it.
+async fn table_of_jobs(database: &dyn SqlTables, app: &str, which: &str) -> Result<Table, TablesError> {
+    let refused =
+        |why: String| TablesError::Refused(format!("the table of jobs in the {which} database {why}"));
+    let table = JobsTable::prepare(database, database.dialect(), app).await;
+    let table = table.map_err(|error| match error {
+        SqlError::Denied { .. } | SqlError::Syntax { .. } => refused(format!(
+            "can't be prepared: {error}; let the database's user create tables"
+        )),
+        _ => error.into(),
+    })?;
+    table.description().ok_or_else(|| {
+        refused(format!(
+            "is hidden by another table of the same name: put the schema of {} first in the user's search path",
+            table.qualified()
+        ))
+    })
+}
+
 /// A key as text, to match the rows of both databases.
 fn name(key: &[SqlValue]) -> String {
     format!("{key:?}")
@@ -249,6 +334,11 @@ mod tests {
     use weft_sqlite::{SqliteOptions, SqliteSql};
 
     use super::*;
+
+    const INCLUDED: Included<'_> = Included {
+        app: "default/shop",
+        keeps_history: false,
+    };
 
     struct Both {
         old: Arc<dyn Sql>,
@@ -284,9 +374,9 @@ mod tests {
         async fn copy(&self, writes_paused: bool) -> Result<(), TablesError> {
             let (from, to) = self.tables();
             if writes_paused {
-                copy_while_paused(from, to, false, &self.copied).await
+                copy_while_paused(from, to, INCLUDED, &self.copied).await
             } else {
-                copy_while_used(from, to, false, &self.copied).await
+                copy_while_used(from, to, INCLUDED, &self.copied).await
             }
         }
 
@@ -384,16 +474,19 @@ mod tests {
             .await;
         both.run("INSERT INTO t VALUES (1, '2024-02-29 10:00:00')").await;
         let (from, to) = both.tables();
-        let refused = first_in_use(from, to, false).await.unwrap_err();
+        let refused = first_in_use(from, to, INCLUDED).await.unwrap_err();
         assert!(
             refused.to_string().contains("the type DATETIME of the column at"),
             "{refused}"
         );
         let by_hand = "CREATE TABLE t (id BIGINT PRIMARY KEY, at TEXT NOT NULL)";
         both.new.execute(by_hand, Vec::new(), None).await.unwrap();
-        assert_eq!(first_in_use(from, to, false).await.unwrap(), None);
+        assert_eq!(first_in_use(from, to, INCLUDED).await.unwrap(), None);
         both.copy(true).await.unwrap();
         both.are_the_same().await;
-        assert_eq!(first_in_use(from, to, false).await.unwrap(), Some("t".to_owned()));
+        assert_eq!(
+            first_in_use(from, to, INCLUDED).await.unwrap(),
+            Some("t".to_owned())
+        );
     }
 }

@@ -5,16 +5,20 @@ use std::time::UNIX_EPOCH;
 
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
-use weft_compose::{HostName, LinkTarget};
+use weft_compose::{HostName, LinkTarget, ProviderName};
 use weft_lattice::transport::nats::Exposure;
+use weft_runtime::provider::custody::Trouble;
+use weft_runtime::provider::has_data;
 use weft_runtime::provider::health::HealthState;
 use weft_runtime::snapshot::Snapshot;
 
-use super::link_subject;
+use super::abandoned::Abandoned;
+use super::{link_subject, store_conditions};
 use crate::command::ProviderProcesses;
+use crate::desired::Desired;
 use crate::ingress::push::hub::Hub;
-use crate::mesh::{Mesh, seconds_now};
-use crate::progress::{Condition, ConditionSource, Progress};
+use crate::mesh::{Confirmer, Mesh, seconds_now};
+use crate::progress::{Condition, ConditionSource, NewestBackups, Progress};
 use crate::recording::Recordings;
 use crate::schedule_state::ScheduleState;
 
@@ -28,6 +32,52 @@ pub(super) struct LiveConditions {
     pub(super) state: Arc<ArcSwap<Snapshot>>,
     /// When this host started, in seconds since 1970.
     pub(super) started: u64,
+    pub(super) confirmer: Option<Arc<Confirmer>>,
+    pub(super) abandoned: Abandoned,
+    pub(super) newest_backups: NewestBackups,
+}
+
+impl LiveConditions {
+    fn lost_home(&self, mesh: &Mesh, desired: &Desired, name: &ProviderName, home: &HostName) -> String {
+        let backups = desired
+            .providers
+            .get(name)
+            .filter(|record| record.backup.is_some())
+            .map(|record| {
+                let successor = mesh
+                    .homes()
+                    .successor(record, desired)
+                    .unwrap_or_else(|| mesh.name.clone());
+                store_conditions::newest_backup(record, &self.newest_backups, Some(&successor))
+            });
+        store_conditions::lost_home(name, home) + &backups.unwrap_or_default()
+    }
+
+    /// The condition of an open store that its home does not serve fully.
+    fn store_trouble(
+        &self,
+        mesh: Option<&Mesh>,
+        progress: &Progress,
+        name: &ProviderName,
+    ) -> Option<Condition> {
+        let custody = progress.guards.get(name)?.health.custody()?;
+        let (trouble, since) = custody.trouble()?;
+        let mut reason =
+            store_conditions::trouble(name, &custody, trouble, mesh.zip(self.confirmer.as_deref()));
+        if trouble == Trouble::Deleted && custody.file().is_some_and(|file| file.is_folder()) {
+            let record = progress.desired.providers.get(name);
+            reason.extend(
+                record.map(|record| store_conditions::newest_backup(record, &self.newest_backups, None)),
+            );
+        }
+        Some(Condition {
+            app: Some(name.app_name()),
+            subject: format!("provider {name}"),
+            reason,
+            since,
+            attempts: None,
+        })
+    }
 }
 
 impl ConditionSource for LiveConditions {
@@ -112,19 +162,20 @@ impl ConditionSource for LiveConditions {
             attempts: None,
         }));
         let unreachable = mesh
+            .as_ref()
             .map(|mesh| mesh.homes().unreachable_homes(&progress.desired))
             .unwrap_or_default();
-        conditions.extend(unreachable.iter().map(|((name, home), since)| Condition {
-            app: Some(name.app_name()),
-            subject: format!("provider {name}"),
-            reason: format!(
-                "the host that has its data, {home}, can't be reached: start it again; only if that host is lost \
-                 permanently, restore a backup on another host with `weft provider restore {name} --from FILE --to \
-                 HOST`, or continue without the data by running `weft provider move {name} --to HOST --no-copy`"
-            ),
-            since: *since,
-            attempts: None,
+        conditions.extend(unreachable.iter().filter_map(|((name, home), since)| {
+            Some(Condition {
+                app: Some(name.app_name()),
+                subject: format!("provider {name}"),
+                reason: self.lost_home(mesh.as_ref()?, &progress.desired, name, home),
+                since: *since,
+                attempts: None,
+            })
         }));
+        let abandoned = self.abandoned.iter().filter(|(path, _)| has_data(path));
+        conditions.extend(abandoned.map(|(_, condition)| condition.clone()));
         conditions.extend(progress.breaches.iter().cloned());
         for (name, guard) in &*progress.guards {
             conditions.extend(guard.health.full_since().map(|since| Condition {
@@ -139,6 +190,10 @@ impl ConditionSource for LiveConditions {
                 since,
                 attempts: None,
             }));
+            if let Some(trouble) = self.store_trouble(mesh.as_deref(), progress, name) {
+                conditions.push(trouble);
+                continue;
+            }
             let HealthState::Down { reason, since, .. } = guard.health.state() else {
                 continue;
             };
@@ -167,6 +222,18 @@ impl ConditionSource for LiveConditions {
             }));
         }
         conditions
+    }
+
+    fn advice(&self, progress: &Progress, condition: &Condition) -> String {
+        let subject = condition.subject.strip_prefix("provider ");
+        let lost = progress
+            .withheld
+            .lost
+            .iter()
+            .find(|name| Some(name.as_str()) == subject);
+        let record = lost.and_then(|name| progress.desired.providers.get(name));
+        let advice = record.map(|record| store_conditions::newest_backup(record, &self.newest_backups, None));
+        advice.unwrap_or_default()
     }
 
     fn unplaced(&self, progress: &Progress) -> Vec<Condition> {

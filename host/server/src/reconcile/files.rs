@@ -5,7 +5,9 @@
 //! operators to delete such files. A file that a restore or a move replaces may be the only copy, and gets the suffix
 //! `.replaced-TIME` instead.
 
+use std::fs::File;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use jiff::Timestamp;
 use tempfile::TempDir;
@@ -20,7 +22,9 @@ use weft_runtime::provider::data_path;
 use weft_runtime::provider::files::{ReplaceError, Swap};
 
 use super::Reconciler;
+use super::abandoned::mark_as_copy;
 use super::migrations::is_migrating;
+use super::stores::advance_identity;
 use crate::desired::Desired;
 
 /// Asks the reconciler to put a new store into the place of a provider's store.
@@ -127,7 +131,30 @@ impl Reconciler {
             let suffix = format!("replaced-{}", Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
             free_name(&path.with_added_extension(suffix))
         };
+        let identity = match &self.checks {
+            Some(_) => {
+                let recorded = desired.stores.get(name).map(|known| known.identity);
+                let custody = open
+                    .as_ref()
+                    .and_then(|(_, provider)| provider.guard.health.custody());
+                let known = recorded
+                    .into_iter()
+                    .chain(custody.and_then(|custody| custody.file()?.identity));
+                let (capability, new) = (record.capability, replacement.new.clone());
+                let advanced =
+                    tokio::task::spawn_blocking(move || advance_identity(capability, &new, known)).await;
+                let advanced = advanced.unwrap_or_else(|error| Err(error.into()));
+                Some(advanced.map_err(|error| {
+                    format!(
+                        "failed to give the new store its identity: {}",
+                        error_chain(&error)
+                    )
+                })?)
+            }
+            None => None,
+        };
         let swap = Swap {
+            identity,
             path: path.clone(),
             new: replacement.new.clone(),
             previous: previous.clone(),
@@ -145,16 +172,32 @@ impl Reconciler {
             });
         }
         let had_previous = had_previous.map_err(|error| error_chain(&error))?;
-        if is_target {
-            self.copied_files.insert(path);
-        } else {
-            self.copied_files.remove(&path);
+        self.set_copied(path.clone(), is_target);
+        if !is_target && !replacement.was_home {
+            // Nothing has written to the restored store, so it is not abandoned if it is never served.
+            mark_as_copy(&path, true);
         }
         Ok((had_previous && !is_disposable).then_some(previous))
     }
 
-    /// Handles the files of a provider that this host has closed, if the provider's data is on another host now.
-    pub(super) fn leave_files(&mut self, closed: &ProviderRecord, desired: &Desired) {
+    /// Notes whether the data of the store at `path` is also in another store.
+    pub(super) fn set_copied(&mut self, path: PathBuf, is_copied: bool) {
+        mark_as_copy(&path, is_copied);
+        if is_copied {
+            self.copied_files.insert(path);
+        } else {
+            self.copied_files.remove(&path);
+        }
+    }
+
+    /// Handles the files of a provider that this host has closed, if the provider's data is on another host now. `written`
+    /// is when the file was last written before it was closed.
+    pub(super) fn leave_files(
+        &mut self,
+        closed: &ProviderRecord,
+        desired: &Desired,
+        written: Option<SystemTime>,
+    ) {
         let Some(path) = data_path(closed, &self.provider_folder).filter(|path| path.exists()) else {
             return;
         };
@@ -169,12 +212,15 @@ impl Reconciler {
         }
         let (provider, shown) = (closed.name.as_str(), path.display());
         if !is_copied {
-            tracing::warn!(provider, path = %shown, "this provider has moved to another host, and the data in this \
-                file was not copied there; the file is kept");
+            // Closing has written to the file, but the condition of an abandoned file should name the last write of an actor.
+            if let Some(written) = written {
+                drop(File::open(&path).and_then(|file| file.set_modified(written)));
+            }
             return;
         }
         match set_aside(&path) {
             Ok(kept) => {
+                mark_as_copy(&path, false);
                 tracing::info!(provider, path = %kept.display(), "renamed the provider's old data file, because its \
                     data has moved to another host")
             }

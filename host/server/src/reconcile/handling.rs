@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use weft_capabilities::sql::jobs::Dialect;
 use weft_compose::{ActorName, ActorRecord, LinkKey, LinkRecord, LinkTarget, ProviderName};
 use weft_runtime::link::breaker::FAILURES_TO_OPEN;
 use weft_runtime::link::fault::Fault;
 use weft_runtime::link::handling::{Handling, LinkState};
-use weft_runtime::link::queue::{QueueLink, QueueName, QueueState};
+use weft_runtime::link::queue::{FormerTable, QueueLink, QueueLinks, QueueName, QueueState};
 use weft_runtime::provider::{Backend, Provider};
 use weft_runtime::snapshot::Snapshot;
 
@@ -117,45 +116,50 @@ impl Reconciler {
         providers: &HashMap<ProviderName, Arc<Provider>>,
         before: &Snapshot,
     ) -> BTreeMap<QueueName, Arc<QueueLink>> {
-        let of_sides = self
-            .side_revisions()
-            .flat_map(|side| side.actors.values())
-            .flat_map(|actor| &actor.links);
         let open = |name: &QueueName, caller: Arc<str>| {
-            let (provider, (record, _)) = providers
-                .get(&name.provider)
-                .zip(self.providers.get(&name.provider))?;
+            let provider = providers.get(&name.provider)?;
             let Backend::Sql(database) = &provider.backend else {
                 return None;
             };
             let known = before.queues.get(name).map(|known| known.state.clone());
             let state = known.unwrap_or_else(|| Arc::new(QueueState::new(name.clone())));
-            state.set_dialect(if record.backend == "postgres" {
-                Dialect::Postgres
-            } else {
-                Dialect::Sqlite
-            });
             Some(QueueLink {
                 state,
                 provider: provider.clone(),
                 database: database.clone(),
                 caller,
-                links: Vec::new(),
+                links: QueueLinks::default(),
             })
         };
         let mut queues = BTreeMap::<QueueName, QueueLink>::new();
-        // If several links cover an interface equally well, the last one applies, and that should be a current link.
-        for link in of_sides.chain(desired.links.values().flat_map(|links| links.iter())) {
+        let mut add = |link: &LinkRecord, revision: fn(&mut QueueLinks) -> &mut Vec<_>| {
             let Some(name) = queue_name(link, desired) else {
-                continue;
+                return;
             };
             let known = queues.remove(&name);
             if let Some(mut queue) = known.or_else(|| open(&name, link.actor.as_str().into())) {
-                queue
-                    .links
-                    .push((link.interface.interface.clone(), link.options.clone()));
+                revision(&mut queue.links).push((link.interface.interface.clone(), link.options.clone()));
                 queues.insert(name, queue);
             }
+        };
+        for link in desired.links.values().flat_map(|links| links.iter()) {
+            add(link, |links| &mut links.current);
+        }
+        for link in self
+            .rollouts
+            .canaries
+            .values()
+            .flat_map(|running| links_of(&running.revision))
+        {
+            add(link, |links| &mut links.new);
+        }
+        for link in self
+            .rollouts
+            .ended
+            .iter()
+            .flat_map(|(_, revision)| links_of(revision))
+        {
+            add(link, |links| &mut links.ended);
         }
         // A queue that has lost its links stays until a later count finds it empty, so that its jobs are reported.
         for (name, known) in &before.queues {
@@ -175,6 +179,10 @@ impl Reconciler {
             .map(|(name, queue)| (name, Arc::new(queue)))
             .collect()
     }
+}
+
+fn links_of(revision: &SideRevision) -> impl Iterator<Item = &LinkRecord> {
+    revision.actors.values().flat_map(|actor| &actor.links)
 }
 
 fn identity(link: &LinkState) -> (ActorName, LinkKey, String) {
@@ -222,7 +230,7 @@ fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
     }
 }
 
-/// Reports open circuits, injected faults, queues that can't be used, and jobs that are dead or have no link.
+/// Reports open circuits, injected faults, queues that can't be used or have another owner, and jobs that are dead or have no link.
 pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
     let condition = |app, subject, reason, since| Condition {
         app: Some(app),
@@ -269,7 +277,29 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         let (queue, counts) = (&link.state, link.state.counts.lock().unwrap_or_default());
         let (app, actor) = (&queue.app, &queue.name.actor);
         if let Some((error, since)) = queue.error.lock().clone() {
-            let reason = format!("jobs do not run, because the table weft_jobs can't be used: {error}");
+            let reason = format!("jobs do not run, because the table of jobs can't be used: {error}");
+            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+        }
+        if let Some((owner, since)) = queue.other_owner.lock().clone() {
+            let reason = format!(
+                "this lattice runs none of these jobs, because the workers of {owner} use the same database and run them: give \
+                 each lattice a database of its own; if the other lattice has stopped, this one takes the queue over five \
+                 minutes later"
+            );
+            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+        }
+        if let Some(FormerTable {
+            name,
+            successor,
+            since,
+        }) = queue.former_table.lock().clone()
+        {
+            let reason = format!(
+                "the app now stores its jobs in {successor}, and the jobs that it stored in {name} with another database user do \
+                 not run: as an admin of the database, run `WITH moved AS (DELETE FROM {name} WHERE app = '{app}' RETURNING *) \
+                 INSERT INTO {successor} SELECT * FROM moved ON CONFLICT DO NOTHING` once nothing uses the other user, and then \
+                 `COMMENT ON TABLE {name} IS NULL`"
+            );
             found.push(condition(app.clone(), queue.name.to_string(), reason, since));
         }
         if link.links.is_empty() && !counts.is_empty() {

@@ -182,9 +182,9 @@ impl Reconciler {
         let writes_here = !provider.is_remote();
         match record.step {
             Step::Failed => {}
-            Step::Checking => self.open_target(&open, record).await.map(drop)?,
+            Step::Checking => self.open_target(desired, &open, record).await.map(drop)?,
             Step::Copying => {
-                self.open_target(&open, record).await?;
+                self.open_target(desired, &open, record).await?;
                 if writes_here && self.passes.get(name) != Some(&record.pass) {
                     if !gate.track_writes().await {
                         return Err(writes_running());
@@ -207,7 +207,7 @@ impl Reconciler {
                 if !gate.pause_writes().await {
                     return Err(writes_running());
                 }
-                let target = self.open_target(&open, record).await?;
+                let target = self.open_target(desired, &open, record).await?;
                 match (gate, &target.guard.gate) {
                     (Gate::KeyValue(gate), Some(Gate::KeyValue(target))) => drain_keys(gate, target).await?,
                     (Gate::BlobStore(gate), Some(Gate::BlobStore(target))) => {
@@ -225,7 +225,7 @@ impl Reconciler {
                 if let Some(wanted) = desired.providers.get(name)
                     && is_switch(desired, &open, wanted, &provider, None)
                 {
-                    let target = self.open_target(&open, record).await?;
+                    let target = self.open_target(desired, &open, record).await?;
                     self.switch(&open, wanted, &target)?;
                 }
             }
@@ -236,6 +236,7 @@ impl Reconciler {
     /// The backend that data is migrated to. Opens it if necessary.
     async fn open_target(
         &mut self,
+        desired: &Desired,
         open: &ProviderRecord,
         migration: &MigrationRecord,
     ) -> Result<Arc<Provider>, String> {
@@ -264,8 +265,10 @@ impl Reconciler {
         }
         let used = self.secrets.of_provider(&wanted)?;
         let new_path = data_path(&wanted, &self.provider_folder).filter(|path| !path.exists());
-        let opened = self.open_provider(&wanted, &used, true).await;
-        self.copied_files.extend(new_path.filter(|path| path.exists()));
+        let opened = self.open_provider(desired, &wanted, &used, true).await;
+        if let Some(path) = new_path.filter(|path| path.exists()) {
+            self.set_copied(path, true);
+        }
         let opened = opened.map_err(|error| redacted(error_chain(&error), &used))?;
         let mut target = opened.map_err(|error| redacted(error_chain(&error), &used))?;
         target.secrets = used;
@@ -297,10 +300,11 @@ impl Reconciler {
         let old_record = std::mem::replace(record, wanted.clone());
         *provider = Arc::new(switched);
         if let Some(path) = data_path(wanted, &self.provider_folder) {
-            self.copied_files.remove(&path);
+            self.set_copied(path, false);
         }
-        self.copied_files
-            .extend(data_path(&old_record, &self.provider_folder));
+        if let Some(path) = data_path(&old_record, &self.provider_folder) {
+            self.set_copied(path, true);
+        }
         self.retiring.push((old_record, Arc::new(old)));
         self.targets.remove(&open.name);
         tracing::info!(

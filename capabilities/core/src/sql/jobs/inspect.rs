@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Jobs, Row, deadline, id_list, integer};
+use super::{Jobs, Row, SHORT_LIVED_PLAN, deadline, id_list, integer};
 use crate::sql::{SqlError, SqlValue};
+
+/// The most rows that one statement of a retry or a cancellation looks at. Other writers get their turn in between.
+const WINDOW_LEN: usize = 5_000;
 
 /// The state of a job as operators see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,11 +129,11 @@ pub enum Selection<'a> {
 impl Jobs<'_> {
     /// Counts the jobs. The time that this takes grows with their number.
     pub async fn counts(&self) -> Result<Counts, SqlError> {
-        let now = self.dialect.now();
+        let (table, now) = (self.table.reference(), self.now());
         let count = |state: JobState| format!("count(CASE WHEN {} THEN 1 END)", state.condition(now));
         let statement = format!(
-            "SELECT {}, {}, {}, (SELECT count(*) FROM weft_jobs WHERE app = $1 AND actor = $2 AND {}), {now} - min(run_at) \
-             FROM weft_jobs WHERE app = $1 AND actor = $2 AND run_at IS NOT NULL",
+            "SELECT {}, {}, {}, (SELECT count(*) FROM {table} WHERE app = $1 AND actor = $2 AND {}), {now} - min(run_at) \
+             FROM {table} WHERE app = $1 AND actor = $2 AND run_at IS NOT NULL",
             count(JobState::Ready),
             count(JobState::Scheduled),
             count(JobState::Running),
@@ -150,8 +153,9 @@ impl Jobs<'_> {
     pub async fn list(&self, state: JobState, len_max: usize) -> Result<Vec<Listed>, SqlError> {
         let statement = format!(
             "SELECT id, interface_name, function_name, trace, job_key, reason, attempts, length(args), created_at, run_at \
-             FROM weft_jobs WHERE app = $1 AND actor = $2 AND {} ORDER BY {} LIMIT $3",
-            state.condition(self.dialect.now()),
+             FROM {} WHERE app = $1 AND actor = $2 AND {} ORDER BY {} LIMIT $3",
+            self.table.reference(),
+            state.condition(self.now()),
             if state == JobState::Dead {
                 "ended_at"
             } else {
@@ -180,45 +184,85 @@ impl Jobs<'_> {
             .collect())
     }
 
-    /// Makes jobs that are not running due at once. A dead job gets all its retries again. Returns the number of jobs.
-    pub async fn retry(&self, selection: Selection<'_>) -> Result<u64, SqlError> {
+    /// Makes jobs that are not running due at once. A dead job gets all its retries again. Adds their number to
+    /// `changed`, also if only some of them were changed before an error.
+    pub async fn retry(&self, selection: Selection<'_>, changed: &mut u64) -> Result<(), SqlError> {
         let change = format!(
-            "UPDATE weft_jobs SET attempts = CASE WHEN state = 'dead' THEN 0 ELSE attempts END, state = 'waiting', \
+            "UPDATE {} SET attempts = CASE WHEN state = 'dead' THEN 0 ELSE attempts END, state = 'waiting', \
              ended_at = NULL, run_at = {}",
-            self.dialect.now()
+            self.table.reference(),
+            self.now()
         );
-        self.change_selected(&change, selection).await
+        self.change_selected(&change, selection, changed).await
     }
 
-    /// Deletes jobs that are not running. Returns the number of jobs.
-    pub async fn cancel(&self, selection: Selection<'_>) -> Result<u64, SqlError> {
-        self.change_selected("DELETE FROM weft_jobs", selection).await
+    /// Deletes jobs that are not running, and counts them like [`Self::retry`].
+    pub async fn cancel(&self, selection: Selection<'_>, changed: &mut u64) -> Result<(), SqlError> {
+        let change = format!("DELETE FROM {}", self.table.reference());
+        self.change_selected(&change, selection, changed).await
     }
 
-    async fn change_selected(&self, change: &str, selection: Selection<'_>) -> Result<u64, SqlError> {
-        let now = self.dialect.now();
-        let (selected, params) = match selection {
-            Selection::All(state) => (state.condition(now), Vec::new()),
-            Selection::Ids(ids) => match id_list(ids, 3) {
-                Some((list, params)) => (format!("id IN ({list})"), params),
-                None => return Ok(0),
-            },
+    async fn change_selected(
+        &self,
+        change: &str,
+        selection: Selection<'_>,
+        changed: &mut u64,
+    ) -> Result<(), SqlError> {
+        let (table, now) = (self.table.reference(), self.now());
+        // The concatenation keeps the planner from reading the whole queue through an index for each window.
+        let change = format!(
+            "{change} WHERE app || '' = $1 AND actor = $2 AND (state IN ('waiting', 'dead') OR run_at <= {now})"
+        );
+        let state = match selection {
+            Selection::All(state) => state,
+            Selection::Ids(ids) => {
+                if let Some((list, params)) = id_list(ids, 3) {
+                    *changed += self
+                        .execute(&format!("{change} AND id IN ({list})"), params)
+                        .await?;
+                }
+                return Ok(());
+            }
         };
-        let is_idle = format!("(state IN ('waiting', 'dead') OR run_at <= {now})");
-        self.execute(
-            &format!("{change} WHERE app = $1 AND actor = $2 AND {is_idle} AND {selected}"),
-            params,
-        )
-        .await
+        let first_text = async |statement: &str, params| {
+            let rows = self.database.query(statement, params, deadline()).await?.rows;
+            let text = rows
+                .into_iter()
+                .next()
+                .and_then(|row| Row::of(row).optional_text());
+            Ok::<_, SqlError>(text.map(SqlValue::Text))
+        };
+        // Ids grow with time, so the jobs that arrive from now on can't keep the loop going.
+        let Some(last) = first_text(&format!("SELECT max(id) FROM {table}"), Vec::new()).await? else {
+            return Ok(());
+        };
+        let window_end = format!(
+            "SELECT id FROM {table} WHERE id > $1 AND id <= $2 ORDER BY id LIMIT 1 OFFSET {WINDOW_LEN} {SHORT_LIVED_PLAN}"
+        );
+        let change = format!(
+            "{change} AND {} AND id > $3 AND id <= $4 {SHORT_LIVED_PLAN}",
+            state.condition(now)
+        );
+        let mut after = SqlValue::Text(String::new());
+        while after != last {
+            let end = first_text(&window_end, vec![after.clone(), last.clone()]).await?;
+            let end = end.unwrap_or_else(|| last.clone());
+            *changed += self.execute(&change, [after, end.clone()]).await?;
+            after = end;
+        }
+        Ok(())
     }
 
     /// The functions of the unfinished jobs of the whole app, including jobs for other actors.
     pub async fn signatures(&self) -> Result<Vec<Signature>, SqlError> {
-        let statement = "SELECT actor, interface_name, function_name, types, count(*) FROM weft_jobs \
-            WHERE app = $1 AND state <> 'done' GROUP BY 1, 2, 3, 4 ORDER BY 1, 2, 3, 4";
+        let statement = format!(
+            "SELECT actor, interface_name, function_name, types, count(*) FROM {} \
+             WHERE app = $1 AND state <> 'done' GROUP BY 1, 2, 3, 4 ORDER BY 1, 2, 3, 4",
+            self.table.reference()
+        );
         let rows = self
             .database
-            .query(statement, vec![SqlValue::Text(self.app.to_owned())], deadline())
+            .query(&statement, vec![SqlValue::Text(self.app.to_owned())], deadline())
             .await?
             .rows;
         let signature = |mut row: Row| Signature {

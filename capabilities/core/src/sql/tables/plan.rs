@@ -106,12 +106,6 @@ fn filled(mut table: Table, there: &Table, from: Dialect, to: Dialect) -> Result
 fn made(mut table: Table, from: Dialect, to: Dialect) -> Result<Table, String> {
     let refused = |what: String| format!("{what} can't be recreated in {}: {BY_HAND}", to.name());
     let name = table.name.clone();
-    if name == "weft_jobs" {
-        // The host adds the partial indexes of its own table before it uses the table.
-        table
-            .others
-            .retain(|other| !other.starts_with("the index weft_jobs_"));
-    }
     if let Some(other) = table.others.first() {
         return Err(refused(format!("{other} of the table {name}")));
     }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde::Serialize;
 use weft_api::{
-    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Diagnostics, Host, Hosts,
-    MoveToHost, Placement, Provider, Providers,
+    Actor, Actors, Applied, Changed, Conditions, ControllerName, Controllers, Cordon, Diagnostics, Host,
+    Hosts, MoveToHost, Placement, Provider, Providers,
 };
 use weft_compose::HostName;
 use weft_compose::placement::has_labels;
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[command(
     after_help = "Examples:\n  weft drain eu-2                  move the actors that run only on eu-2\n  weft drain eu-2 --move-data      also move the data that is stored on eu-2\n\n\
         The exit code is 0 once the host is safe to stop: no actor is placed on it, it stores no provider\n\
-        data, no scheduled run depends on it, and the other controllers form a majority without it and\n\
+        data, no scheduled run or running job depends on it, and the other controllers form a majority without it and\n\
         without other drained hosts. Actors that run on every host keep running on this host until it stops.\n\n\
         The host stays cordoned (no actors are placed on it), even after a restart, until you run `weft\n\
         uncordon`. It is safe to interrupt this command and run it again."
@@ -83,17 +83,21 @@ struct Other {
 type Labels = BTreeMap<String, String>;
 
 impl Others {
-    /// Chooses a host that has the `required` labels. It prefers the region of the drained host, and then the host with the
-    /// fewest placed actors and stores.
-    fn choose(&mut self, what: &str, required: &Labels) -> Result<String, String> {
+    /// Chooses a host that has the `required` labels. It prefers a host that is not among `avoided`, then the region of the
+    /// drained host, and then the host with the fewest placed actors and stores.
+    fn choose(&mut self, what: &str, required: &Labels, avoided: &[String]) -> Result<String, String> {
         let region = self.own_labels.get("region");
         let fitting = self
             .hosts
             .iter_mut()
             .filter(|(_, host)| has_labels(&host.labels, required));
-        let Some((name, host)) =
-            fitting.min_by_key(|(_, host)| (host.labels.get("region") != region, host.given))
-        else {
+        let Some((name, host)) = fitting.min_by_key(|(name, host)| {
+            (
+                avoided.contains(name),
+                host.labels.get("region") != region,
+                host.given,
+            )
+        }) else {
             let labels: Vec<_> = required
                 .iter()
                 .map(|(key, value)| format!("{key}={value}"))
@@ -118,11 +122,17 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
     };
     // Nothing is moved if the host can't be stopped anyway.
     drained.reasons.extend(needed_by_controllers(&client, own)?);
-    let stores = stores(&client, drain, &mut drained)?;
+    let Providers { providers, .. } = client.get("/v1/providers?hosts=true")?;
+    let stores = stores(&providers, drain, &mut drained);
     let mut moves = Vec::new();
     for store in stores.into_iter().filter(|_| drain.move_data) {
-        match others.choose(&format!("the data of {}", store.name), &store.host_labels) {
-            Ok(to) => moves.push((store.name, to)),
+        let avoided = homes_of_backups(store, &providers, &moves);
+        match others.choose(
+            &format!("the data of {}", store.name),
+            &store.host_labels,
+            &avoided,
+        ) {
+            Ok(to) => moves.push((store.name.clone(), to)),
             Err(reason) => drained.reasons.push(reason),
         }
     }
@@ -146,7 +156,7 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
         if hand_over_lead(&client, own, &others)? {
             drained.reasons.extend(needed_by_controllers(&client, own)?);
         }
-        drained.reasons.extend(wait_for_scheduled_runs(&client, own)?);
+        drained.reasons.extend(wait_for_running_work(&client, own)?);
     }
     drained.may_stop = drained.reasons.is_empty();
     if output == Output::Json {
@@ -314,7 +324,7 @@ fn move_actors(
             .collect();
         if left.is_empty() {
             let Ok(to) = others
-                .choose(&actor, &labels)
+                .choose(&actor, &labels, &[])
                 .map_err(|reason| drained.reasons.push(reason))
             else {
                 continue;
@@ -365,10 +375,9 @@ fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> 
 
 /// Returns the providers whose data has to move. Adds a reason why the host can't be stopped if there is such data but
 /// no `--move-data`, or if only this host runs an external provider.
-fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<Vec<Provider>, Failure> {
+fn stores<'p>(providers: &'p [Provider], drain: &Drain, drained: &mut Drained) -> Vec<&'p Provider> {
     let own = drain.name.as_str();
-    let Providers { providers, .. } = client.get("/v1/providers?hosts=true")?;
-    for provider in &providers {
+    for provider in providers {
         let started_by = provider
             .command
             .as_ref()
@@ -387,7 +396,7 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
         }
     }
     let stored = providers
-        .into_iter()
+        .iter()
         .filter(|provider| !drain.keep_data && provider.host.as_deref() == Some(own));
     let stored: Vec<_> = stored.collect();
     let names: Vec<_> = stored.iter().map(|provider| provider.name.as_str()).collect();
@@ -398,7 +407,21 @@ fn stores(client: &AdminClient, drain: &Drain, drained: &mut Drained) -> Result<
             names.join(", ")
         ));
     }
-    Ok(stored)
+    stored
+}
+
+/// The hosts on which `store` would be beside its backups, or beside a store whose backups it holds, after `moves`.
+fn homes_of_backups(store: &Provider, providers: &[Provider], moves: &[(String, String)]) -> Vec<String> {
+    let backs_up =
+        |from: &Provider, to: &Provider| from.backup.as_ref().is_some_and(|backup| backup.to == to.name);
+    let related = providers
+        .iter()
+        .filter(|other| backs_up(store, other) || backs_up(other, store));
+    let home = |other: &Provider| {
+        let moved = moves.iter().find(|(name, _)| *name == other.name);
+        moved.map(|(_, to)| to.clone()).or_else(|| other.host.clone())
+    };
+    related.filter_map(home).collect()
 }
 
 /// Returns the reason why the controllers need this host, if they do. Waits long enough for them to notice a controller
@@ -433,26 +456,37 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
     )))
 }
 
-/// Waits for the scheduled runs that would end with the host. Returns a reason if they take too long.
-fn wait_for_scheduled_runs(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
+/// Waits for the scheduled runs and the jobs that would end with the host. Returns a reason if they take too long.
+fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
     let (until, mut reported) = (Instant::now() + START_MAX, String::new());
+    // The host claims jobs until it has learned that it is drained.
+    let Actors { index, .. } = client.get_with_retries("/v1/actors")?;
+    let is_pending = || {
+        let applied = client.get::<Applied>(&format!("/v1/applied?index={index}"));
+        applied.is_ok_and(|applied| applied.pending.iter().any(|host| host == own))
+    };
+    while is_pending() && Instant::now() < until {
+        std::thread::sleep(POLL_INTERVAL);
+    }
     loop {
         let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
-        let facts = hosts.into_iter().find(|facts| facts.host == own);
-        let actors = facts
-            .map(|facts| facts.scheduled_runs.join(", "))
+        let facts = hosts
+            .into_iter()
+            .find(|facts| facts.host == own)
             .unwrap_or_default();
-        if actors.is_empty() {
-            return Ok(None);
-        }
+        let work = match (facts.scheduled_runs.as_slice(), facts.running_jobs.as_slice()) {
+            ([], []) => return Ok(None),
+            ([], actors) => format!("a job of {}", actors.join(", ")),
+            (actors, _) => format!("a scheduled run of {}", actors.join(", ")),
+        };
         if Instant::now() >= until {
             return Ok(Some(format!(
-                "a scheduled run of {actors} is in progress, and would end with the host: run `weft drain {own}` again to keep waiting"
+                "{work} is in progress, and would end with the host: run `weft drain {own}` again to keep waiting"
             )));
         }
-        if actors != reported {
-            print_stderr(&format!("weft: waiting for a scheduled run of {actors}"));
-            reported = actors;
+        if work != reported {
+            print_stderr(&format!("weft: waiting for {work}"));
+            reported = work;
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -81,7 +81,8 @@ struct MoveArgs {
     /// Overwrite or delete any data of this provider that already exists on the target host.
     #[arg(long)]
     replace: bool,
-    /// With --no-copy: abandon the current data even though the host that stores it is running.
+    /// With --no-copy: abandon the current data even though the host that stores it is running, and accept a host
+    /// without the provider's `hostLabels`.
     #[arg(long, requires = "no_copy")]
     force: bool,
     #[command(flatten)]
@@ -132,7 +133,10 @@ fn if_host_is_older(failure: Failure) -> Failure {
 /// Moves the data of a provider to another host, and waits until that is done.
 pub(crate) fn move_data(client: &AdminClient, wanted: &MoveToHost) -> Result<Answer<Moves>, Failure> {
     let begun: Answer<Moves> = client.send(Method::POST, "/v1/providers/move", wanted)?;
-    let Moves { moves, .. } = begun.read()?;
+    let Moves { moves, notes, .. } = begun.read()?;
+    for note in notes {
+        print_stderr(&format!("weft: warning: {note}"));
+    }
     moves.iter().try_for_each(|begun| follow(client, begun))?;
     Ok(begun)
 }

@@ -119,6 +119,11 @@ impl SqlTransaction for Taped<Box<dyn SqlTransaction>> {
         )
     }
 
+    /// Only durable calls use this, and they are recorded as calls.
+    fn execute_as_login<'a>(&'a mut self, statement: &'a str, params: Vec<SqlValue>) -> Answer<'a, Executed> {
+        self.inner.execute_as_login(statement, params)
+    }
+
     fn commit(self: Box<Self>) -> Answer<'static, ()> {
         through(
             self.exchange("sql.commit", Effect::Writes, &[]),

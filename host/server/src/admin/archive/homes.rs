@@ -140,6 +140,25 @@ pub(super) fn adapt(
     Ok((adapted.into_values().collect(), notes))
 }
 
+/// The warnings about the providers whose home in `adapted` is not their home in the archive.
+pub(super) fn place_warnings(mesh: &Mesh, archived: &Desired, adapted: &[Entry]) -> BTreeSet<String> {
+    let adapted = Desired::of_entries(adapted, archived.index);
+    let has_moved = |record: &ProviderRecord| {
+        archived
+            .providers
+            .get(&record.name)
+            .is_some_and(|was| was.host != record.host)
+    };
+    let moved = adapted.providers.values().filter(|record| has_moved(record));
+    let warnings = moved.filter_map(|record| {
+        Some(
+            mesh.homes()
+                .place_warnings(&record.name, record.host.as_ref()?, &adapted),
+        )
+    });
+    warnings.flatten().collect()
+}
+
 /// Checks that no host serves a store for which `records` name another host. `own` is the controller's name.
 ///
 /// # Errors

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio_util::sync::CancellationToken;
 use weft_capabilities::sql::jobs::{Claimed, Release};
 use weft_compose::link_options::JOB_RETRIES_DEFAULT;
 use weft_compose::text::one_line;
@@ -46,6 +47,8 @@ pub(super) struct Failed {
 enum Problem {
     /// The job is not to blame, so the attempt does not count.
     NotStarted(String),
+    /// Another attempt may have the job. This counts as a takeover.
+    LeaseLost,
     Failed(String),
 }
 
@@ -80,6 +83,19 @@ pub(super) fn runs_here(state: &Snapshot, actor: &ActorName) -> bool {
         .any(|revision| revision.is_some())
 }
 
+/// The number of further calls that `actor` can start at once, given that `own` attempts run or are about to.
+pub(super) fn free_slots(state: &Snapshot, actor: &ActorName, own: usize) -> usize {
+    let serving = revisions(state, actor).into_iter().flatten().next();
+    serving.map_or(0, |at| {
+        let actor = &state.actor(at).actor;
+        let used = actor
+            .admission
+            .running()
+            .saturating_add(actor.admission.waiting());
+        (actor.info.limits.concurrency as usize).saturating_sub(own.max(used as usize))
+    })
+}
+
 /// The current and the new revision of `actor`, if they run here.
 fn revisions(state: &Snapshot, actor: &ActorName) -> [Option<ActorIndex>; 2] {
     let canary = state
@@ -91,8 +107,19 @@ fn revisions(state: &Snapshot, actor: &ActorName) -> [Option<ActorIndex>; 2] {
     })
 }
 
-pub(super) async fn run(context: Arc<Context>, queue: Arc<QueueLink>, job: Arc<Claimed>) -> Ended {
-    let options = queue.options_of(&job.interface);
+/// Runs the job until it ends, the host stops, or `lease_lost` is cancelled.
+pub(super) async fn run(
+    context: Arc<Context>,
+    queue: Arc<QueueLink>,
+    job: Arc<Claimed>,
+    lease_lost: CancellationToken,
+) -> Ended {
+    let state = context.state.load_full();
+    let revision = choose(&state, &queue.state.name.actor, &job);
+    // The links belong to the app that stores the jobs, so the rollout of another app does not choose among them.
+    let is_own_app = queue.state.name.actor.app_name() == queue.state.app;
+    let is_new = is_own_app && revision.is_some_and(|(_, is_new)| is_new);
+    let options = queue.links.options_of(&job.interface, is_new);
     let retries = options
         .and_then(|options| options.retries)
         .unwrap_or(JOB_RETRIES_DEFAULT);
@@ -107,7 +134,12 @@ pub(super) async fn run(context: Arc<Context>, queue: Arc<QueueLink>, job: Arc<C
         let options = options.ok_or_else(|| {
             Problem::Failed("no link with this queue covers the job's interface".to_owned())
         })?;
-        call(&context, &queue, &job, options, is_last).await
+        let revision = revision.ok_or_else(|| Problem::NotStarted("the actor left this host".to_owned()))?;
+        let call = call(&context, (state, revision), &queue, &job, options, is_last);
+        lease_lost
+            .run_until_cancelled(call)
+            .await
+            .unwrap_or(Err(Problem::LeaseLost))
     };
     let stopped = || {
         Err(Problem::NotStarted(
@@ -123,6 +155,16 @@ pub(super) async fn run(context: Arc<Context>, queue: Arc<QueueLink>, job: Arc<C
     {
         Ok(()) => return Ok(()),
         Err(Problem::NotStarted(reason)) => (Release::Postpone(POSTPONE_PAUSE), reason),
+        Err(Problem::LeaseLost) => {
+            let actor = queue.state.name.actor.as_str();
+            tracing::warn!(
+                actor,
+                job = job.id,
+                "stopped an attempt of a job, because it has lost its lease"
+            );
+            let reason = "the attempt lost its lease, and was stopped";
+            (Release::Retry(RETRY_PAUSE_MIN), reason.to_owned())
+        }
         Err(Problem::Failed(reason)) if is_last => {
             let (actor, kind) = (queue.state.name.actor.as_str(), reason.split(':').next());
             tracing::warn!(
@@ -171,15 +213,17 @@ fn choose(state: &Snapshot, actor: &ActorName, job: &Claimed) -> Option<(ActorIn
 
 async fn call(
     context: &Context,
+    (state, (at, is_new)): (Arc<Snapshot>, (ActorIndex, bool)),
     queue: &QueueLink,
     job: &Claimed,
     options: &LinkOptions,
     is_last: bool,
 ) -> Result<(), Problem> {
-    let (state, name) = (context.state.load_full(), &queue.state.name.actor);
-    let (at, is_new) = choose(&state, name, job)
-        .ok_or_else(|| Problem::NotStarted("the actor left this host".to_owned()))?;
+    let name = &queue.state.name.actor;
     let (position, step) = step(&state, at, queue, job).await?;
+    // The wait for the actor does not count towards the attempt's time limit.
+    let permit = state.actor(at).actor.admission.admit(true).await;
+    let permit = permit.map_err(CallError::shed)?;
     let (info, now) = (&state.actor(at).actor.info, Instant::now());
     let span_name = Name::function(&job.interface, &job.function);
     let from = RemoteCall {
@@ -208,7 +252,10 @@ async fn call(
     let counted = state.split(name).map(|split| split.stats.begin(is_new));
     let ran = context
         .tasks
-        .run(&call, call::run(call.clone(), position, step))
+        .run(
+            &call,
+            call::run_admitted(call.clone(), position, step, Some(permit)),
+        )
         .await;
     let result = match (ran, call.jobs.take_failure()) {
         (Err(error), _) => Err(error.into()),
@@ -247,7 +294,8 @@ async fn step(
     let args = match &job.args {
         Some(args) => args.clone(),
         None => {
-            let read = called_by(queue.caller.clone(), queue.jobs().args(&job.id)).await;
+            let read = async { queue.jobs().await?.args(&job.id).await };
+            let read = called_by(queue.caller.clone(), read).await;
             read.ok()
                 .flatten()
                 .ok_or_else(|| Problem::NotStarted("the job's arguments could not be read".to_owned()))?

@@ -33,6 +33,7 @@ use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::step::Step;
 
+use crate::ingress::host_lattice::HostLattice;
 use crate::ingress::invoke::GuestTasks;
 
 /// Events of one trigger that are handled at the same time: fewer if its actor has a lower concurrency limit.
@@ -69,6 +70,8 @@ pub(crate) struct Context {
     pub host: Option<HostName>,
     /// Notified when a backend has closed the source of a trigger that should run.
     pub closed: Notify,
+    /// The lattice, as the workers of queues see it.
+    pub lattice: Arc<dyn HostLattice>,
 }
 
 /// `None` while a trigger runs. After the trigger is removed, the last snapshot that contained its actor.

@@ -59,8 +59,8 @@ pub(super) struct Restore {
     /// Name of the host to restore to, which then serves the data. Defaults to the host that stores the data now.
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
-    /// Accept a backup of a different provider. With --to, also abandon the current data even if the host that stores
-    /// it is running.
+    /// Accept a backup of a different provider or store. With --to, also abandon the current data even if the host that
+    /// stores it is running, and accept a host without the provider's `hostLabels`.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -290,10 +290,29 @@ pub(super) fn list(wanted: &List, output: Output) -> Result<(), Failure> {
     if backups.is_empty() {
         return print("no backups");
     }
-    let rows = backups
+    let width = backups
         .iter()
-        .map(|backup| format!("\n{:16}  {}", backup.name, show_bytes(backup.bytes)));
-    print(&format!("{:16}  SIZE{}", "BACKUP", rows.collect::<String>()))
+        .map(|backup| backup.name.len())
+        .max()
+        .unwrap_or_default();
+    let rows = backups.iter().map(|backup| {
+        let origin = match &backup.origin {
+            Some(id) if backup.own => format!("this lattice ({id})"),
+            Some(id) => format!("lattice {id}"),
+            None => "unknown".to_owned(),
+        };
+        format!(
+            "\n{:width$}  {:10}  {origin}",
+            backup.name,
+            show_bytes(backup.bytes)
+        )
+    });
+    print(&format!(
+        "{:width$}  {:10}  ORIGIN{}",
+        "BACKUP",
+        "SIZE",
+        rows.collect::<String>()
+    ))
 }
 
 /// A local file to restore.

@@ -1,0 +1,101 @@
+//! Keeps two lattices that share a Postgres database from running each other's jobs.
+//!
+//! A queue has at most one *owner*: the lattice whose workers last reported in a table beside the table of jobs. Another
+//! lattice takes the queue over only after the owner has been silent for [`OWNER_SILENCE_MAX`]. A SQLite database belongs
+//! to one lattice, and has no such table.
+
+use std::time::Duration;
+
+use super::{Jobs, Row, deadline, now};
+use crate::sql::{SqlError, SqlValue};
+
+/// How long the workers of a lattice may be silent before another lattice takes their queue over.
+pub const OWNER_SILENCE_MAX: Duration = Duration::from_mins(5);
+
+/// A lattice that wants to run the jobs of a queue.
+#[derive(Debug, Clone)]
+pub struct Claimant {
+    /// The table of owners, from [`Jobs::prepare_owners`].
+    pub table: String,
+    /// The id of the lattice.
+    pub id: String,
+    /// An id that the lattice had until its control store was replaced, or else the same as `id`.
+    pub previous_id: String,
+    /// The name of the lattice, for people.
+    pub name: String,
+    /// Whether the lattice becomes the owner. One that does not only runs jobs while the queue has no live owner.
+    pub is_lasting: bool,
+}
+
+/// Which lattice may run the jobs of a queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Ownership {
+    /// The claimant may.
+    Own,
+    /// The claimant may, because it has just replaced the silent owner that is described.
+    TakenFrom(String),
+    /// The owner that is described is alive.
+    Other(String),
+}
+
+impl Jobs<'_> {
+    /// Finds or creates the table of owners, and returns its name.
+    pub async fn prepare_owners(&self) -> Result<String, SqlError> {
+        self.table.prepare_owners(self.database).await
+    }
+
+    /// Reports that a worker of `claimant` is alive, and makes it the owner unless the queue has another live owner.
+    pub async fn report_alive(&self, claimant: &Claimant) -> Result<Ownership, SqlError> {
+        let (table, now) = (&claimant.table, now(self.table.dialect));
+        let is_silent = format!("seen_at <= {now} - {}", OWNER_SILENCE_MAX.as_millis());
+        let run = async |statement: String, texts: &[&String]| {
+            let params = self.params(texts.iter().map(|text| SqlValue::Text((*text).clone())));
+            let rows = self
+                .database
+                .query_reserved(&statement, params, deadline())
+                .await?;
+            Ok::<_, SqlError>(rows.rows.into_iter().next().map(Row::of))
+        };
+        let Claimant {
+            id,
+            name,
+            previous_id,
+            ..
+        } = claimant;
+        let update = |condition: &str| {
+            format!(
+                "UPDATE {table} SET lattice_id = $3, lattice_name = $4, seen_at = {now} \
+                 WHERE app = $1 AND actor = $2 AND {condition} RETURNING 1"
+            )
+        };
+        if claimant.is_lasting {
+            let insert = format!(
+                "INSERT INTO {table} VALUES ($1, $2, $3, $4, {now}) ON CONFLICT DO NOTHING RETURNING 1"
+            );
+            if run(update("lattice_id IN ($3, $5)"), &[id, name, previous_id])
+                .await?
+                .is_some()
+                || run(insert, &[id, name]).await?.is_some()
+            {
+                return Ok(Ownership::Own);
+            }
+        }
+        let read = format!(
+            "SELECT lattice_id, lattice_name, {is_silent} FROM {table} WHERE app = $1 AND actor = $2"
+        );
+        let Some(mut row) = run(read, &[]).await? else {
+            return Ok(Ownership::Own);
+        };
+        let (owner_id, owner_name, was_silent) = (row.text(), row.text(), row.truth());
+        if owner_id == *id || was_silent && !claimant.is_lasting {
+            return Ok(Ownership::Own);
+        }
+        let owner = format!("the lattice `{owner_name}` with the id {owner_id}");
+        let is_taken = was_silent && run(update(&is_silent), &[id, name]).await?.is_some();
+        Ok(if is_taken {
+            Ownership::TakenFrom(owner)
+        } else {
+            Ownership::Other(owner)
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! Chooses the table of jobs among the tables of all users of a Postgres database, and closes it to other roles.
+//!
+//! The comment on a table names the apps that have used it, because every user can read comments. If an app's database
+//! user is replaced, the new user can therefore tell that jobs may be left in a table that it cannot read.
+
+use super::{JobsTable, NAME};
+use crate::sql::jobs::{Row, deadline};
+use crate::sql::tables::{Dialect, quoted};
+use crate::sql::{Sql, SqlError, SqlTransaction, SqlValue};
+
+/// The comment on a table that was created for one user. Other users share it only if they were granted access.
+const PRIVATE: &str = "Private table of Weft.";
+/// Precedes the names of the apps in a comment.
+const APPS: &str = "Jobs of:";
+
+/// The user's first schema, and the suffix of its tables whose usual names belong to another user.
+const USER: &str = "SELECT CAST(current_schema() AS TEXT), \
+    left(encode(sha256(convert_to(current_user, 'UTF8')), 'hex'), 8)";
+/// The tables of jobs and of their owners, in the order of the search path. The columns are the fields of [`Found`].
+const TABLES: &str = "SELECT CAST(n.nspname AS TEXT), CAST(c.relname AS TEXT), pg_table_is_visible(c.oid),
+        has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT')
+            AND has_table_privilege(c.oid, 'UPDATE') AND has_table_privilege(c.oid, 'DELETE'),
+        c.relowner = me.oid OR NOT me.rolsuper AND EXISTS (
+            SELECT FROM aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) acl
+            WHERE CASE WHEN acl.grantee = 0 THEN TRUE ELSE pg_has_role(acl.grantee, 'USAGE') END),
+        coalesce(obj_description(c.oid, 'pg_class'), '')
+    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, pg_catalog.pg_roles me
+    WHERE me.rolname = current_user AND c.relkind IN ('r', 'p') AND starts_with(c.relname, 'weft_jobs')
+        AND n.nspname = ANY (current_schemas(false))
+    ORDER BY array_position(current_schemas(false), n.nspname), c.relname";
+/// The indexes of a table that the planner can use.
+pub(super) const VALID_INDEXES: &str = "SELECT CAST(c.relname AS TEXT)
+    FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
+    WHERE i.indrelid = to_regclass($1) AND i.indisvalid";
+/// The comment on a table, if the user may change the table.
+const OWN_COMMENT: &str = "SELECT coalesce(obj_description(oid, 'pg_class'), '')
+    FROM pg_catalog.pg_class WHERE oid = to_regclass($1) AND pg_has_role(relowner, 'USAGE')";
+/// The roles that have access to a table because they get access to every new table of its owner.
+const DEFAULT_GRANTEES: &str = "SELECT DISTINCT
+        CASE WHEN acl.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(acl.grantee)) END
+    FROM pg_catalog.pg_class c, pg_catalog.pg_default_acl d, aclexplode(d.defaclacl) acl
+    WHERE c.oid = to_regclass($1) AND d.defaclrole = c.relowner AND d.defaclobjtype = 'r'
+        AND d.defaclnamespace IN (0, c.relnamespace) AND acl.grantee <> c.relowner";
+
+/// An existing table.
+struct Found {
+    table: JobsTable,
+    /// Whether the user may read and change its rows.
+    is_usable: bool,
+    /// Whether the user owns it or was granted access, and does not merely have access to everything.
+    is_granted: bool,
+    comment: String,
+}
+
+impl Found {
+    fn of(values: Vec<SqlValue>) -> Self {
+        let mut row = Row::of(values);
+        Self {
+            table: JobsTable {
+                dialect: Dialect::Postgres,
+                schema: row.optional_text(),
+                name: row.text(),
+                is_visible: row.truth(),
+                former: None,
+            },
+            is_usable: row.truth(),
+            is_granted: row.truth(),
+            comment: row.text(),
+        }
+    }
+}
+
+fn names_app(comment: &str, app: &str) -> bool {
+    let apps = comment.split_once(APPS).map_or("", |(_, apps)| apps);
+    apps.split_whitespace().any(|known| known == app)
+}
+
+/// The tables that the user can find, and the facts from which the name of a new table is made.
+struct Catalog {
+    tables: Vec<Found>,
+    schema: Option<String>,
+    suffix: String,
+}
+
+impl Catalog {
+    async fn read(database: &dyn Sql) -> Result<Self, SqlError> {
+        let user = database.query(USER, Vec::new(), deadline()).await?.rows.pop();
+        let mut user = Row::of(user.unwrap_or_default());
+        let tables = database.query(TABLES, Vec::new(), deadline()).await?.rows;
+        Ok(Self {
+            tables: tables.into_iter().map(Found::of).collect(),
+            schema: user.optional_text(),
+            suffix: user.text(),
+        })
+    }
+
+    /// `name` if no table in `schema` has it, and otherwise the user's own variant of it.
+    fn free_name(&self, schema: Option<&String>, name: &str) -> String {
+        let mut tables = self.tables.iter().map(|found| &found.table);
+        if tables.any(|table| table.schema.as_ref() == schema && table.name == name) {
+            format!("{name}_{}", self.suffix)
+        } else {
+            name.to_owned()
+        }
+    }
+}
+
+/// Returns the table that `app` should use, and whether it exists.
+pub(super) async fn choose(database: &dyn Sql, app: &str) -> Result<(JobsTable, bool), SqlError> {
+    let catalog = Catalog::read(database).await?;
+    let own_name = format!("{NAME}_{}", catalog.suffix);
+    let used_before = catalog
+        .tables
+        .iter()
+        .filter(|found| names_app(&found.comment, app));
+    let fits = |found: &&Found| {
+        (found.table.name == NAME || found.table.name == own_name)
+            && (found.is_granted || !found.comment.starts_with(PRIVATE))
+    };
+    let mut candidates = used_before.clone().chain(catalog.tables.iter().filter(fits));
+    let existing = candidates.find(|found| found.is_usable);
+    let mut table = existing.map_or_else(
+        || JobsTable {
+            dialect: Dialect::Postgres,
+            name: catalog.free_name(catalog.schema.as_ref(), NAME),
+            former: None,
+            schema: catalog.schema.clone(),
+            is_visible: true,
+        },
+        |found| found.table.clone(),
+    );
+    let mut others = used_before.filter(|found| found.table != table);
+    table.former = others.next().map(|found| found.table.qualified());
+    Ok((table, existing.is_some()))
+}
+
+/// Closes a table that `transaction` has just created to all other roles.
+pub(super) async fn make_private(transaction: &mut dyn SqlTransaction, table: &str) -> Result<(), SqlError> {
+    revoke_default_privileges(transaction, table).await?;
+    let comment = format!("COMMENT ON TABLE {table} IS '{PRIVATE}'");
+    transaction.execute(&comment, Vec::new()).await.map(drop)
+}
+
+async fn revoke_default_privileges(
+    transaction: &mut dyn SqlTransaction,
+    table: &str,
+) -> Result<(), SqlError> {
+    let params = vec![SqlValue::Text(table.to_owned())];
+    for row in transaction.query(DEFAULT_GRANTEES, params).await?.rows {
+        let revoke = format!("REVOKE ALL ON {table} FROM {} CASCADE", Row::of(row).text());
+        transaction.execute(&revoke, Vec::new()).await?;
+    }
+    Ok(())
+}
+
+/// Adds `app` to the comment on its table, if the user may change that table.
+///
+/// The first app also closes a table of Weft 0.3, unless another app has jobs in it and may depend on its privileges.
+/// This happens only once, so that an operator can grant access afterwards.
+pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -> Result<(), SqlError> {
+    let name = table.qualified();
+    let comment = database.query(OWN_COMMENT, vec![SqlValue::Text(name.clone())], deadline());
+    let Some(comment) = comment.await?.rows.pop().map(|row| Row::of(row).text()) else {
+        return Ok(());
+    };
+    if names_app(&comment, app) {
+        return Ok(());
+    }
+    let registered = async {
+        let mut transaction = database.begin(deadline()).await?;
+        if !comment.contains(APPS) && !comment.starts_with(PRIVATE) {
+            let others = format!("SELECT 1 FROM {name} WHERE app <> $1 LIMIT 1");
+            let others = transaction.query(&others, vec![SqlValue::Text(app.to_owned())]);
+            if others.await?.rows.is_empty() {
+                revoke_default_privileges(&mut *transaction, &name).await?;
+            }
+        }
+        let heading = if comment.contains(APPS) { "" } else { APPS };
+        let text = [comment.as_str(), heading, app].join(" ");
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let text = text.replace('\\', "\\\\").replace('\'', "''");
+        let statement = format!("COMMENT ON TABLE {name} IS E'{text}'");
+        transaction.execute(&statement, Vec::new()).await?;
+        transaction.commit().await
+    };
+    match registered.await {
+        // Another host is doing the same, or a vacuum holds the lock. Jobs need not wait for either, and the next host
+        // that starts tries again.
+        Err(SqlError::Busy | SqlError::DeadlineExceeded | SqlError::Backend { .. }) => Ok(()),
+        registered => registered,
+    }
+}
+
+/// Finds or creates the table of owners beside `jobs`, and returns its name for statements.
+pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Result<String, SqlError> {
+    let (catalog, usual) = (Catalog::read(database).await?, format!("{}_owners", jobs.name));
+    let own_name = format!("{usual}_{}", catalog.suffix);
+    let existing = catalog.tables.iter().find(|Found { table, is_usable, .. }| {
+        *is_usable && table.schema == jobs.schema && (table.name == usual || table.name == own_name)
+    });
+    if let Some(found) = existing {
+        return Ok(found.table.reference());
+    }
+    let name = catalog.free_name(jobs.schema.as_ref(), &usual);
+    let table = jobs.beside(&name);
+    let definition = format!(
+        "CREATE TABLE {table} (app TEXT NOT NULL, actor TEXT NOT NULL, lattice_id TEXT NOT NULL, \
+         lattice_name TEXT NOT NULL, seen_at BIGINT NOT NULL, PRIMARY KEY (app, actor))"
+    );
+    let mut transaction = database.begin(deadline()).await?;
+    transaction.execute(&definition, Vec::new()).await?;
+    make_private(&mut *transaction, &table).await?;
+    transaction.commit().await?;
+    let is_visible = jobs.schema == catalog.schema;
+    Ok(if is_visible { quoted(&name) } else { table })
+}

@@ -1,0 +1,93 @@
+//! The identity of an embedded store, and the record that remembers it.
+//!
+//! A name and a path do not say whether a file is the right one. Each file therefore carries an id, which stays the same
+//! for the life of the store, and an epoch, which rises whenever another file takes its place. The record has a key of its
+//! own, because older hosts drop unknown fields when they rewrite a provider's record.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::encoding::known_version;
+use crate::record::ProviderRecord;
+use crate::{HostName, ProviderName};
+
+/// Which store a file belongs to, and how current it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreIdentity {
+    /// The id of the store, which is never 0. It has 32 bits, so that it fits into the header of a SQLite file.
+    pub id: u32,
+    /// A move or a restore raises it. It begins at 1.
+    pub epoch: u32,
+}
+
+impl StoreIdentity {
+    /// The identity of a file that succeeds all of `known`. It has the id of the first, or else `new_id`.
+    pub fn after(known: impl IntoIterator<Item = Self>, new_id: u32) -> Self {
+        let known: Vec<_> = known.into_iter().collect();
+        let last_epoch = known.iter().map(|known| known.epoch).max();
+        Self {
+            id: known.first().map_or(new_id.max(1), |first| first.id),
+            epoch: last_epoch.unwrap_or_default().saturating_add(1),
+        }
+    }
+
+    /// Whether a file with this identity may be served although `recorded` is the last one that the records know.
+    pub fn continues(self, recorded: Self) -> bool {
+        self.id == recorded.id && self.epoch >= recorded.epoch
+    }
+}
+
+impl fmt::Display for StoreIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "store {:08x} at epoch {}", self.id, self.epoch)
+    }
+}
+
+/// The last file that a home has reported for a provider. It outlasts the provider, like the file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreRecord {
+    /// [`crate::encoding::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The provider.
+    pub provider: ProviderName,
+    /// The backend that wrote the file.
+    pub backend: String,
+    /// The host that has the file.
+    pub host: HostName,
+    /// The identity of the file.
+    pub identity: StoreIdentity,
+}
+
+impl StoreRecord {
+    /// Whether `home` must have this file, or a later one, to serve `provider`. That is not so after a change of the home
+    /// or the backend, or after an operator has accepted whatever the home has.
+    pub fn binds(&self, provider: &ProviderRecord, home: &str) -> bool {
+        provider.has_files && self.backend == provider.backend && self.host.as_str() == home
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn successor_keeps_the_first_id_and_passes_every_epoch() {
+        let (recorded, file) = (
+            StoreIdentity { id: 7, epoch: 2 },
+            StoreIdentity { id: 9, epoch: 5 },
+        );
+        let next = StoreIdentity::after([recorded, file], 1);
+        assert_eq!(next, StoreIdentity { id: 7, epoch: 6 });
+        assert!(next.continues(recorded) && !recorded.continues(next) && !file.continues(recorded));
+        assert_eq!(StoreIdentity::after([], 0), StoreIdentity { id: 1, epoch: 1 });
+    }
+
+    #[test]
+    fn stored_form_stays_readable_and_ignores_unknown_fields() {
+        let stored = br#"{"v":1,"provider":"default/shop/db","backend":"sqlite","host":"a","identity":{"id":7,"epoch":2},"new":1}"#;
+        let record: StoreRecord = crate::encoding::decode("store/default/shop/db", stored).unwrap();
+        assert_eq!(record.identity, StoreIdentity { id: 7, epoch: 2 });
+    }
+}

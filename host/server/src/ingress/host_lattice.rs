@@ -1,0 +1,22 @@
+//! The view that the workers of queues have of their lattice. [`crate::lattice_identity`] implements it.
+
+use futures::future::BoxFuture;
+use weft_compose::{ActorName, AppName};
+
+/// The facts about their lattice that the workers of queues need.
+pub(crate) trait HostLattice: Send + Sync {
+    /// The id of the lattice, once this host has records.
+    fn id(&self) -> Option<String>;
+
+    /// The name of the lattice.
+    fn name(&self) -> String;
+
+    /// Whether the lattice outlasts its process. The host of `weft dev` or `weft test` does not, so it owns no queue.
+    fn is_lasting(&self) -> bool;
+
+    /// Whether this host is drained, and another host can run the jobs of `actor`.
+    fn leaves_jobs_to_others(&self, actor: &ActorName) -> bool;
+
+    /// Records an event, and returns whether that has succeeded.
+    fn record_event<'a>(&'a self, app: &'a AppName, message: &'a str) -> BoxFuture<'a, bool>;
+}

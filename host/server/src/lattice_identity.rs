@@ -1,0 +1,104 @@
+//! The id of a lattice, which marks its backups and its queues.
+//!
+//! A name is no identity, because two lattices can have the same. The id is derived from the id of the control store,
+//! which is new after each import, restore or recovery of that store. A copy of a lattice therefore never passes for the
+//! original.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use weft_api::{DataAccess, DataKind};
+use weft_compose::{ActorName, AppName, HostName};
+use weft_lattice::control::{ControlStore, Transaction};
+use weft_runtime::digest::Digest;
+
+use crate::config::Purpose;
+use crate::events::with_event;
+use crate::ingress::host_lattice::HostLattice;
+use crate::mesh::Mesh;
+use crate::progress::Progress;
+
+/// The name of a lattice that was given none. A host without a lattice has it too, so that it keeps its id if it becomes
+/// the first controller of such a lattice.
+const DEFAULT_NAME: &str = "default";
+
+/// The lattice of this host.
+#[derive(Clone)]
+pub(crate) struct LatticeIdentity {
+    pub control: Arc<dyn ControlStore>,
+    pub mesh: Option<Arc<Mesh>>,
+    pub progress: watch::Receiver<Progress>,
+    pub purpose: Purpose,
+}
+
+impl LatticeIdentity {
+    /// The ids that this lattice had before its control store was restored or recovered from its own hosts.
+    pub(crate) fn earlier_ids(&self) -> Vec<String> {
+        let origin = self.control.origin();
+        origin
+            .replaced
+            .iter()
+            .map(|(store, _)| self.id_of(store))
+            .collect()
+    }
+
+    /// An id has nine digits, so that it fits into the name of a backup as the fraction of a second.
+    fn id_of(&self, store: &str) -> String {
+        let digest = Digest::of(format!("{store} {}", self.name()).as_bytes());
+        let number = digest
+            .to_bytes()
+            .into_iter()
+            .take(8)
+            .fold(0, |number, byte| number << 8 | u64::from(byte));
+        (number % 900_000_000 + 100_000_000).to_string()
+    }
+}
+
+impl HostLattice for LatticeIdentity {
+    fn id(&self) -> Option<String> {
+        let origin = self.control.origin();
+        (!origin.store.is_empty()).then(|| self.id_of(&origin.store))
+    }
+
+    fn name(&self) -> String {
+        let name = self.mesh.as_ref().map(|mesh| mesh.settings.lattice.as_str());
+        name.unwrap_or(DEFAULT_NAME).to_owned()
+    }
+
+    fn is_lasting(&self) -> bool {
+        self.purpose == Purpose::Service
+    }
+
+    fn leaves_jobs_to_others(&self, actor: &ActorName) -> bool {
+        let (Some(mesh), desired) = (&self.mesh, self.progress.borrow().desired.clone()) else {
+            return false;
+        };
+        let is_drained = |host: &HostName| desired.cordons.get(host).is_some_and(|cordon| cordon.drain);
+        let can_run = |host: &HostName| !is_drained(host) && desired.is_placed(actor, host);
+        is_drained(&mesh.name)
+            && mesh
+                .serving_hosts()
+                .is_some_and(|hosts| hosts.keys().any(can_run))
+    }
+
+    fn record_event<'a>(&'a self, app: &'a AppName, message: &'a str) -> BoxFuture<'a, bool> {
+        async move {
+            let Some(mesh) = self.mesh.as_ref().filter(|mesh| !mesh.controllers().leads()) else {
+                let event = with_event(Transaction::by("weft"), "stores", Some(app), message);
+                return self.control.commit(event).await.is_ok();
+            };
+            let access = DataAccess {
+                kind: DataKind::Stores,
+                app: app.clone(),
+                message: message.to_owned(),
+            };
+            mesh.peers()
+                .post_to_leader("/v1/events/access", &access)
+                .await
+                .is_ok()
+        }
+        .boxed()
+    }
+}
