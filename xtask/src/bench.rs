@@ -21,7 +21,6 @@ mod jobs;
 mod lattice;
 mod peers;
 mod placement;
-mod postgres;
 mod probe;
 mod process;
 mod record;

@@ -7,7 +7,7 @@
 //! failure, add a function and a line in `failures`.
 //!
 //! A second table covers bad releases, drains and lost regions (`releases`), each in a separate lattice (`site`).
-//! `chaos` combines random failures with deploys and moves.
+//! `chaos` combines random failures with random operations.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
@@ -33,6 +33,7 @@ use self::failures::{Durations, FAILURES};
 use self::testbed::{Programs, Testbed};
 use self::trial::{Observed, Trial};
 use crate::cache::{self, Cache};
+use crate::hosts::Postgres;
 use crate::project::{Profile, Project};
 use crate::{actors, setup, test};
 
@@ -47,10 +48,13 @@ pub(crate) struct Args {
     /// The seed of the part `chaos`. Runs with different seeds can share a machine
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Make `chaos` last one minute instead of five. Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
+    /// Run these rounds in the part `chaos`, as a failed run has printed them, instead of the rounds of the seed
+    #[arg(long, value_name = "LIST")]
+    rounds: Option<chaos::Plan>,
+    /// Make `chaos` run 5 rounds instead of 20. Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
     #[arg(long)]
     quick: bool,
-    /// Use `weft` and `weft-load` in this folder instead of building them
+    /// Use `weft`, `weft-load` and `postgres-server` in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
     /// Arguments for the test runner, such as part of a test's name. If any are given, only the tests run
@@ -66,7 +70,7 @@ enum Part {
     Controllers,
     /// Bad releases, drains, dead hosts and lost regions: how long recovery takes, and which requests fail
     Releases,
-    /// Random failures, drains, deploys and moves under load, for five minutes
+    /// Random failures, deploys, copies, moves and restores under load, checked against a model
     Chaos,
     /// Eight faults in the console, `top`, `doctor`, traces and alerts, and export to the Collector's OTLP receiver
     Signals,
@@ -100,8 +104,34 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
 }
 
 fn chaos(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
-    let duration = Duration::from_mins(if args.quick { 1 } else { 5 });
-    chaos::run(project, prepare(project, args)?, args.seed, duration)
+    let (seed, len) = (args.seed, if args.quick { 5 } else { 20 });
+    let plan = args
+        .rounds
+        .clone()
+        .unwrap_or_else(|| chaos::Plan::of_seed(seed, len));
+    let programs = prepare(project, args)?;
+    let postgres = Postgres::start(&programs.weft)?;
+    let scratch = project.root().join(format!("target/faults-chaos-{seed}"));
+    let chaos::Report { table, violations } = chaos::run(chaos::Run {
+        programs,
+        guests: project.guests(),
+        scratch: scratch.clone(),
+        postgres: &postgres.url,
+        plan: &plan,
+        has_budgets: true,
+    })?;
+    println!("\n{table}");
+    if violations.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    violations
+        .iter()
+        .for_each(|violation| eprintln!("seed {seed}: {violation}"));
+    eprintln!(
+        "The logs are in {}. This command runs the same rounds again:\ncargo xtask faults --only chaos --seed {seed} --rounds {plan}",
+        scratch.display()
+    );
+    Ok(ExitCode::FAILURE)
 }
 
 /// Causes all failures and prints the table. Returns whether a target was missed. Fails if changes are not
@@ -163,10 +193,10 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
 
 fn prepare(project: &Project, args: &Args) -> anyhow::Result<Programs> {
     let nats = setup::nats::ensure(&Cache::open()?)?;
-    actors::run(project, &["hello", "config", "kv"])?;
+    actors::run(project, &[&["hello"][..], &chaos::GUESTS].concat())?;
     let folder = match &args.programs {
         Some(folder) => std::path::absolute(folder)?,
-        None => project.release(Profile::Release, &["weft", "weft-load"])?,
+        None => project.release(Profile::Release, &["weft", "weft-load", "postgres-server"])?,
     };
     Ok(Programs {
         weft: folder.join("weft"),

@@ -6,6 +6,7 @@
 mod admin;
 mod line;
 mod nats;
+mod postgres;
 mod process;
 
 use std::fs::{self, File};
@@ -22,6 +23,7 @@ use serde_json::Value;
 pub(crate) use self::admin::Admin;
 pub(crate) use self::line::Line;
 pub(crate) use self::nats::Nats;
+pub(crate) use self::postgres::Postgres;
 use self::process::Process;
 
 /// The longest that a host or a server may take to start on a busy machine.
@@ -61,6 +63,14 @@ pub(crate) struct Host {
 impl Host {
     /// Starts a host and waits until it is ready.
     pub(crate) fn start(launch: Launch<'_>) -> anyhow::Result<Self> {
+        Self::start_at(None, launch)
+    }
+
+    /// Like [`Self::start`], but serves HTTP at the address `http` if there is one.
+    pub(crate) fn start_at(http: Option<SocketAddr>, launch: Launch<'_>) -> anyhow::Result<Self> {
+        let http = http
+            .unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into())
+            .to_string();
         let Launch {
             mut command,
             name,
@@ -69,15 +79,7 @@ impl Host {
             nats,
             data,
         } = launch;
-        command.args([
-            "host",
-            "--output",
-            "json",
-            "--http",
-            "127.0.0.1:0",
-            "--name",
-            name,
-        ]);
+        command.args(["host", "--output", "json", "--http", &http, "--name", name]);
         command.args(nats.iter().flat_map(|url| ["--nats", url.as_str()]));
         command.args(labels.iter().flat_map(|label| ["--label", label]));
         if is_controller {

@@ -8,6 +8,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// Numbers the folders of this process. A name is never used again, because a store that a restore has replaced removes
+/// its folder by name after its successor has opened at the same path.
+static OPENED: AtomicU64 = AtomicU64::new(0);
+
 /// The folder for this process's unfinished files.
 pub(crate) struct Staging {
     folder: PathBuf,
@@ -34,7 +38,8 @@ impl Staging {
                 }
             }
         }
-        for n in 0.. {
+        loop {
+            let n = OPENED.fetch_add(1, Ordering::Relaxed);
             let folder = parent.join(format!("{}-{n}", std::process::id()));
             match fs::create_dir(&folder) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -50,7 +55,6 @@ impl Staging {
                 }
             }
         }
-        Err(io::ErrorKind::AlreadyExists.into())
     }
 
     /// Returns an unused path.

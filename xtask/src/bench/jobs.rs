@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use super::postgres::Postgres;
 use super::process::{Kind, Server, get};
 use super::{Row, Subjects, measured, median};
+use crate::hosts::Postgres;
 use crate::hosts::free_address;
 use crate::project::Project;
 use crate::{cache, setup};
@@ -127,7 +127,7 @@ impl<'a> Bench<'a> {
         Ok(Self {
             subjects,
             baseline,
-            postgres: Postgres::start(subjects)?,
+            postgres: Postgres::start(&subjects.weft)?,
         })
     }
 

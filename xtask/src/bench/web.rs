@@ -13,10 +13,10 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::http::{self, Load, Request};
-use super::postgres::Postgres;
 use super::process::{Kind, Server, get_text};
 use super::{Row, Subjects, measured, median};
 use crate::cache::{self, Cache};
+use crate::hosts::Postgres;
 use crate::hosts::free_address;
 use crate::project::Project;
 use crate::{setup, sh};
@@ -122,7 +122,7 @@ impl Bench<'_> {
                 .arg(project.actors().join("examples/conduit"))
                 .arg(&subjects.scratch),
         )?;
-        let postgres = Postgres::start(subjects)?;
+        let postgres = Postgres::start(&subjects.weft)?;
         let weft = |args: &[&str]| {
             let mut command = Command::new(&subjects.weft);
             command.args(args).args([

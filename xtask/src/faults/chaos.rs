@@ -1,100 +1,193 @@
-//! Random failures in a lattice under load, and the checks that follow them.
+//! Random operations and failures in a lattice under load, and the checks that follow them.
 //!
-//! Each round causes one failure while a deploy or a move of data may be running (`round`). The seed decides the rounds, but
-//! not their exact timing. Clients use the host that is not a controller, which never fails.
+//! The seed decides the [`plan`], but not its exact timing. In each [`round`], the [`operator`] changes the [`app`] or its
+//! stores while a host or a NATS server fails. [`clients`] write through every host the whole time. Afterwards, the lattice
+//! must heal by itself, and its data must satisfy the [`model`].
 
+mod app;
+mod clients;
+mod model;
+mod operator;
+mod plan;
 mod round;
-mod writer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use self::round::{CONTROLLERS, Rounds};
-use self::writer::Writer;
+pub(super) use self::app::GUESTS;
+use self::app::{Manifests, PLACED, Request};
+use self::clients::Clients;
+use self::model::{Found, Sent};
+use self::operator::{CONTROLLERS, Operator};
+use self::plan::Failure;
+pub(super) use self::plan::Plan;
+use self::round::{Results, Rounds};
 use super::changes::{self, Client};
 use super::load::{self, Load, Requests};
 use super::testbed::{Programs, Testbed};
-use crate::project::Project;
+use crate::hosts::Host;
 use crate::{cache, hosts};
 
-/// The path of the actor that runs on two hosts. It answers with the number of its deploy.
-const PLACED: &str = "/n";
-/// The share of the requests to that actor that may fail, in percent. Requests to a local actor must not fail at all.
+/// The share of the requests to the placed actor that may fail, in percent. Requests to a local actor must not fail at all.
 const PLACED_BUDGET: u64 = 5;
 /// The longest time without an acknowledged change. A majority of the controllers always runs, but NATS may hang.
 const GAP_BUDGET: Duration = Duration::from_secs(15);
 
-/// Runs rounds for `duration`, and prints one row. Returns a failure if anything was lost or a budget was exceeded.
-pub(super) fn run(
-    project: &Project,
-    programs: Programs,
-    seed: u64,
-    duration: Duration,
-) -> anyhow::Result<ExitCode> {
-    let scratch = project.root().join(format!("target/faults-chaos-{seed}"));
-    cache::remove(&scratch)?;
-    fs::create_dir_all(&scratch)?;
-    let manifest = scratch.join("chaos.yaml");
-    fs::write(&manifest, manifest_text(project))?;
-    let mut testbed = Testbed::start(
-        programs,
-        scratch,
-        &project.guests().join("hello.wasm"),
-        &CONTROLLERS,
-    )?;
-    testbed.weft(&["deploy", &manifest.display().to_string()])?;
-    let entry = testbed.observer()?;
-    entry.wait_until("it serves the placed actor", || entry.get(PLACED))?;
-    let loads = [load::PATH, PLACED].map(|path| Load::of_path(&testbed.programs.load, entry.http, path));
-    let writer = Writer::start(entry.http);
-    let client = Client::start("w".to_owned());
-    client.add(&entry.name, entry.data.clone());
-    // A change that a failing controller acknowledges must not be lost either.
-    let client_of_controllers = Client::start("c".to_owned());
+/// The settings of a run.
+pub(super) struct Run<'a> {
+    pub(super) programs: Programs,
+    /// The folder with the guests.
+    pub(super) guests: PathBuf,
+    /// The folder for the data and the logs of hosts. It is emptied first.
+    pub(super) scratch: PathBuf,
+    /// The URL of an empty Postgres database.
+    pub(super) postgres: &'a str,
+    pub(super) plan: &'a Plan,
+    /// Whether the run also measures how many requests and changes fail, which needs `weft-load` and an idle machine.
+    pub(super) has_budgets: bool,
+}
 
-    let (mut rounds, started) = (Rounds::new(seed, manifest), Instant::now());
-    while started.elapsed() < duration {
+/// The outcome of a run.
+pub(super) struct Report {
+    /// The figures, as the two lines of a table.
+    pub(super) table: String,
+    /// The rules that were broken.
+    pub(super) violations: Vec<String>,
+}
+
+/// Runs the plan, and checks the lattice afterwards. Fails only if the lattice can't be started.
+pub(super) fn run(run: Run<'_>) -> anyhow::Result<Report> {
+    let has_budgets = run.has_budgets;
+    let plan = run.plan;
+    let (mut testbed, operator) = start(run)?;
+    let entry = testbed.observer()?;
+    let paths: &[&str] = if has_budgets { &[load::PATH, PLACED] } else { &[] };
+    let loads = paths
+        .iter()
+        .map(|path| Load::of_path(&testbed.programs.load, entry.http, path));
+    let loads = loads.collect::<anyhow::Result<Vec<_>>>()?;
+    let addresses = testbed
+        .names()
+        .into_iter()
+        .map(|name| Ok((name.clone(), testbed.host(&name)?.http)));
+    let clients = Clients::start(&addresses.collect::<anyhow::Result<BTreeMap<_, _>>>()?);
+    // A change that a failing controller acknowledges must not be lost either.
+    let [changer, changer_of_controllers] = ["w", "c"].map(|prefix| Client::start(prefix.to_owned()));
+    changer.add(&entry.name, entry.data.clone());
+
+    let mut rounds = Rounds {
+        testbed: &mut testbed,
+        operator: &operator,
+        clients: &clients,
+        results: Results::default(),
+    };
+    for (number, round) in plan.0.iter().enumerate() {
+        eprintln!("round {}: {round}", number + 1);
         for name in CONTROLLERS {
-            client_of_controllers.add(name, testbed.host(name)?.data.clone());
+            changer_of_controllers.add(name, rounds.testbed.host(name)?.data.clone());
         }
-        rounds.run_next(&mut testbed)?;
+        if let Err(error) = rounds.run(round) {
+            rounds
+                .results
+                .violations
+                .push(format!("round {}: {error:#}", number + 1));
+            break;
+        }
     }
 
-    let [local, placed] = loads.map(|load| load?.end());
-    let (local, placed, writes, changes) = (local?, placed?, writer.end()?, client.end());
-    let gap = changes::longest_gap(&changes);
-    let changes: BTreeSet<_> = changes
+    let mut results = rounds.results;
+    let loads = loads
         .into_iter()
-        .chain(client_of_controllers.end())
-        .map(|change| change.namespace)
-        .collect();
-    wait_until_agreed(&testbed, rounds.last_deploy())?;
-    let lost = testbed.lost(&changes)?.len() + writer::count_lost(testbed.observer()?, &writes)?;
-    let failed =
-        |requests: Requests| format!("{} of {}", requests.unserved, requests.unserved + requests.served);
-    println!(
-        "\nseed  rounds  local requests failed  placed requests failed  without changes  changes  writes  lost"
-    );
-    println!(
-        "{seed:>4} {:>7} {:>22} {:>23} {:>14.1} s {:>8} {:>7} {lost:>5}",
-        rounds.count(),
-        failed(local),
-        failed(placed),
+        .map(Load::end)
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let (sent, changes) = (clients.end(), changer.end());
+    let gap = changes::longest_gap(&changes);
+    let changes = changes.into_iter().chain(changer_of_controllers.end());
+    let changes: BTreeSet<_> = changes.map(|change| change.namespace).collect();
+    check(&testbed, &operator, &sent, &changes, &mut results);
+    if let [local, placed] = loads[..] {
+        results.violations.extend(missed_budgets(local, placed, gap));
+    }
+    let failed = |at: usize| {
+        loads.get(at).map_or_else(
+            || "-".to_owned(),
+            |load| format!("{} of {}", load.unserved, load.unserved + load.served),
+        )
+    };
+    let writes = sent
+        .iter()
+        .filter(|sent| sent.is_acknowledged && sent.request.store().is_some());
+    let table = format!(
+        "operations  restores  abandoned files  local requests failed  placed requests failed  without changes  changes  writes\n\
+         {:>10} {:>9} {:>16} {:>22} {:>23} {:>14.1} s {:>8} {:>7}",
+        results.succeeded,
+        results.announced.restores.len(),
+        results.announced.abandoned.len(),
+        failed(0),
+        failed(1),
         gap.as_secs_f64(),
         changes.len(),
-        writes.len(),
+        writes.count(),
     );
+    Ok(Report {
+        table,
+        violations: results.violations,
+    })
+}
+
+/// Starts the lattice, and deploys the apps.
+fn start(run: Run<'_>) -> anyhow::Result<(Testbed, Operator)> {
+    cache::remove(&run.scratch)?;
+    fs::create_dir_all(&run.scratch)?;
+    // Small disks need root.
+    let fills_disks = run.plan.0.iter().any(|round| round.failure == Failure::FullDisk);
+    let on_small_disks: &[&str] = if fills_disks { &CONTROLLERS } else { &[] };
+    let (hello, weft) = (run.guests.join("hello.wasm"), run.programs.weft.clone());
+    let manifests = Manifests::new(&run.scratch, run.guests, run.postgres)?;
+    let testbed = Testbed::start(run.programs, run.scratch, &hello, on_small_disks)?;
+    let entry = testbed.observer()?;
+    let operator = Operator::new(weft, entry.data.clone(), manifests);
+    operator.deploy_apps()?;
+    entry.wait_until("it serves the placed actor", || entry.get(PLACED))?;
+    let create = || hosts::request(entry.http, "POST", "/container?container=all", "");
+    entry.wait_until("the container exists", create)?;
+    Ok((testbed, operator))
+}
+
+/// Waits until the lattice has healed, and adds the rules that it has broken to `results`.
+fn check(
+    testbed: &Testbed,
+    operator: &Operator,
+    sent: &[Sent],
+    changes: &BTreeSet<String>,
+    results: &mut Results,
+) {
+    let healed = wait_until_healed(testbed, operator, results);
+    let data = testbed.observer().and_then(|host| read_data(host, sent));
+    let data = data.map(|found| model::violations(sent, &results.announced, &found));
+    let changes = testbed.lost(changes).and_then(|lost| {
+        ensure!(
+            lost.is_empty(),
+            "{} acknowledged changes of records are lost",
+            lost.len()
+        );
+        ensure!(!changes.is_empty(), "no change of records was acknowledged");
+        Ok(Vec::new())
+    });
+    for checked in [healed.map(|()| Vec::new()), data, changes] {
+        results
+            .violations
+            .extend(checked.unwrap_or_else(|error| vec![format!("{error:#}")]));
+    }
+}
+
+fn missed_budgets(local: Requests, placed: Requests, gap: Duration) -> impl Iterator<Item = String> {
     let checks = [
-        (lost == 0, "acknowledged changes or writes were lost".to_owned()),
-        (
-            !changes.is_empty() && !writes.is_empty(),
-            "no change or no write was acknowledged".to_owned(),
-        ),
         (local.unserved == 0, "requests to a local actor failed".to_owned()),
         (
             placed.unserved * 100 <= (placed.unserved + placed.served) * PLACED_BUDGET,
@@ -105,68 +198,103 @@ pub(super) fn run(
             format!("nothing could be changed for over {GAP_BUDGET:?}"),
         ),
     ];
-    let missed: Vec<_> = checks.into_iter().filter(|(is_met, _)| !is_met).collect();
-    missed
-        .iter()
-        .for_each(|(_, text)| eprintln!("seed {seed}: {text}"));
-    Ok(if missed.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
+    checks
+        .into_iter()
+        .filter(|(is_met, _)| !is_met)
+        .map(|(_, text)| text)
+}
+
+/// Waits until only abandoned files are reported, the queue is empty, and all hosts have the same state and serve the same
+/// deploy. That deploy must not be older than the last one that was acknowledged.
+fn wait_until_healed(testbed: &Testbed, operator: &Operator, results: &mut Results) -> anyhow::Result<()> {
+    let entry = testbed.observer()?;
+    entry.wait_until("all hosts have healed and agree", || {
+        results.salvage(testbed)?;
+        let mut seen = BTreeSet::new();
+        for name in testbed.names() {
+            let host = testbed.host(&name)?;
+            let conditions = &host.ask("GET", "/v1/conditions", &Value::Null)?["conditions"];
+            ensure!(
+                conditions.as_array().is_some_and(Vec::is_empty),
+                "{name} has {conditions}"
+            );
+            let answer = hosts::request(host.http, "GET", PLACED, "")?;
+            let deploy = answer
+                .split_whitespace()
+                .nth(2)
+                .and_then(|number| number.parse::<u64>().ok());
+            let (deploy, last) = (
+                deploy.with_context(|| format!("{name} answered {answer}"))?,
+                results.last_deploy,
+            );
+            ensure!(
+                deploy >= last,
+                "{name} serves deploy {deploy}, but {last} was acknowledged"
+            );
+            let apps = host.ask("GET", "/v1/apps", &Value::Null)?;
+            seen.insert((deploy, apps["index"].as_u64()));
+        }
+        ensure!(seen.len() == 1, "they have these deploys and indexes: {seen:?}");
+        Ok(())
+    })?;
+    entry.wait_until("all jobs have run", || {
+        let jobs = entry.ask("GET", "/v1/jobs", &Value::Null)?;
+        let is_done = jobs["jobs"].as_array().is_some_and(Vec::is_empty) && jobs["queues"][0].is_object();
+        ensure!(is_done, "the queue has {jobs}");
+        Ok(())
+    })?;
+    entry.wait_until("`weft doctor` is content", || {
+        let problems = operator.doctors_problems()?;
+        ensure!(problems.is_empty(), "it reports {problems:?}");
+        Ok(())
     })
 }
 
-fn manifest_text(project: &Project) -> String {
-    format!(
-        "\
-apiVersion: weft/v1
-name: chaos
-providers:
-  store: {{ capability: key-value, backend: redb }}
-actors:
-  kv:
-    component: {0}/kv.wasm
-    links: {{ 'wasi:keyvalue': {{ provider: store }} }}
-  placed:
-    component: {0}/config.wasm
-    config: {{ n: '0' }}
-    placement: {{ hosts: 2 }}
-routes:
-  - {{ actor: kv, path: /default }}
-  - {{ actor: placed, path: {PLACED} }}
-",
-        project.guests().display()
-    )
+fn read_data(host: &Host, sent: &[Sent]) -> anyhow::Result<Found> {
+    let names = |table| host.wait_until("the database answers", || app::names_in(host.http, table));
+    let mut found = Found {
+        written: names("committed")?,
+        ran: names("ran")?,
+    };
+    for sent in sent
+        .iter()
+        .filter(|sent| sent.is_acknowledged && matches!(sent.request, Request::Key | Request::Object))
+    {
+        if host.wait_until("the store answers", || {
+            sent.request.is_readable(host.http, sent.number)
+        })? {
+            found.written.insert(sent.request.token(sent.number));
+        }
+    }
+    Ok(found)
 }
 
-/// Waits until no host has a condition, and all hosts have the same state and serve the same deploy. That deploy must not be
-/// older than the last one that was acknowledged.
-fn wait_until_agreed(testbed: &Testbed, last_deploy: u64) -> anyhow::Result<()> {
-    testbed
-        .observer()?
-        .wait_until("all hosts have healed and agree", || {
-            let mut seen = BTreeSet::new();
-            for name in testbed.names() {
-                let host = testbed.host(&name)?;
-                let conditions = &host.ask("GET", "/v1/conditions", &Value::Null)?["conditions"];
-                ensure!(
-                    conditions.as_array().is_some_and(Vec::is_empty),
-                    "{name} has {conditions}"
-                );
-                let answer = hosts::request(host.http, "GET", PLACED, "")?;
-                let deploy = answer
-                    .split_whitespace()
-                    .nth(2)
-                    .and_then(|number| number.parse::<u64>().ok());
-                let deploy = deploy.with_context(|| format!("{name} answered {answer}"))?;
-                ensure!(
-                    deploy >= last_deploy,
-                    "{name} serves deploy {deploy}, but {last_deploy} was acknowledged"
-                );
-                let apps = host.ask("GET", "/v1/apps", &Value::Null)?;
-                seen.insert((deploy, apps["index"].as_u64()));
-            }
-            ensure!(seen.len() == 1, "they have these deploys and indexes: {seen:?}");
-            Ok(())
-        })
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::Cache;
+    use crate::project::Project;
+    use crate::setup;
+
+    /// The short form. A paused home is replaced and resumes cut off, while the database moves to Postgres.
+    #[test]
+    fn short_chaos_run_loses_nothing() {
+        let (project, postgres) = (Project::find().unwrap(), weft_servers::Postgres::start());
+        let test = std::env::current_exe().unwrap();
+        let programs = test.ancestors().nth(2).unwrap();
+        let report = run(Run {
+            programs: Programs {
+                weft: programs.join("weft"),
+                load: PathBuf::new(),
+                nats: setup::nats::ensure(&Cache::open().unwrap()).unwrap(),
+            },
+            guests: project.guests(),
+            scratch: programs.join("chaos-short"),
+            postgres: &postgres.url(),
+            plan: &"paused-home/1/0/2000+copy".parse().unwrap(),
+            has_budgets: false,
+        });
+        let Report { table, violations } = report.unwrap();
+        assert_eq!(violations, [""; 0], "{table}");
+    }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -16,7 +17,7 @@ use crate::cache;
 use crate::hosts::{Host, Launch, Line, Nats};
 
 /// The host that is not a controller. It is never made to fail.
-const OBSERVER: &str = "h4";
+pub(super) const OBSERVER: &str = "h4";
 const SERVERS: usize = 3;
 const VOTERS: usize = 3;
 
@@ -33,6 +34,8 @@ pub(super) struct Testbed {
     pub(super) nats: Vec<Nats>,
     /// The proxies of each host, including stopped hosts.
     lines: BTreeMap<String, Vec<Line>>,
+    /// The address at which each host serves HTTP. A host keeps it when it is started again, so that its clients find it.
+    addresses: BTreeMap<String, SocketAddr>,
     /// The hosts whose data folder is a small disk.
     disks: BTreeMap<String, Disk>,
     pub(super) programs: Programs,
@@ -53,6 +56,7 @@ impl Testbed {
             hosts: BTreeMap::new(),
             nats,
             lines: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             disks: BTreeMap::new(),
             programs,
             scratch,
@@ -92,6 +96,7 @@ routes:
                 .with_own_mounts(),
             None => self.launch_by(Command::new(&self.programs.weft), name)?,
         };
+        self.addresses.insert(name.to_owned(), host.http);
         self.hosts.insert(name.to_owned(), host);
         Ok(())
     }
@@ -113,14 +118,18 @@ routes:
         let urls = lines.iter().map(|line| format!("nats://{}", line.address()));
         let urls: Vec<_> = urls.collect();
         self.lines.insert(name.to_owned(), lines);
-        Host::start(Launch {
-            command,
-            name,
-            is_controller: name != OBSERVER,
-            labels: &[],
-            nats: &urls,
-            data: &self.data(name),
-        })
+        let http = self.addresses.get(name).copied();
+        Host::start_at(
+            http,
+            Launch {
+                command,
+                name,
+                is_controller: name != OBSERVER,
+                labels: &[],
+                nats: &urls,
+                data: &self.data(name),
+            },
+        )
     }
 
     /// The data folder of a host.

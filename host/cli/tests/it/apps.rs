@@ -11,6 +11,8 @@ mod foreign;
 pub(crate) mod http_client;
 pub(crate) mod http_links;
 mod injected_faults;
+mod job_tables;
+mod job_workers;
 pub(crate) mod jobs;
 mod key_value;
 mod link_names;

@@ -1,6 +1,7 @@
 //! Lattices of several host processes with a real nats-server between them.
 
 mod archive;
+mod backup_origins;
 mod backups;
 mod clients;
 mod collector;
@@ -43,6 +44,7 @@ mod secured;
 mod signals;
 mod signatures;
 mod start_and_stop;
+mod store_identity;
 mod stores;
 mod tokens;
 mod top;

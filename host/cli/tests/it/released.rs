@@ -3,6 +3,7 @@
 //! script that made it.
 
 pub(crate) mod data;
+mod operations;
 mod programs;
 mod schema;
 

@@ -1,183 +1,238 @@
-//! The rounds of a chaos run: which failure strikes whom, and what an operator does at the same time.
+//! Runs the rounds of a chaos run: causes each failure while the operator works, and waits until the lattice has healed.
 
-use std::path::PathBuf;
-use std::process::Command;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use serde_json::Value;
 
+use super::clients::Clients;
+use super::model::Announced;
+use super::operator::{ABANDONED, CONTROLLERS, Operator, salvage};
+use super::plan::{Failure, Operation, Round, STORES, Store};
 use crate::faults::disk;
 use crate::faults::testbed::Testbed;
-use crate::sh;
 
-pub(super) const CONTROLLERS: [&str; 3] = ["h1", "h2", "h3"];
-/// A command that waits longer than this has hung. A host gives up on a lost reply to a deploy after three minutes.
-const COMMAND_LIMIT: Duration = Duration::from_mins(4);
+/// If requests have failed for this long, `weft doctor` must report a problem.
+const UNREPORTED_MAX: Duration = Duration::from_secs(30);
+/// How long a replaced home takes the requests of clients before it can reach NATS again.
+const ISOLATED_RETURN: Duration = Duration::from_secs(2);
+/// How long the operator repeats a drain or a restore. The other hosts must first notice that a home is lost.
+const PATIENCE: Duration = Duration::from_secs(25);
 
-#[derive(Debug, Clone, Copy)]
-enum Failure {
-    Kill,
-    Pause,
-    CutOff,
-    Restart,
-    Drain,
-    FullDisk,
-    KillNats,
-    HangNats,
+pub(super) struct Rounds<'a> {
+    pub(super) testbed: &'a mut Testbed,
+    pub(super) operator: &'a Operator,
+    pub(super) clients: &'a Clients,
+    pub(super) results: Results,
 }
 
-const FAILURES: [Failure; 8] = [
-    Failure::Kill,
-    Failure::Pause,
-    Failure::CutOff,
-    Failure::Restart,
-    Failure::Drain,
-    Failure::FullDisk,
-    Failure::KillNats,
-    Failure::HangNats,
-];
-
-pub(super) struct Rounds {
-    seed: u64,
-    random: u64,
-    manifest: PathBuf,
-    count: u64,
-    last_deploy: u64,
+/// What the rounds have left for the final checks.
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) announced: Announced,
+    pub(super) violations: Vec<String>,
+    /// The number of the last deploy that was acknowledged, unless a later command may have replaced it by an older one.
+    pub(super) last_deploy: u64,
+    /// The operations and restores that have succeeded.
+    pub(super) succeeded: usize,
 }
 
-impl Rounds {
-    pub(super) fn new(seed: u64, manifest: PathBuf) -> Self {
-        Self {
-            seed,
-            random: seed,
-            manifest,
-            count: 0,
-            last_deploy: 0,
-        }
-    }
-
-    pub(super) fn count(&self) -> u64 {
-        self.count
-    }
-
-    /// The number of the last round whose deploy was acknowledged.
-    pub(super) fn last_deploy(&self) -> u64 {
-        self.last_deploy
-    }
-
-    /// Draws a number below `end`, with the generator `SplitMix64`.
-    fn below(&mut self, end: usize) -> usize {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % end as u64) as usize
-    }
-
+impl Rounds<'_> {
     /// Runs one round, and waits until the controllers have recovered from it.
-    pub(super) fn run_next(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        self.count += 1;
-        let (failure, target) = (
-            FAILURES[self.below(FAILURES.len())],
-            self.below(CONTROLLERS.len()),
-        );
-        let [delay, lasts] =
-            [self.below(400), 1_000 + self.below(11_000)].map(|ms| Duration::from_millis(ms as u64));
-        let (setting, manifest) = (
-            format!("--set=actors.placed.config.n={}", self.count),
-            self.manifest.display().to_string(),
-        );
-        let args = match self.below(3) {
-            0 => vec!["deploy", &manifest, &setting],
-            1 => vec![
-                "provider",
-                "move",
-                "store",
-                "--to",
-                CONTROLLERS[self.below(CONTROLLERS.len())],
-            ],
-            _ => vec!["get", "apps"],
-        };
-        let name = format!(
-            "seed {}, round {}: {failure:?} {} for {lasts:.1?} during `{}`",
-            self.seed,
-            self.count,
-            target + 1,
-            args[0]
-        );
-        let mut command = Command::new(&testbed.programs.weft);
-        command.args(&args).arg("--data").arg(&testbed.observer()?.data);
-        let (caused, ran) = thread::scope(|scope| {
-            let running = scope.spawn(|| sh::read(COMMAND_LIMIT, &mut command));
-            thread::sleep(delay);
-            (cause(testbed, failure, target, lasts), running.join())
+    pub(super) fn run(&mut self, round: &Round) -> anyhow::Result<()> {
+        let operator = self.operator;
+        let (caused, outcomes) = thread::scope(|scope| {
+            let running = round
+                .operations
+                .iter()
+                .map(|operation| scope.spawn(|| operator.operate(*operation)));
+            let running: Vec<_> = running.collect();
+            thread::sleep(round.delay);
+            (
+                self.cause(round),
+                Vec::from_iter(running.into_iter().map(|thread| thread.join())),
+            )
         });
-        // The command may fail. It must only tell the truth when it succeeds.
-        match ran.ok().context("a command panicked")? {
-            Ok(_) => {
-                eprintln!("{name}");
-                self.last_deploy = if args[0] == "deploy" {
-                    self.count
-                } else {
-                    self.last_deploy
-                };
+        let mut deployed = Vec::new();
+        for (operation, outcome) in round.operations.iter().zip(outcomes) {
+            match outcome.ok().context("a command panicked")?? {
+                Ok(number) if matches!(operation, Operation::Deploy | Operation::Copy) => {
+                    deployed.push(number.parse()?)
+                }
+                Ok(_) => {}
+                Err(why) => {
+                    eprintln!("  {operation} failed: {why}");
+                    continue;
+                }
             }
-            Err(error) if error.to_string().contains("was stopped after") => return Err(error.context(name)),
-            Err(error) => eprintln!(
-                "{name}, which failed: {}",
-                error.to_string().lines().last().unwrap_or_default()
-            ),
+            self.results.succeeded += 1;
         }
-        caused.and_then(|()| testbed.wait_until_whole()).context(name)?;
-        thread::sleep(Duration::from_secs(2));
+        self.results.last_deploy = deployed.into_iter().min().unwrap_or(self.results.last_deploy);
+        if round.operations.contains(&Operation::Rollback) {
+            self.results.last_deploy = 0;
+        }
+        caused?;
+        self.testbed.wait_until_whole()?;
+        self.wait(Duration::from_secs(2))?;
+        self.results.salvage(self.testbed)
+    }
+
+    /// Lets time pass, and then checks that a long failure of requests is no secret.
+    fn wait(&mut self, time: Duration) -> anyhow::Result<()> {
+        thread::sleep(time);
+        let long_failure = || {
+            self.clients
+                .longest_failure()
+                .filter(|(_, lasted)| *lasted >= UNREPORTED_MAX)
+        };
+        if long_failure().is_some()
+            && !self.operator.doctor_reports_a_problem()?
+            && let Some((client, lasted)) = long_failure()
+        {
+            let text = format!("{client} has failed for {lasted:.0?}, and `weft doctor` reports no problem");
+            self.results.violations.push(text);
+        }
+        Ok(())
+    }
+
+    /// Causes the failure of a round, and removes its cause again.
+    fn cause(&mut self, round: &Round) -> anyhow::Result<()> {
+        let (target, name) = (round.target, CONTROLLERS[round.target]);
+        match round.failure {
+            Failure::Kill => {
+                self.testbed.kill(name);
+                self.wait(round.lasts)?;
+                self.testbed.launch(name)
+            }
+            Failure::Pause => {
+                self.testbed.host(name)?.pause()?;
+                self.wait(round.lasts)?;
+                self.testbed.host(name)?.resume()
+            }
+            Failure::CutOff => {
+                self.testbed.cut(name, true);
+                self.wait(round.lasts)?;
+                self.testbed.cut(name, false);
+                Ok(())
+            }
+            Failure::Restart => self
+                .testbed
+                .stop(&[name])
+                .and_then(|()| self.testbed.launch(name)),
+            Failure::Drain => self.drain(name),
+            Failure::FullDisk => {
+                disk::fill(&self.testbed.host(name)?.data)?;
+                self.wait(round.lasts)?;
+                disk::free(&self.testbed.host(name)?.data)
+            }
+            Failure::KillNats => {
+                self.testbed.nats[target].kill();
+                self.wait(round.lasts)?;
+                self.testbed.nats[target].restart()
+            }
+            Failure::HangNats => {
+                self.testbed.nats[target].signal("-STOP")?;
+                self.wait(round.lasts)?;
+                self.testbed.nats[target].signal("-CONT")
+            }
+            Failure::KilledHome | Failure::PausedHome | Failure::CutOffHome => {
+                self.lose_home(STORES[target].0, round.failure)
+            }
+        }
+    }
+
+    fn drain(&mut self, name: &str) -> anyhow::Result<()> {
+        // A drain is refused while data moves or a revision is rolled out.
+        match self.retry(&["drain", name, "--move-data"])? {
+            Some(said) => {
+                ensure!(said.contains("can be stopped"), "the drain printed {said}");
+                self.testbed.stop(&[name])?;
+                self.testbed.launch(name)?;
+            }
+            None => eprintln!("  {name} was not stopped"),
+        }
+        self.retry(&["uncordon", name])?
+            .map(drop)
+            .context("the host stays cordoned")
+    }
+
+    /// Repeats a command for a while, and returns its output if it has succeeded.
+    fn retry(&self, args: &[&str]) -> anyhow::Result<Option<String>> {
+        let started = Instant::now();
+        loop {
+            match self.operator.run(args)? {
+                Ok(said) => return Ok(Some(said)),
+                Err(why) if started.elapsed() > PATIENCE => {
+                    eprintln!("  {} failed: {why}", args.join(" "));
+                    return Ok(None);
+                }
+                Err(_) => thread::sleep(Duration::from_millis(500)),
+            }
+        }
+    }
+
+    /// Follows the runbook for a lost home, and then lets the old home return before it can reach NATS.
+    fn lose_home(&mut self, store: Store, how: Failure) -> anyhow::Result<()> {
+        // A database on Postgres has no home.
+        let store = if self.operator.home(store)?.is_some() {
+            store
+        } else {
+            Store::Values
+        };
+        let (backup, home) = (self.operator.recent_backup(store)?, self.operator.home(store)?);
+        let home = CONTROLLERS.iter().position(|name| Some(*name) == home.as_deref());
+        let (Some((file, began)), Some(home)) = (backup, home) else {
+            eprintln!(
+                "  no home was lost, because {} has no backup or is not on a controller",
+                store.name()
+            );
+            return Ok(());
+        };
+        let (old, new) = (CONTROLLERS[home], CONTROLLERS[(home + 1) % CONTROLLERS.len()]);
+        match how {
+            Failure::KilledHome => self.testbed.kill(old),
+            Failure::PausedHome => self.testbed.host(old)?.pause()?,
+            _ => {}
+        }
+        self.testbed.cut(old, true);
+        // A migration of the store waits for the lost home, and a restore would be refused.
+        drop(self.operator.run(&["provider", "cancel", store.name()])?);
+        let restored = self.retry(&["provider", "restore", store.name(), "--from", &file, "--to", new])?;
+        if restored.is_some() || self.operator.home(store)?.as_deref() == Some(new) {
+            self.results
+                .announced
+                .restores
+                .push((store, began..Instant::now()));
+            self.results.succeeded += 1;
+        }
+        match how {
+            Failure::KilledHome => self.testbed.launch(old)?,
+            Failure::PausedHome => self.testbed.host(old)?.resume()?,
+            _ => {}
+        }
+        self.wait(ISOLATED_RETURN)?;
+        self.testbed.cut(old, false);
         Ok(())
     }
 }
 
-/// Causes a failure of the controller or NATS server with the index `target`, and removes its cause after `lasts`.
-fn cause(testbed: &mut Testbed, failure: Failure, target: usize, lasts: Duration) -> anyhow::Result<()> {
-    let (name, wait) = (CONTROLLERS[target], || thread::sleep(lasts));
-    match failure {
-        Failure::Kill => {
-            testbed.kill(name);
-            wait();
-            testbed.launch(name)
+impl Results {
+    /// Reads and renames the files that conditions name as abandoned.
+    pub(super) fn salvage(&mut self, testbed: &Testbed) -> anyhow::Result<()> {
+        for name in testbed.names() {
+            let host = testbed.host(&name)?;
+            let listed = host.ask("GET", "/v1/conditions", &Value::Null)?;
+            for condition in listed["conditions"].as_array().into_iter().flatten() {
+                if condition["subject"]
+                    .as_str()
+                    .is_some_and(|subject| subject.starts_with(ABANDONED))
+                {
+                    let reason = condition["reason"].as_str().unwrap_or_default();
+                    self.announced.abandoned.push(salvage(reason, &host.data)?);
+                }
+            }
         }
-        Failure::Pause => {
-            testbed.host(name)?.pause()?;
-            wait();
-            testbed.host(name)?.resume()
-        }
-        Failure::CutOff => {
-            testbed.cut(name, true);
-            wait();
-            testbed.cut(name, false);
-            Ok(())
-        }
-        Failure::Restart => testbed.stop(&[name]).and_then(|()| testbed.launch(name)),
-        Failure::Drain => {
-            // A drain is refused while data moves.
-            let drain = || testbed.weft(&["drain", name, "--move-data"]);
-            let said = testbed.observer()?.wait_until("the host is drained", drain)?;
-            ensure!(said.contains("can be stopped"), "the drain printed {said}");
-            testbed.stop(&[name])?;
-            testbed.launch(name)?;
-            testbed.weft(&["uncordon", name]).map(drop)
-        }
-        Failure::FullDisk => {
-            disk::fill(&testbed.host(name)?.data)?;
-            wait();
-            disk::free(&testbed.host(name)?.data)
-        }
-        Failure::KillNats => {
-            testbed.nats[target].kill();
-            wait();
-            testbed.nats[target].restart()
-        }
-        Failure::HangNats => {
-            testbed.nats[target].signal("-STOP")?;
-            wait();
-            testbed.nats[target].signal("-CONT")
-        }
+        Ok(())
     }
 }

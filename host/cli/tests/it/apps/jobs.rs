@@ -18,7 +18,7 @@ pub(crate) async fn create_tables(host: &Weft) {
     }
 }
 
-async fn start(work: Work<'_>) -> Weft {
+pub(super) async fn start(work: Work<'_>) -> Weft {
     let host = Weft::app(&work.file(), &[]);
     create_tables(&host).await;
     host
@@ -34,7 +34,7 @@ pub(crate) async fn column(host: &Weft, query: &str) -> Vec<String> {
 }
 
 /// The names and attempts of the jobs that have succeeded.
-async fn ran(host: &Weft) -> Vec<String> {
+pub(crate) async fn ran(host: &Weft) -> Vec<String> {
     column(host, "SELECT name || ' ' || attempt FROM ran ORDER BY 1").await
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn until_counts(host: &Weft, expected: [u64; 4]) -> Value {
     .await
 }
 
-async fn enqueue(host: &Weft, query: &str) {
+pub(crate) async fn enqueue(host: &Weft, query: &str) {
     assert_eq!(text(host, &format!("/enqueue?{query}")).await, "ended", "{query}");
 }
 

@@ -11,10 +11,15 @@ use super::{Lattice, component};
 use crate::support::guests::{BLOB, KV, SQL};
 use crate::support::{AppFile, Weft, assert_has};
 
-const PROVIDERS: [&str; 3] = ["values", "tables", "objects"];
+pub(super) const PROVIDERS: [&str; 3] = ["values", "tables", "objects"];
 
-/// An app with one provider of each backend that has files, all on `host`.
-fn app(host: &str) -> AppFile {
+/// An app with one provider of each backend that has files, all on `host` unless that is empty.
+pub(super) fn app(host: &str) -> AppFile {
+    let home = if host.is_empty() {
+        String::new()
+    } else {
+        format!(", host: {host}")
+    };
     let [kv, sql, blob] = [KV, SQL, BLOB].map(component);
     AppFile::new(&format!(
         "
@@ -25,9 +30,9 @@ actors:
   tables: {{ component: {sql}, links: {{ weft:sql: {{ provider: tables }} }} }}
   objects: {{ component: {blob}, links: {{ wasi:blobstore: {{ provider: objects }} }} }}
 providers:
-  values: {{ capability: key-value, backend: redb, host: {host} }}
-  tables: {{ capability: sql, backend: sqlite, host: {host} }}
-  objects: {{ capability: blob-store, backend: fs, host: {host} }}
+  values: {{ capability: key-value, backend: redb{home} }}
+  tables: {{ capability: sql, backend: sqlite{home} }}
+  objects: {{ capability: blob-store, backend: fs{home} }}
 routes:
   - {{ actor: values, path: /values, stripPrefix: true }}
   - {{ actor: tables, path: /tables, stripPrefix: true }}
@@ -56,25 +61,27 @@ routes:
     ))
 }
 
-async fn ok(host: &Weft, method: &str, path: &str, body: String) -> String {
+pub(super) async fn ok(host: &Weft, method: &str, path: &str, body: String) -> String {
     let reply = host.send(method, path, body).await;
     assert_eq!(reply.status, 200, "{method} {path}: {}", reply.text());
     reply.text().to_owned()
 }
 
 /// Deploys [`app`], and creates its table and its container.
-async fn deploy(lattice: &Lattice, home: &str) {
+pub(super) async fn deploy(lattice: &Lattice, home: &str) {
     lattice.deploy(&app(home)).await;
-    let (host, table) = (
-        &lattice.hosts[0],
-        json!({ "sql": "CREATE TABLE t (n INTEGER PRIMARY KEY)" }),
-    );
+    prepare(&lattice.hosts[0]).await;
+}
+
+/// Creates the table and the container of [`app`].
+pub(super) async fn prepare(host: &Weft) {
+    let table = json!({ "sql": "CREATE TABLE t (n INTEGER PRIMARY KEY)" });
     ok(host, "POST", "/tables/execute", table.to_string()).await;
     ok(host, "POST", "/objects/container?container=c", String::new()).await;
 }
 
 /// Writes the number `n` to each store.
-async fn write(host: &Weft, n: u64) {
+pub(super) async fn write(host: &Weft, n: u64) {
     let row = json!({ "sql": "INSERT INTO t VALUES ($1)", "params": [n] });
     ok(host, "PUT", &format!("/values/b/{n}"), n.to_string()).await;
     ok(host, "POST", "/tables/execute", row.to_string()).await;
@@ -88,7 +95,7 @@ async fn write(host: &Weft, n: u64) {
 }
 
 /// Returns how many of the stores contain the number `n`.
-async fn count(host: &Weft, n: u64) -> usize {
+pub(super) async fn count(host: &Weft, n: u64) -> usize {
     let row = json!({ "sql": "SELECT n FROM t WHERE n = $1", "params": [n] });
     let rows = host.send("POST", "/tables/query", row.to_string()).await;
     let found = [

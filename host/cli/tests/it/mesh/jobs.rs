@@ -8,7 +8,7 @@ use futures::future::join_all;
 use weft_servers::{Postgres, eventually};
 
 use super::Lattice;
-use crate::apps::jobs::{column, create_tables, postgres, until_counts};
+use crate::apps::jobs::{column, create_tables, enqueue, postgres, ran, until_counts};
 use crate::apps::link_options::Work;
 use crate::support::Weft;
 
@@ -176,4 +176,22 @@ async fn ten_thousand_jobs_on_sqlite_survive_killed_hosts() {
 async fn ten_thousand_jobs_on_postgres_survive_killed_hosts() {
     let server = Postgres::start();
     every_committed_job_runs_and_no_other(&postgres(&server.url()), 10_000, 8, 0).await;
+}
+
+#[tokio::test]
+async fn drain_waits_for_the_jobs_that_run_on_the_host() {
+    let (lattice, server) = (Lattice::of(2).await, Postgres::start());
+    let db = postgres(&server.url());
+    let work = Work {
+        db: &db,
+        ..Work::with("queue: db")
+    };
+    lattice.deploy(&work.file()).await;
+    lattice.place("back", "h2").await;
+    let host = &lattice.hosts[0];
+    create_tables(host).await;
+    enqueue(host, "name=slow&how=slow-5000").await;
+    lattice.hosts[1].wait_until_live(1).await;
+    host.cli(&["drain", "h2"]).await;
+    assert_eq!(ran(host).await, ["slow 1"]);
 }

@@ -116,11 +116,13 @@ async fn store_batch(jobs: &Jobs<'_>, batch: &[Outcome]) -> Result<(), SqlError>
             .finish(&Vec::from_iter(batch.iter().map(|outcome| &*outcome.job)))
             .await;
     };
-    if *rejections == 0 {
-        return jobs.release(job, failed.release, &failed.reason).await;
-    }
-    // The database's encoding may lack a character of the reason.
-    jobs.release(job, failed.release, &ascii(&failed.reason)).await
+    let reason = match rejections {
+        0 => failed.reason.clone(),
+        // The database's encoding may lack a character of the reason.
+        1 => ascii(&failed.reason),
+        _ => "unknown: the database refused to store the reason".to_owned(),
+    };
+    jobs.release(job, failed.release, &reason).await
 }
 
 impl Outcome {

@@ -1,21 +1,21 @@
-//! A Postgres server for the parts that need one.
+//! A Postgres server for the benchmarks and failure tests that need one.
 
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::Context as _;
 
-use super::Subjects;
-
 /// A running server, which stops on drop.
-pub(super) struct Postgres {
+pub(crate) struct Postgres {
     program: Child,
-    pub(super) url: String,
+    pub(crate) url: String,
 }
 
 impl Postgres {
-    pub(super) fn start(subjects: &Subjects) -> anyhow::Result<Self> {
-        let mut program = Command::new(subjects.weft.with_file_name("postgres-server"))
+    /// Starts the program `postgres-server`, which is beside the program `weft`.
+    pub(crate) fn start(weft: &Path) -> anyhow::Result<Self> {
+        let mut program = Command::new(weft.with_file_name("postgres-server"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -26,7 +26,7 @@ impl Postgres {
     }
 
     /// The process whose descendants are the server.
-    pub(super) fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.program.id()
     }
 }

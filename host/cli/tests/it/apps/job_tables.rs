@@ -1,0 +1,207 @@
+//! The table of jobs belongs to Weft, whatever the app and other users do in the database.
+
+use std::time::Duration;
+
+use weft_capabilities::{Sql, SqlValue};
+use weft_postgres::{PostgresOptions, PostgresSql};
+use weft_servers::{Postgres, eventually, when};
+
+use super::again;
+use super::jobs::{column, enqueue, postgres, ran, start, until_counts};
+use super::link_options::Work;
+use crate::support::{Weft, assert_has};
+
+/// A Postgres server with a connection of its superuser.
+pub(super) struct Database {
+    pub server: Postgres,
+    admin: PostgresSql,
+}
+
+impl Database {
+    pub(super) fn start() -> Self {
+        let server = Postgres::start();
+        let admin = PostgresSql::open(&PostgresOptions::new(server.url())).unwrap();
+        Self { server, admin }
+    }
+
+    pub(super) async fn run(&self, statements: &[&str]) {
+        for statement in statements {
+            let done = self.admin.execute(statement, Vec::new(), None).await;
+            done.unwrap_or_else(|error| panic!("{statement}: {error}"));
+        }
+    }
+
+    /// The first value of a query's result, which must be text.
+    async fn text(&self, query: &str) -> String {
+        let mut rows = self.admin.query(query, Vec::new(), None).await.unwrap().rows;
+        match rows.remove(0).remove(0) {
+            SqlValue::Text(text) => text,
+            other => panic!("{query}: {other:?}"),
+        }
+    }
+
+    /// The backend for the superuser.
+    pub(super) fn backend(&self) -> String {
+        postgres(&self.server.url())
+    }
+
+    /// Creates a user who may only create tables, and returns its backend.
+    async fn user(&self, name: &str) -> String {
+        self.run(&[
+            &format!("CREATE ROLE {name} LOGIN PASSWORD 'word'"),
+            &format!("GRANT USAGE, CREATE ON SCHEMA public TO {name}"),
+        ])
+        .await;
+        let port = self.server.port();
+        postgres(&format!("postgres://{name}:word@127.0.0.1:{port}/weft"))
+    }
+}
+
+fn on(db: &str) -> Work<'_> {
+    Work {
+        db,
+        ..Work::with("queue: db")
+    }
+}
+
+#[tokio::test]
+async fn job_is_stored_under_any_role_and_search_path_of_its_transaction() {
+    let database = Database::start();
+    let host = start(on(&database.backend())).await;
+    // The guest inserts a row before it calls the job, so a trigger can change the settings of its transaction.
+    database
+        .run(&[
+            "CREATE SCHEMA tenant",
+            "CREATE TABLE tenant.weft_jobs (decoy TEXT)",
+            "CREATE ROLE visitor",
+            "CREATE FUNCTION enter() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+             EXECUTE 'SET LOCAL ' || replace(NEW.name, ':', ' = '); RETURN NEW; END $$",
+            "CREATE TRIGGER enter AFTER INSERT ON committed FOR EACH ROW EXECUTE FUNCTION enter()",
+            // The app's settings are back in place when its transaction continues.
+            "CREATE FUNCTION public.leave() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+             ASSERT current_setting(split_part(NEW.name, ':', 1)) = split_part(NEW.name, ':', 2); RETURN NEW; END $$",
+            "CREATE CONSTRAINT TRIGGER leave AFTER INSERT ON committed INITIALLY DEFERRED \
+             FOR EACH ROW EXECUTE FUNCTION public.leave()",
+        ])
+        .await;
+    for setting in ["role:visitor", "search_path:tenant"] {
+        enqueue(&host, &format!("name={setting}&end=commit")).await;
+    }
+    until_counts(&host, [0; 4]).await;
+    assert_eq!(ran(&host).await, ["role:visitor 1", "search_path:tenant 1"]);
+}
+
+#[tokio::test]
+async fn jobs_are_hidden_from_other_users_despite_default_privileges() {
+    let database = Database::start();
+    let (first, second) = (database.user("first").await, database.user("second").await);
+    database
+        .run(&[
+            "CREATE ROLE visitor",
+            "ALTER DEFAULT PRIVILEGES FOR ROLE first, second GRANT ALL ON TABLES TO visitor, PUBLIC",
+        ])
+        .await;
+    let hosts = [first, second].map(|db| Weft::app(&on(&db).file(), &[]));
+    for host in &hosts {
+        enqueue(host, "how=nothing&key=same&delay=3600000").await;
+        enqueue(host, "how=nothing").await;
+    }
+    for host in &hosts {
+        until_counts(host, [0, 1, 0, 0]).await;
+    }
+    let readers = "SELECT string_agg(DISTINCT pg_get_userbyid(relowner) || ':' || rolname, ' ') \
+        FROM pg_class, pg_roles WHERE relname LIKE 'weft_jobs%' AND relkind = 'r' \
+        AND rolname IN ('first', 'second', 'visitor') AND has_table_privilege(rolname, pg_class.oid, 'SELECT')";
+    assert_eq!(database.text(readers).await, "first:first second:second");
+}
+
+#[tokio::test]
+async fn table_without_its_unique_index_is_repaired_and_keeps_the_duplicates_as_dead_jobs() {
+    let database = Database::start();
+    for db in ["sqlite", &database.backend()] {
+        let host = start(on(db)).await;
+        for name in ["first", "second"] {
+            enqueue(&host, &format!("name={name}&key={name}&delay=3600000")).await;
+            // The repair keeps the older job, and a job's time is in milliseconds.
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        for damage in [
+            "DROP INDEX weft_jobs_key",
+            "UPDATE weft_jobs SET job_key = 'same'",
+        ] {
+            host.cli(&["sql", "work", damage]).await;
+        }
+        let host = again(host.stop());
+        let listed = until_counts(&host, [0, 1, 0, 1]).await;
+        assert_has(&listed.to_string(), "duplicate");
+        enqueue(&host, "name=third&key=same").await;
+        host.cli(&["jobs", "retry", "back", "--state", "scheduled"]).await;
+        until_counts(&host, [0, 0, 0, 1]).await;
+        assert_eq!(ran(&host).await, ["first 1"], "{db}");
+    }
+}
+
+#[tokio::test]
+async fn copy_creates_the_table_with_its_indexes_before_it_switches() {
+    let (database, host) = (Database::start(), start(on("sqlite")).await);
+    enqueue(&host, "name=copied&key=k&delay=3600000").await;
+    let (backend, is_over) = (database.backend(), std::cell::Cell::new(false));
+    let copying = async {
+        host.cli(&["deploy", &on(&backend).file().arg(), "--copy"]).await;
+        is_over.set(true);
+    };
+    let repeating = async {
+        while !is_over.get() {
+            host.get("/enqueue?name=repeated&key=k&delay=3600000").await;
+        }
+    };
+    tokio::join!(copying, repeating);
+    let indexes =
+        "SELECT string_agg(indexname, ' ' ORDER BY indexname) FROM pg_indexes WHERE tablename = 'weft_jobs'";
+    assert_eq!(
+        database.text(indexes).await,
+        "weft_jobs_due weft_jobs_ended weft_jobs_key weft_jobs_pkey"
+    );
+    until_counts(&host, [0, 1, 0, 0]).await;
+}
+
+#[tokio::test]
+async fn first_schema_migration_runs_in_a_database_that_has_only_jobs() {
+    let database = Database::start();
+    for db in ["sqlite", &database.backend()] {
+        let host = Weft::app(&on(db).file(), &[]);
+        enqueue(&host, "how=nothing&delay=3600000").await;
+        let next = on(&format!("{db}, migrations: migrations")).file();
+        let folder = next.path().with_file_name("migrations/0001_orders");
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("migration.sql"), "CREATE TABLE orders (id INTEGER);").unwrap();
+        host.cli(&["deploy", &next.arg()]).await;
+        assert_eq!(column(&host, "SELECT count(*) FROM orders").await, ["0"], "{db}");
+    }
+}
+
+#[tokio::test]
+async fn second_lattice_on_a_database_claims_nothing_until_the_first_is_silent() {
+    let database = Database::start();
+    let first = start(on(&database.backend())).await;
+    enqueue(&first, "name=early").await;
+    until_counts(&first, [0; 4]).await;
+    let second = Weft::app(&on(&database.backend()).file(), &[]);
+    second
+        .cli_until(&["get", "conditions"], "this lattice runs none of these jobs")
+        .await;
+
+    first.stop();
+    enqueue(&second, "name=late").await;
+    // A worker that wrongly claims jobs does so as soon as it is woken.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(ran(&second).await, ["early 1"]);
+    database
+        .run(&["UPDATE weft_jobs_owners SET seen_at = seen_at - 300000"])
+        .await;
+    second.cli_until(&["events"], "took over the").await;
+    eventually("the second lattice runs the job", async || {
+        when(ran(&second).await, |ran| *ran == ["early 1", "late 1"])
+    })
+    .await;
+}
