@@ -460,13 +460,13 @@ impl Mesh {
         match controllers.next() {
             _ if self.is_new() => None,
             Some(empty) => Some(format!(
-                "the control store of {} is empty: this host keeps serving from its copy of the control store, and \
+                "the control store of {} is empty: this host runs its actors from its copy of the control store, and \
                  nothing can be changed; run `weft controller restore` to restore the store from the newest copy \
                  on a host",
                 empty.host.name
             )),
             None => Some(
-                "no controller can be reached: this host keeps serving from its copy of the control store, and \
+                "no controller can be reached: this host runs its actors from its copy of the control store, and \
                  nothing can be changed; start the controller again"
                     .to_owned(),
             ),

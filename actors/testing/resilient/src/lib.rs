@@ -3,7 +3,7 @@
 //! - `/call/FUNCTION?how=` calls a function of the linked actor. See [`behave`] for the values of `how`.
 //! - `/enqueue?name=&how=&times=&pad=&delay=&key=&end=` calls `job`. With `end` (`commit`, `rollback`, `drop` or `trap`),
 //!   it does so in a transaction that also inserts the name into the table `committed`. `end=batch` commits without
-//!   that insert.
+//!   that insert. `before=` and `after=` are statements that the transaction runs around the call.
 //! - `/afterwards` responds, waits for two seconds, runs a query and prints the result.
 //! - `/kv/FUNCTION?key=&value=&expected=&ttl=` calls a function of a key-value store.
 
@@ -76,6 +76,11 @@ fn enqueue(target: &Target, how: &str) -> Answer {
     if let Some(transaction) = transaction.as_ref().filter(|_| end.as_deref() != Some("batch")) {
         transaction.execute("INSERT INTO committed VALUES ($1)", &[Value::Text(name.clone())])?;
     }
+    let run = |name: &str| match (&transaction, target.text(name)) {
+        (Some(transaction), Some(statement)) => transaction.execute(&statement, &[]).map(drop),
+        _ => Ok(()),
+    };
+    run("before")?;
     let options = jobs::Options {
         delay_ms: target.text("delay").map(|delay| delay.parse()).transpose()?,
         at_ms: target.text("at").map(|at| at.parse()).transpose()?,
@@ -95,6 +100,7 @@ fn enqueue(target: &Target, how: &str) -> Answer {
             &how,
         );
     }
+    run("after")?;
     match (transaction, end.as_deref()) {
         (Some(transaction), Some("commit" | "batch")) => database::Transaction::commit(transaction)?,
         (Some(transaction), Some("rollback")) => database::Transaction::rollback(transaction)?,

@@ -103,11 +103,14 @@ fn condition(
     let shown = path.display();
     let how_to_read = if path.extension().is_some_and(|extension| extension == "sqlite3") {
         format!("open it with `sqlite3 {shown}`")
+    } else if path.is_dir() {
+        format!("open the files below {shown}/objects, each of which is one object")
     } else {
+        let app = name.app_name();
         format!(
-            "start `weft up --data SCRATCH` with a manifest that has only this provider, run `weft provider restore {name} \
-             --from {shown} --data SCRATCH`, and use `weft {} --data SCRATCH`",
-            if path.is_dir() { "blob" } else { "kv" }
+            "write a manifest of {app} that has only this provider, start `weft up MANIFEST --data SCRATCH --http \
+             127.0.0.1:0`, and run `weft provider restore {name} --from {shown} --data SCRATCH` and `weft kv list {app} \
+             --data SCRATCH`"
         )
     };
     Condition {

@@ -19,7 +19,8 @@ use crate::output::Output;
     after_help = "Examples:\n  weft host --nats nats://10.0.0.1:4222 --name eu-1 --controller --label region=eu --label zone=a\n  weft host --nats nats://10.0.0.1:4222 --name eu-2 --label region=eu --http 0.0.0.0:80\n  weft host --config /etc/weft/host.yaml\n  weft deploy app.yaml --nats nats://10.0.0.1:4222\n\n\
         Controllers are the hosts that replicate the control store, which records everything that is\n\
         deployed. With three controllers, any one can fail. The other hosts keep a copy of the control\n\
-        store, and keep serving while the controllers or NATS are unavailable.\n\n\
+        store, and keep serving while the controllers or NATS are unavailable. After a start or a\n\
+        pause, a host serves its embedded stores only once the controllers have confirmed it as their home.\n\n\
         Every host accepts requests for every route, and forwards them if the actor runs elsewhere. On\n\
         SIGTERM or Ctrl-C, the other hosts stop sending calls to this host, running requests finish, and\n\
         the host exits with code 0."

@@ -68,27 +68,31 @@ fn on(db: &str) -> Work<'_> {
 async fn job_is_stored_under_any_role_and_search_path_of_its_transaction() {
     let database = Database::start();
     let host = start(on(&database.backend())).await;
-    // The guest inserts a row before it calls the job, so a trigger can change the settings of its transaction.
     database
         .run(&[
-            "CREATE SCHEMA tenant",
-            "CREATE TABLE tenant.weft_jobs (decoy TEXT)",
             "CREATE ROLE visitor",
-            "CREATE FUNCTION enter() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-             EXECUTE 'SET LOCAL ' || replace(NEW.name, ':', ' = '); RETURN NEW; END $$",
-            "CREATE TRIGGER enter AFTER INSERT ON committed FOR EACH ROW EXECUTE FUNCTION enter()",
-            // The app's settings are back in place when its transaction continues.
-            "CREATE FUNCTION public.leave() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-             ASSERT current_setting(split_part(NEW.name, ':', 1)) = split_part(NEW.name, ':', 2); RETURN NEW; END $$",
-            "CREATE CONSTRAINT TRIGGER leave AFTER INSERT ON committed INITIALLY DEFERRED \
-             FOR EACH ROW EXECUTE FUNCTION public.leave()",
+            "CREATE SCHEMA tenant AUTHORIZATION visitor",
+            "CREATE TABLE tenant.weft_jobs (decoy TEXT)",
+            "CREATE TABLE tenant.seen (settings TEXT)",
+            "GRANT INSERT ON tenant.seen TO visitor",
         ])
         .await;
-    for setting in ["role:visitor", "search_path:tenant"] {
-        enqueue(&host, &format!("name={setting}&end=commit")).await;
+    // The app's settings must be back in place when its transaction continues.
+    let after = "INSERT INTO tenant.seen SELECT current_user || ' ' || current_setting('search_path')";
+    for (name, before) in [
+        ("role", "SET LOCAL ROLE visitor"),
+        ("path", "SET LOCAL search_path = tenant"),
+        ("function", "SELECT set_config('role', 'visitor', true)"),
+    ] {
+        let query = format!("name={name}&end=commit&before={before}&after={after}");
+        enqueue(&host, &query.replace(' ', "%20")).await;
     }
     until_counts(&host, [0; 4]).await;
-    assert_eq!(ran(&host).await, ["role:visitor 1", "search_path:tenant 1"]);
+    assert_eq!(ran(&host).await, ["function 1", "path 1", "role 1"]);
+    assert_eq!(
+        column(&host, "SELECT DISTINCT settings FROM tenant.seen ORDER BY 1").await,
+        [r#"visitor "$user", public"#, "weft tenant"]
+    );
 }
 
 #[tokio::test]

@@ -145,9 +145,7 @@ async fn backups_of_a_damaged_database_fail_and_leave_the_good_ones() {
     assert_eq!(names(&host, true), good);
     host.cli(&["provider", "restore", "values", "--backup", good.last().unwrap()])
         .await;
-    let counted = host
-        .cli(&["sql", "saved", "SELECT count(text) FROM t"])
-        .await;
+    let counted = host.cli(&["sql", "saved", "SELECT count(text) FROM t"]).await;
     assert_has(&counted, "9000");
 }
 

@@ -176,6 +176,7 @@ async fn home_that_is_cut_off_keeps_serving_and_its_files_can_be_read_as_the_con
             .await;
     }
     assert_eq!(count(&scratch, 1).await, 3);
+    assert_has(&scratch.cli(&["kv", "list", "default/kept"]).await, "1");
 }
 
 #[tokio::test]
