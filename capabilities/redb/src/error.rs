@@ -18,19 +18,13 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// The file is not a key-value store.
-    #[error(
-        "{path} is not a key-value database file: set another path, or rename the file so that Weft creates an \
-        empty store"
-    )]
+    #[error("{path} is not a key-value database file: restore a backup with `weft provider restore`")]
     Foreign {
         /// The file.
         path: PathBuf,
     },
     /// The file is damaged.
-    #[error(
-        "{path} is damaged ({message}): restore the file from a backup, or rename the file so that Weft creates an \
-        empty store"
-    )]
+    #[error("{path} is damaged ({message}): restore a backup with `weft provider restore`")]
     Damaged {
         /// The file.
         path: PathBuf,

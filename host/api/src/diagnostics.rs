@@ -56,8 +56,9 @@ pub struct HostFacts {
     #[serde(default)]
     pub scheduled_runs: Vec<String>,
     /// The actors whose jobs the host is running. If the host stopped, those jobs would start again elsewhere.
+    /// Null if this host, or the host that has asked it, runs Weft 0.3 or older.
     #[serde(default)]
-    pub running_jobs: Vec<String>,
+    pub running_jobs: Option<Vec<String>>,
     /// The state of the host's NATS servers, if the host is in a lattice.
     pub nats: Option<NatsFacts>,
 }

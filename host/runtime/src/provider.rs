@@ -14,6 +14,7 @@ pub mod health;
 pub mod identity;
 pub mod key_value;
 pub mod reach;
+pub mod room;
 pub mod sql;
 pub mod usage;
 
@@ -632,13 +633,23 @@ fn open(record: &ProviderRecord, folder: &Path) -> Result<Backend, Box<dyn std::
 /// The file or folder with the data of a provider whose backend stores it on this host, below `folder`. `None` for other
 /// backends, and for data in memory.
 pub fn data_path(record: &ProviderRecord, folder: &Path) -> Option<PathBuf> {
-    let extension = match (record.capability, record.backend.as_str()) {
+    stored_path(&record.name, record.capability, &record.backend, folder)
+}
+
+/// Like [`data_path`], for a provider that has no record yet.
+pub fn stored_path(
+    name: &ProviderName,
+    capability: Capability,
+    backend: &str,
+    folder: &Path,
+) -> Option<PathBuf> {
+    let extension = match (capability, backend) {
         (Capability::KeyValue, "redb") => "redb",
         (Capability::Sql, "sqlite") => "sqlite3",
         (Capability::BlobStore, "fs") => "blobs",
         _ => return None,
     };
-    Some(path_of(record, folder, extension))
+    Some(path_of(name, folder, extension))
 }
 
 /// Whether a store exists at `path`. An empty file is not a store, but the start of a copy or the result of a failed
@@ -655,15 +666,14 @@ pub fn has_data(path: &Path) -> bool {
 }
 
 /// `providers/NAMESPACE/APP/NAME.EXTENSION`. Names are labels, so they stay within the folder.
-fn path_of(record: &ProviderRecord, folder: &Path, extension: &str) -> PathBuf {
-    let name = &record.name;
+fn path_of(name: &ProviderName, folder: &Path, extension: &str) -> PathBuf {
     let folder = folder.join(name.namespace()).join(name.app());
     folder.join(format!("{}.{extension}", name.name()))
 }
 
 /// Like [`path_of`], but also creates the parent folder.
 fn file(record: &ProviderRecord, folder: &Path, extension: &str) -> std::io::Result<PathBuf> {
-    let path = path_of(record, folder, extension);
+    let path = path_of(&record.name, folder, extension);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;
     }

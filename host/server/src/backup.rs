@@ -37,7 +37,7 @@ use weft_compose::store::StoreIdentity;
 use weft_compose::{Capability, HostName, LinkTarget, ProviderName};
 use weft_observability::step;
 use weft_observability::trace::step::traced;
-use weft_runtime::provider::{Backend, data_path, files, has_data, identity};
+use weft_runtime::provider::{Backend, data_path, files, has_data, identity, room};
 
 use self::archive::Header;
 use self::names::BackupName;
@@ -213,7 +213,7 @@ impl Backups {
                 StoreFile {
                     is_current: record
                         .is_some_and(|record| record.backend == backend && this.is_home(record)),
-                    has_room_for_copy: staging::check_room(&path, staging::copy_len(&path)).is_ok(),
+                    has_room_for_copy: room::folder_for_move(&path).is_ok(),
                     provider: name.to_string(),
                     backend: backend.to_owned(),
                 }
@@ -225,8 +225,12 @@ impl Backups {
         }
     }
 
-    /// Makes a consistent copy of a provider's store, as [`STAGED`] in the returned folder.
-    async fn copy(&self, job: &Arc<Job>) -> io::Result<(Arc<ProviderRecord>, TempDir)> {
+    /// Makes a consistent copy of a provider's store, as [`STAGED`] in the folder that `stage` creates for the store's path.
+    async fn copy(
+        &self,
+        job: &Arc<Job>,
+        stage: fn(&Path) -> io::Result<TempDir>,
+    ) -> io::Result<(Arc<ProviderRecord>, TempDir)> {
         let name = &job.provider;
         let _copying = self.0.locks.get(name).read_owned().await;
         let (record, path) = self.record(name)?;
@@ -243,9 +247,8 @@ impl Backups {
                 "{name} is not open on this host: see `weft get conditions`"
             )));
         };
-        let len = staging::copy_len(&path);
-        let staging = staging::create(&path, len)?;
-        job.begin(TransferStep::Copying, len);
+        let staging = stage(&path)?;
+        job.begin(TransferStep::Copying, room::copy_len(&path));
         let reporting = job.clone();
         let progress = Arc::new(move |bytes| reporting.report(bytes));
         let copy = staging.path().join(STAGED);
@@ -268,7 +271,8 @@ impl Backups {
     }
 
     async fn copy_and_write(&self, job: &Arc<Job>, at: Timestamp, mut pipe: PipeWriter) -> io::Result<()> {
-        let (record, staging) = self.copy(job).await?;
+        let stage = |path: &Path| staging::create(path, room::copy_len(path));
+        let (record, staging) = self.copy(job, stage).await?;
         let (store, job) = (self.open_identity(&job.provider), job.clone());
         let written = spawn_blocking(move || {
             let data = staging.path().join(STAGED);
@@ -379,14 +383,24 @@ impl Backups {
         backup: &str,
         parts: mpsc::Sender<bytes::Bytes>,
     ) -> io::Result<()> {
+        stored::download(store, name, &self.find(store, name, backup).await?, parts).await
+    }
+
+    /// The scheduled backup that an operator means by `backup`.
+    async fn find(&self, store: &dyn BlobStore, name: &ProviderName, backup: &str) -> io::Result<BackupName> {
         let all = stored::names(store, name).await?;
         let found = names::find(&all, backup, &self.lattice_id()?, self.scheduled_since(name));
-        let missing = || {
+        found.cloned().ok_or_else(|| {
             refused(format!(
                 "{name} has no backup `{backup}`: `weft provider backups {name}` lists its backups"
             ))
-        };
-        stored::download(store, name, found.ok_or_else(missing)?, parts).await
+        })
+    }
+
+    /// The name by which a host of any version finds the scheduled `backup`. Weft 0.3 knows no short names.
+    pub(crate) async fn full_name(&self, record: &ProviderRecord, backup: &str) -> Option<String> {
+        let (store, _) = self.blob_store(record).ok()?;
+        Some(self.find(&*store, &record.name, backup).await.ok()?.to_string())
     }
 
     /// The identity of the store at `path`, if a restore would replace data in it. A store that can't be searched counts as

@@ -24,6 +24,7 @@ mod routes;
 pub(crate) mod schema;
 mod secrets;
 mod static_files;
+mod stores;
 mod tokens;
 
 use std::collections::{BTreeMap, HashMap};
@@ -46,7 +47,7 @@ use weft_compose::migration::{MigrationRecord, Step};
 use weft_compose::record::AppRecord;
 use weft_compose::rollout::Phase;
 use weft_compose::trigger::DeclaredTrigger;
-use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, ProviderName, Trigger};
+use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, Trigger};
 use weft_http::HttpClient;
 use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
 use weft_observability::trace::step::{traced, traced_as};
@@ -325,6 +326,7 @@ impl Deployer {
             // A deploy that would be refused must not change the schema.
             self.planned(&app, &plan).await?;
         }
+        let missing_files = self.missing_files(manifest, &homes, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
             let plan = |current: &CurrentApp, foreign: &deploy::Claims| {
@@ -347,6 +349,7 @@ impl Deployer {
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
         deployed.warnings.extend(stranded_jobs);
+        deployed.warnings.extend(missing_files);
         deployed
             .warnings
             .extend(artifacts::initialization_warnings(manifest, &components));
@@ -355,7 +358,7 @@ impl Deployer {
             .extend(routes::endless_redirects(manifest, &desired));
         deployed
             .warnings
-            .extend(backups_beside_their_data(manifest, &homes, &desired));
+            .extend(stores::backups_beside_their_data(manifest, &homes, &desired));
         deployed
             .warnings
             .extend(manifest.providers.iter().filter_map(|(name, provider)| {
@@ -696,25 +699,6 @@ fn delete(current: &CurrentApp, _: &deploy::Claims) -> Result<Change, DeployErro
             current.name.to_string(),
         ))),
     }
-}
-
-/// Warnings about providers whose backups would be lost together with their data.
-fn backups_beside_their_data(
-    manifest: &Manifest,
-    homes: &BTreeMap<String, HostName>,
-    desired: &Desired,
-) -> Vec<String> {
-    let home = |name: &ProviderName| {
-        homes
-            .get(name.name())
-            .or_else(|| desired.providers.get(name)?.host.as_ref())
-    };
-    let warnings = manifest.providers.values().filter_map(|provider| {
-        let (name, to) = (&provider.name.value, &provider.backup.as_ref()?.value.to);
-        let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);
-        (is_local && home(name) == home(to)).then(|| crate::mesh::homes::backups_beside_their_data(name, to))
-    });
-    warnings.collect()
 }
 
 /// Checks that linked actors and providers of other apps allow this app.

@@ -1,8 +1,8 @@
 //! The id of a lattice, which marks its backups and its queues.
 //!
 //! A name is no identity, because two lattices can have the same. The id is derived from the id of the control store,
-//! which is new after each import, restore or recovery of that store. A copy of a lattice therefore never passes for the
-//! original.
+//! which is new after each import, restore or recovery of that store. A lattice from an archive therefore never passes
+//! for the original. Only a copy of a controller's data folder does.
 
 use std::sync::Arc;
 

@@ -260,7 +260,7 @@ impl Monitoring {
                 .map(|(name, ends)| (name, unix_seconds(ends)))
                 .collect(),
             scheduled_runs: self.deployer.invoker.schedules.running(),
-            running_jobs: self.deployer.invoker.state.load().actors_with_running_jobs(),
+            running_jobs: Some(self.deployer.invoker.state.load().actors_with_running_jobs()),
             nats: self.nats_facts(),
         }
     }

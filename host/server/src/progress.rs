@@ -111,8 +111,14 @@ pub(crate) type NewestBackups = Arc<Mutex<BTreeMap<ProviderName, NewestBackup>>>
 /// The result of looking for the newest backup of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NewestBackup {
-    /// The backup with this name began at this time, in seconds since 1970.
-    Found(String, u64),
+    /// The lattice has a backup of the store.
+    Found {
+        name: String,
+        /// When it began, in seconds since 1970.
+        at: u64,
+        /// A later backup of another lattice, which is either a rehearsal or an earlier successor of this lattice.
+        later: Option<String>,
+    },
     /// The blob store has no backup of the store.
     Nothing,
     /// The blob store can't be listed.

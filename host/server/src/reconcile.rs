@@ -556,8 +556,12 @@ impl Reconciler {
                     {
                         self.set_copied(path, false);
                     }
-                    let open = (record.clone(), Arc::new(provider));
-                    if let Some(before) = self.providers.insert(name.clone(), open) {
+                    let provider = Arc::new(provider);
+                    if let Some(before) = self
+                        .providers
+                        .insert(name.clone(), (record.clone(), provider.clone()))
+                    {
+                        handling::hand_over_jobs(self.state.load_full(), &before.1, &provider).await;
                         // Running invocations end on the previous one, which is then closed.
                         tracing::info!(provider = %name, revision = record.revision, "the provider was reopened");
                         self.retire(before);

@@ -19,6 +19,7 @@ use weft_compose::store::StoreIdentity;
 
 use super::confirmation::Confirmation;
 use crate::clock::seconds_now;
+use crate::files::write_whole;
 
 /// How long an operation waits for the home to be confirmed. With a reachable leader, that takes milliseconds.
 const CONFIRM_WAIT: Duration = Duration::from_secs(3);
@@ -128,10 +129,13 @@ impl OpenFile {
         if self.is_deleted.load(Relaxed) != is_deleted
             && self.is_deleted.swap(is_deleted, Relaxed) != is_deleted
         {
-            let path = self.path.display();
+            let (path, marker) = (self.path.display(), incomplete_marker(&self.path));
             if is_deleted {
+                // Without the folder for the marker, the store is missing at the next start, which is a condition too.
+                drop(serde_json::to_vec(&self.identity).map(|identity| write_whole(&marker, &identity)));
                 tracing::error!(%path, "the file of an open store was deleted or replaced: the store accepts no writes");
             } else {
+                drop(std::fs::remove_file(marker));
                 tracing::info!(%path, "the file of the store is back in its place");
             }
         }
@@ -165,6 +169,27 @@ impl OpenFile {
         });
         (free < FREE_BYTES_MIN || has_failed).then_some(Trouble::DiskFull)
     }
+}
+
+/// The file that says that the store at `path` was deleted or replaced while it was open. It contains the identity of that
+/// store, so it has no effect on a successor.
+pub fn incomplete_marker(path: &Path) -> PathBuf {
+    path.with_added_extension("incomplete")
+}
+
+/// Whether the closed store at `path`, which has the identity `found`, may lack writes because of such a deletion. A marker
+/// that a restore or a move has outdated is removed.
+pub fn may_be_incomplete(path: &Path, found: Option<StoreIdentity>) -> bool {
+    let marker = incomplete_marker(path);
+    let Ok(content) = std::fs::read(&marker) else {
+        return false;
+    };
+    let deleted = serde_json::from_slice::<StoreIdentity>(&content).ok();
+    let is_outdated = found.is_some_and(|found| deleted.is_none_or(|deleted| found.epoch > deleted.epoch));
+    if is_outdated {
+        drop(std::fs::remove_file(marker));
+    }
+    !is_outdated
 }
 
 fn inode(path: &Path) -> io::Result<(u64, u64)> {

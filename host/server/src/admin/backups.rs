@@ -194,6 +194,11 @@ pub(super) async fn restore(
     }
     if let Some(host) = host.filter(|host| host.as_str() != admin.status.host_id) {
         request.provider = name.to_string();
+        if let Some(backup) = &request.backup {
+            // If there is no such backup, the other host says so.
+            let full_name = admin.services.backups.full_name(&record, backup).await;
+            request.backup = full_name.or(request.backup);
+        }
         return forward(&admin, &sender, &host, post("/v1/restores", headers, &request)?).await;
     }
     report(&admin, &sender, &record, "a restore").await?;

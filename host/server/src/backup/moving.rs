@@ -37,7 +37,7 @@ impl Backups {
         self.0.transfers.start(name, TransferStep::Copying, |job| {
             let mut pipe = job.offer();
             async move {
-                let (_, staging) = this.copy(&job).await?;
+                let (_, staging) = this.copy(&job, staging::create_for_move).await?;
                 job.set_step(TransferStep::Sending);
                 spawn_blocking(move || blocks::send(&staging.path().join(STAGED), &known, &mut pipe)).await?
             }

@@ -81,7 +81,14 @@ impl Backups {
         let mut ids = self.0.lattice.earlier_ids();
         ids.push(own.clone());
         Some(names::newest(&all, &ids).map_or(NewestBackup::Nothing, |newest| {
-            NewestBackup::Found(newest.shown(&own), newest.at.as_second().unsigned_abs())
+            NewestBackup::Found {
+                name: newest.shown(&own),
+                at: newest.at.as_second().unsigned_abs(),
+                later: all
+                    .last()
+                    .filter(|last| last.at > newest.at)
+                    .map(ToString::to_string),
+            }
         }))
     }
 }

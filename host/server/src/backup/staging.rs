@@ -4,18 +4,16 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use walkdir::WalkDir;
 use weft_compose::ProviderName;
-
-use super::refused;
+use weft_runtime::provider::room;
 
 /// No provider's name begins with a dot.
 const PREFIX: &str = ".staging-";
-/// Bytes that a copy must leave free, so that the stores on the same disk can still be written.
-const RESERVE: u64 = 32 << 20;
 
 /// The entries of all folders `NAMESPACE/APP` below `folder`.
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> {
@@ -51,38 +49,22 @@ pub(super) fn delete_leftovers(folder: &Path) {
     }
 }
 
-/// The most bytes that a copy of the store `path` needs. A folder is mirrored by hard links, which need none.
-pub(super) fn copy_len(path: &Path) -> u64 {
-    let files = [path.to_owned(), path.with_extension("sqlite3-wal")];
-    let files = files.iter().filter_map(|path| path.metadata().ok());
-    files.filter(fs::Metadata::is_file).map(|file| file.len()).sum()
-}
-
-/// Checks that the disk of the existing `path` has room for `len` more bytes.
-pub(super) fn check_room(path: &Path, len: u64) -> io::Result<()> {
-    let disk = rustix::fs::statvfs(path)?;
-    let (available, needed) = (
-        disk.f_bavail.saturating_mul(disk.f_frsize),
-        len.saturating_add(RESERVE),
-    );
-    if available < needed {
-        return Err(refused(format!(
-            "a temporary copy of the store needs {} MiB on the disk of {}, and {} MiB are available: free some space \
-             on that disk",
-            needed.div_ceil(1 << 20),
-            path.display(),
-            available >> 20
-        )));
-    }
-    Ok(())
-}
-
 /// Creates a staging folder for `len` bytes beside the store `path`, which need not exist.
 pub(super) fn create(path: &Path, len: u64) -> io::Result<TempDir> {
     let folder = path.parent().ok_or(io::ErrorKind::NotFound)?;
     fs::create_dir_all(folder)?;
-    check_room(folder, len)?;
+    room::check(folder, len)?;
     tempfile::Builder::new().prefix(PREFIX).tempdir_in(folder)
+}
+
+/// Creates the staging folder for the copy of the store `path` that is sent to its next home.
+pub(super) fn create_for_move(path: &Path) -> io::Result<TempDir> {
+    // The system's temporary folder is shared with other users.
+    let mut builder = tempfile::Builder::new();
+    builder
+        .prefix(PREFIX)
+        .permissions(fs::Permissions::from_mode(0o700));
+    builder.tempdir_in(room::folder_for_move(path)?)
 }
 
 /// Makes everything in a staging folder durable, and the folders above it, which may be new.

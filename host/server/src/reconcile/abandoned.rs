@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use walkdir::WalkDir;
 use weft_compose::capability::is_single_host;
 use weft_compose::{HostName, ProviderName};
-use weft_runtime::provider::has_data;
+use weft_runtime::provider::{has_data, room};
 
 use super::Reconciler;
 use crate::desired::Desired;
@@ -73,13 +73,12 @@ impl Reconciler {
         for (name, home) in homes.into_iter().filter(|(_, home)| *home != mesh.name) {
             let folder = self.provider_folder.join(name.namespace()).join(name.app());
             let paths = EXTENSIONS.map(|extension| folder.join(format!("{}.{extension}", name.name())));
-            for path in paths
-                .into_iter()
-                .filter(|path| has_data(path) && !self.has_open_file(path))
-            {
+            let is_original = |path: &PathBuf| has_data(path) && !path.with_added_extension("copy").exists();
+            for path in paths.into_iter().filter(is_original) {
+                // A move to this host opens the file, and may be refused. That is no write of an actor.
                 if let Some(known) = self.abandoned.get(&path) {
                     found.insert(path, known.clone());
-                } else if !path.with_added_extension("copy").exists() {
+                } else if !self.has_open_file(&path) {
                     let walked = path.clone();
                     let written = tokio::task::spawn_blocking(move || last_write(&walked)).await;
                     let condition = condition(name, &path, (&mesh.name, &home), written.ok().flatten());
@@ -101,8 +100,8 @@ fn condition(
     let written = written.and_then(|written| Timestamp::try_from(written).ok());
     let written = written.map_or_else(|| "at an unknown time".to_owned(), |at| format!("at {at:.0}"));
     let shown = path.display();
-    let how_to_read = if path.extension().is_some_and(|extension| extension == "sqlite3") {
-        format!("open it with `sqlite3 {shown}`")
+    let how_to_read = if room::is_sqlite(path) {
+        format!("open it with `sqlite3 {shown}`, and always keep its `-wal` file beside it")
     } else if path.is_dir() {
         format!("open the files below {shown}/objects, each of which is one object")
     } else {

@@ -134,8 +134,10 @@ impl Reconciler {
         let identity = match &self.checks {
             Some(_) => {
                 let recorded = desired.stores.get(name).map(|known| known.identity);
+                // The empty file that a move replaces has a random id, unless the store has a record.
                 let custody = open
                     .as_ref()
+                    .filter(|_| !is_target || recorded.is_some())
                     .and_then(|(_, provider)| provider.guard.health.custody());
                 let known = recorded
                     .into_iter()

@@ -5,8 +5,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use weft_capabilities::Sql;
+use weft_capabilities::sql::jobs::JobsTable;
+use weft_capabilities::sql::tables::Dialect;
 use weft_compose::{ActorName, ActorRecord, LinkKey, LinkRecord, LinkTarget, ProviderName};
 use weft_runtime::link::breaker::FAILURES_TO_OPEN;
 use weft_runtime::link::fault::Fault;
@@ -20,6 +23,9 @@ use super::rollouts::SideRevision;
 use crate::desired::Desired;
 use crate::ingress::actor_http::ActorRequests;
 use crate::progress::Condition;
+
+/// How long the reconciler waits for a database in [`hand_over_jobs`].
+const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
 
 impl Reconciler {
     /// Completes `state`, whose links lead to `providers`.
@@ -181,6 +187,33 @@ impl Reconciler {
     }
 }
 
+/// Lets a Postgres provider that is reopened with another user keep its jobs. This must happen before the `new` provider is
+/// used, because that would create a second table.
+pub(super) async fn hand_over_jobs(state: Arc<Snapshot>, old: &Provider, new: &Provider) {
+    let (Backend::Sql(from), Backend::Sql(to)) = (&old.backend, &new.backend) else {
+        return;
+    };
+    let is_postgres = |database: &dyn Sql| {
+        database
+            .tables()
+            .is_some_and(|tables| tables.dialect() == Dialect::Postgres)
+    };
+    if is_postgres(&**from)
+        && is_postgres(&**to)
+        && state.queues.keys().any(|queue| queue.provider == new.name)
+    {
+        let app = new.name.app_name();
+        let handed =
+            tokio::time::timeout(HAND_OVER_WAIT, JobsTable::hand_over(&**from, &**to, app.as_str())).await;
+        if !matches!(handed, Ok(Ok(()))) {
+            tracing::info!(
+                provider = new.name.as_str(),
+                "failed to check that the provider's new settings can use its table of jobs"
+            );
+        }
+    }
+}
+
 fn links_of(revision: &SideRevision) -> impl Iterator<Item = &LinkRecord> {
     revision.actors.values().flat_map(|actor| &actor.links)
 }
@@ -283,8 +316,8 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         if let Some((owner, since)) = queue.other_owner.lock().clone() {
             let reason = format!(
                 "this lattice runs none of these jobs, because the workers of {owner} use the same database and run them: give \
-                 each lattice a database of its own; if the other lattice has stopped, this one takes the queue over five \
-                 minutes later"
+                 each lattice a database of its own; if the other lattice has stopped, or was this lattice before a recovery, \
+                 this one takes the queue over after five minutes"
             );
             found.push(condition(app.clone(), queue.name.to_string(), reason, since));
         }

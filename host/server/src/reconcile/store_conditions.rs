@@ -1,11 +1,13 @@
 //! Words the conditions of embedded stores, each with the remedy that works in its situation.
 
+use std::path::Path;
 use std::time::Duration;
 
 use weft_compose::record::ProviderRecord;
 use weft_compose::units::age_text;
 use weft_compose::{HostName, ProviderName};
 use weft_runtime::provider::custody::{Custody, Trouble};
+use weft_runtime::provider::room;
 
 use crate::mesh::{Confirmer, Mesh, seconds_now};
 use crate::progress::{NewestBackup, NewestBackups};
@@ -25,11 +27,24 @@ pub(super) fn newest_backup(
         "`weft provider backups {name}` lists them, and `weft provider restore {name} --backup NAME{to}` restores one"
     );
     match newest.lock().get(name) {
-        Some(NewestBackup::Found(backup, at)) => format!(
-            ". Its newest backup is {backup}, which is {} old: `weft provider restore {name} --backup {backup}{to}` restores \
-             it, without the later writes",
-            age_text(Duration::from_secs(seconds_now().saturating_sub(*at)))
-        ),
+        Some(NewestBackup::Found {
+            name: backup,
+            at,
+            later,
+        }) => {
+            let age = age_text(Duration::from_secs(seconds_now().saturating_sub(*at)));
+            let later = later.as_ref().map(|later| {
+                format!(
+                    ". Another lattice has written the later backup {later}: restore that one instead if that lattice has \
+                     served in place of this one, but not if it was a rehearsal"
+                )
+            });
+            format!(
+                ". Its newest backup is {backup}, which is {age} old: `weft provider restore {name} --backup {backup}{to}` \
+                 restores it, without the later writes{}",
+                later.unwrap_or_default()
+            )
+        }
         Some(NewestBackup::Nothing) => format!(". It has no scheduled backup in {} yet", policy.to),
         Some(NewestBackup::Unknown) => {
             format!(
@@ -48,6 +63,12 @@ pub(super) fn lost_home(name: &ProviderName, home: &HostName) -> String {
          restore a backup on another host with `weft provider restore {name} --from FILE --to HOST`, or continue without the \
          data by running `weft provider move {name} --to HOST --no-copy`"
     )
+}
+
+/// Whether the store at `path` can move whatever it contains. SQLite moves as rows if there is no room for a copy of its
+/// file, and that fails for some schemas.
+fn is_movable(path: &Path) -> bool {
+    !room::is_sqlite(path) || room::folder_for_move(path).is_ok()
 }
 
 /// The reason of the condition of an open store.
@@ -73,7 +94,8 @@ pub(super) fn trouble(
              renamed, rename it back; otherwise restore a backup with `weft provider restore {name} --from FILE`"
         ),
         (Trouble::DiskFull, Some((path, _)), _) => {
-            let can_move = lattice.is_some_and(|(mesh, _)| mesh.controllers().can_spare_this_host());
+            let can_move = lattice.is_some_and(|(mesh, _)| mesh.controllers().can_spare_this_host())
+                && custody.file().is_some_and(|file| is_movable(&file.path));
             let or_move = format!(", or move the store with `weft provider move {name} --to HOST`");
             format!(
                 "the disk of {path}{place} is full, so writes that need space fail: free some space on that disk or enlarge \

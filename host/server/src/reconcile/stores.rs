@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | is missing | says that it exists | withheld |
 //! | has another id or a lower epoch | binds this host | withheld |
+//! | was deleted or replaced while it was last open | binds this host | withheld |
 //! | continues the record | binds this host | served |
 //! | has no identity | any | gets the next identity, and is served |
 //! | any | does not bind this host | gets the next identity, and is served |
@@ -20,7 +21,7 @@ use weft_compose::capability::is_single_host;
 use weft_compose::record::ProviderRecord;
 use weft_compose::store::StoreIdentity;
 use weft_compose::{Capability, ProviderName};
-use weft_runtime::provider::custody::{Custody, OpenFile};
+use weft_runtime::provider::custody::{Custody, OpenFile, incomplete_marker, may_be_incomplete};
 use weft_runtime::provider::{Provider, ProviderError, data_path, has_data, identity};
 
 use super::{Reconciler, is_same_store, migrations};
@@ -40,6 +41,8 @@ pub(crate) struct StoreChecks {
 enum Refusal {
     /// It has this identity, which does not continue the record.
     Outdated(StoreIdentity),
+    /// It was deleted or replaced while it was last open.
+    Incomplete,
     /// It could not be opened.
     Failed(ProviderError),
 }
@@ -166,13 +169,24 @@ impl Reconciler {
         match spawn_blocking(open).await? {
             Ok(provider) => Ok(Ok(provider)),
             Err(Refusal::Failed(error)) => Ok(Err(error)),
+            Err(Refusal::Incomplete) => {
+                self.withheld.lost.insert(name.clone());
+                refused(format!(
+                    "{} may lack acknowledged writes, because it was deleted or replaced while it was last open: put the \
+                     right file back if you have it, or restore a backup with `weft provider restore {name} --from FILE`; \
+                     to serve the file that is there, delete {}",
+                    shown.display(),
+                    incomplete_marker(&shown).display()
+                ))
+            }
             Err(Refusal::Outdated(found)) => {
                 self.withheld.lost.insert(name.clone());
                 let expected = binding.map(|binding| binding.to_string()).unwrap_or_default();
                 refused(format!(
-                    "{} is not the provider's current data, because it is {found}, and the records expect {expected}; the \
-                     disk may come from an older snapshot: put the current file back, or restore a backup with `weft \
-                     provider restore {name} --from FILE`; to serve this file without the later writes, {}",
+                    "{} is not the provider's current data, because it is {found}, and the records expect {expected}. If the \
+                     disk comes from an older snapshot, put the current file back, or restore a backup with `weft \
+                     provider restore {name} --from FILE`. To serve this file as it is, which is also right after a restore \
+                     by Weft 0.3, {}",
                     shown.display(),
                     self.how_to_accept(name)
                 ))
@@ -247,6 +261,7 @@ fn open_file(
         (Ok(Some(found)), Some(binding)) if !found.continues(binding) => {
             return Err(Refusal::Outdated(*found));
         }
+        (Ok(found), Some(_)) if may_be_incomplete(path, *found) => return Err(Refusal::Incomplete),
         (Ok(None), _) => advance_identity(record.capability, path, recorded).map(Some),
         (found, _) => Ok(found.as_ref().ok().copied().flatten()),
     };

@@ -47,7 +47,7 @@ pub struct JobsTable {
     pub dialect: Dialect,
     /// Its name, without a schema.
     pub name: String,
-    /// A table of another database user in which the app has stored jobs before, and which this user cannot read.
+    /// A table of another database user in which the app has stored jobs before.
     pub former: Option<String>,
     /// Its schema on Postgres.
     schema: Option<String>,
@@ -99,7 +99,16 @@ impl JobsTable {
         let Some(table) = Self::find(database, database.dialect(), app).await? else {
             return Ok(false);
         };
-        let any = format!("SELECT 1 FROM {} WHERE app = $1 LIMIT 1", table.qualified());
+        table.contains_job(database, app).await
+    }
+
+    /// Lets the Postgres user of `new` continue with the jobs that `app` has stored with the user of `old`.
+    pub async fn hand_over(old: &dyn Sql, new: &dyn Sql, app: &str) -> Result<(), SqlError> {
+        postgres::hand_over(old, new, app).await
+    }
+
+    async fn contains_job(&self, database: &dyn Sql, app: &str) -> Result<bool, SqlError> {
+        let any = format!("SELECT 1 FROM {} WHERE app = $1 LIMIT 1", self.qualified());
         let params = vec![SqlValue::Text(app.to_owned())];
         Ok(!database.query(&any, params, deadline()).await?.rows.is_empty())
     }

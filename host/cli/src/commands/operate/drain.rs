@@ -11,7 +11,7 @@ use http::Method;
 use serde::Serialize;
 use weft_api::{
     Actor, Actors, Applied, Changed, Conditions, ControllerName, Controllers, Cordon, Diagnostics, Host,
-    Hosts, MoveToHost, Placement, Provider, Providers,
+    Hosts, Jobs, MoveToHost, Placement, Provider, Providers,
 };
 use weft_compose::HostName;
 use weft_compose::placement::has_labels;
@@ -157,6 +157,9 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
             drained.reasons.extend(needed_by_controllers(&client, own)?);
         }
         drained.reasons.extend(wait_for_running_work(&client, own)?);
+        if !drain.keep_data {
+            drained.reasons.extend(abandoned_files(&client, own)?);
+        }
     }
     drained.may_stop = drained.reasons.is_empty();
     if output == Output::Json {
@@ -410,6 +413,17 @@ fn stores<'p>(providers: &'p [Provider], drain: &Drain, drained: &mut Drained) -
     stored
 }
 
+/// Returns a reason for each file on the host that may be the only copy of some writes. Only that host reports such a file.
+fn abandoned_files(client: &AdminClient, own: &str) -> Result<Vec<String>, Failure> {
+    let Conditions { conditions, .. } =
+        client.get_with_retries("/v1/conditions?hosts=true&name=abandoned")?;
+    let abandoned = conditions.into_iter().filter(|condition| {
+        condition.subject.starts_with("abandoned file of ") && condition.hosts.iter().any(|host| host == own)
+    });
+    let reasons = abandoned.map(|found| format!("{}; add --keep-data if the host will return", found.reason));
+    Ok(reasons.collect())
+}
+
 /// The hosts on which `store` would be beside its backups, or beside a store whose backups it holds, after `moves`.
 fn homes_of_backups(store: &Provider, providers: &[Provider], moves: &[(String, String)]) -> Vec<String> {
     let backs_up =
@@ -456,6 +470,16 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
     )))
 }
 
+/// The actors of the jobs that have been running on any host since the first call, whose ids `earlier` keeps. Weft 0.3 does
+/// not say which host runs a job, and older versions have no jobs to list.
+fn actors_of_earlier_jobs(client: &AdminClient, earlier: &mut Option<BTreeSet<String>>) -> Vec<String> {
+    let listed = client.get::<Jobs>("/v1/jobs?state=running&limit=1000");
+    let Jobs { jobs, .. } = listed.unwrap_or_default();
+    let earlier = earlier.get_or_insert_with(|| jobs.iter().map(|job| job.id.clone()).collect());
+    let left = jobs.into_iter().filter(|job| earlier.contains(&job.id));
+    Vec::from_iter(BTreeSet::from_iter(left.map(|job| job.actor)))
+}
+
 /// Waits for the scheduled runs and the jobs that would end with the host. Returns a reason if they take too long.
 fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
     let (until, mut reported) = (Instant::now() + START_MAX, String::new());
@@ -468,13 +492,18 @@ fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<Strin
     while is_pending() && Instant::now() < until {
         std::thread::sleep(POLL_INTERVAL);
     }
+    let mut earlier_jobs = None;
     loop {
         let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
         let facts = hosts
             .into_iter()
             .find(|facts| facts.host == own)
             .unwrap_or_default();
-        let work = match (facts.scheduled_runs.as_slice(), facts.running_jobs.as_slice()) {
+        let jobs = match facts.running_jobs {
+            Some(actors) => actors,
+            None => actors_of_earlier_jobs(client, &mut earlier_jobs),
+        };
+        let work = match (facts.scheduled_runs.as_slice(), jobs.as_slice()) {
             ([], []) => return Ok(None),
             ([], actors) => format!("a job of {}", actors.join(", ")),
             (actors, _) => format!("a scheduled run of {}", actors.join(", ")),

@@ -114,9 +114,46 @@ async fn jobs_are_hidden_from_other_users_despite_default_privileges() {
         until_counts(host, [0, 1, 0, 0]).await;
     }
     let readers = "SELECT string_agg(DISTINCT pg_get_userbyid(relowner) || ':' || rolname, ' ') \
-        FROM pg_class, pg_roles WHERE relname LIKE 'weft_jobs%' AND relkind = 'r' \
+        FROM pg_class, pg_roles WHERE relname LIKE 'weft_jobs%' AND relname NOT LIKE '%owners' AND relkind = 'r' \
         AND rolname IN ('first', 'second', 'visitor') AND has_table_privilege(rolname, pg_class.oid, 'SELECT')";
     assert_eq!(database.text(readers).await, "first:first second:second");
+}
+
+#[tokio::test]
+async fn jobs_and_their_keys_survive_a_change_of_the_database_user() {
+    let database = Database::start();
+    let (blue, green) = (database.user("blue").await, database.user("green").await);
+    let host = Weft::app(&on(&blue).file(), &[]);
+    for db in [&green, &blue] {
+        enqueue(&host, "how=nothing&key=same&delay=3600000").await;
+        host.cli(&["deploy", &on(db).file().arg()]).await;
+        until_counts(&host, [0, 1, 0, 0]).await;
+    }
+    let tables = "SELECT string_agg(tablename, ' ' ORDER BY tablename) FROM pg_tables WHERE tablename LIKE 'weft_jobs%'";
+    assert_eq!(database.text(tables).await, "weft_jobs weft_jobs_owners");
+}
+
+#[tokio::test]
+async fn table_of_a_released_version_is_closed_except_to_users_who_may_depend_on_it() {
+    let database = Database::start();
+    let owner = database.user("owner").await;
+    let host = Weft::app(&on(&owner).file(), &[]);
+    enqueue(&host, "how=nothing&delay=3600000").await;
+    let data = host.stop();
+    database
+        .run(&[
+            "CREATE ROLE visitor",
+            "CREATE ROLE other_app LOGIN",
+            "ALTER DEFAULT PRIVILEGES FOR ROLE owner GRANT ALL ON TABLES TO visitor, other_app",
+            "GRANT ALL ON weft_jobs TO visitor, other_app",
+            "COMMENT ON TABLE weft_jobs IS NULL",
+        ])
+        .await;
+    let host = again(data);
+    until_counts(&host, [0, 1, 0, 0]).await;
+    let readers = "SELECT string_agg(rolname, ' ') FROM pg_roles \
+        WHERE rolname IN ('visitor', 'other_app') AND has_table_privilege(rolname, 'weft_jobs', 'SELECT')";
+    assert_eq!(database.text(readers).await, "other_app");
 }
 
 #[tokio::test]
@@ -187,10 +224,12 @@ async fn first_schema_migration_runs_in_a_database_that_has_only_jobs() {
 #[tokio::test]
 async fn second_lattice_on_a_database_claims_nothing_until_the_first_is_silent() {
     let database = Database::start();
-    let first = start(on(&database.backend())).await;
+    let first = start(on(&database.user("first").await)).await;
     enqueue(&first, "name=early").await;
     until_counts(&first, [0; 4]).await;
-    let second = Weft::app(&on(&database.backend()).file(), &[]);
+    let user = database.user("second").await;
+    database.run(&["GRANT ALL ON weft_jobs, ran TO second"]).await;
+    let second = Weft::app(&on(&user).file(), &[]);
     second
         .cli_until(&["get", "conditions"], "this lattice runs none of these jobs")
         .await;

@@ -1,6 +1,6 @@
 //! A worker runs each job once while its host is healthy, and no job holds up the others.
 
-use weft_servers::{Postgres, eventually, when};
+use weft_servers::{Postgres, Proxy, eventually, when};
 
 use super::job_tables::Database;
 use super::jobs::{column, enqueue, postgres, ran, start, until_counts};
@@ -60,6 +60,24 @@ async fn attempt_is_stopped_when_another_attempt_has_its_job() {
         host.wait_until_idle().await;
         until_counts(&host, [0, 0, 1, 0]).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attempt_is_stopped_when_its_lease_expires_while_the_database_is_unreachable() {
+    let server = Postgres::start();
+    let proxy = Proxy::to(server.port()).await;
+    let db = postgres(&server.url_at(proxy.port()));
+    let host = start(Work {
+        db: &db,
+        back: "limits: { timeout: 1h }",
+        ..Work::with("queue: db")
+    })
+    .await;
+    enqueue(&host, "how=hang").await;
+    until_counts(&host, [0, 0, 1, 0]).await;
+    host.wait_until_live(1).await;
+    proxy.cut();
+    host.wait_until_idle().await;
 }
 
 #[tokio::test]

@@ -110,6 +110,10 @@ async fn replaced_home_that_starts_without_a_leader_acknowledges_nothing_and_rep
     // The files have the write that the backup lacks. They stay a condition until a person acts.
     let old_home = Weft::host(&lattice.nats.url(), "h2", &[], old_home.stop());
     let conditions = until_each_has(controller, "may hold acknowledged writes").await;
+    assert_has(
+        &controller.cli_fails(1, &["drain", "h2"]).await,
+        "may hold acknowledged writes",
+    );
     for file in FILES.map(|file| folder_of_stores(&old_home.data).join(file)) {
         assert_has(&conditions, file.to_str().unwrap());
         std::fs::rename(&file, file.with_extension("read")).unwrap();
@@ -290,24 +294,116 @@ async fn file_that_is_deleted_while_open_accepts_no_write_and_can_still_be_saved
 }
 
 #[tokio::test]
-async fn full_disk_is_a_condition_until_there_is_space_again() {
+async fn file_that_was_replaced_while_open_is_still_a_condition_after_a_crash() {
+    let (data, older) = (single_host().await.stop(), tempfile::tempdir().unwrap());
+    let stores = folder_of_stores(&data);
+    copy(&stores, older.path());
+    let host = again(data);
+    write(&host, 2).await;
+    for file in FILES {
+        std::fs::rename(stores.join(file), stores.join(file).with_extension("gone")).unwrap();
+        copy(&older.path().join(file), &stores.join(file));
+    }
+    until_each_has(&host, "was deleted or replaced while it was open").await;
+
+    let host = again(host.kill());
+    until_each_has(&host, "may lack acknowledged writes").await;
+    assert_eq!(acknowledged(&host, 3).await, 0);
+    for file in FILES {
+        std::fs::remove_file(stores.join(file).with_added_extension("incomplete")).unwrap();
+    }
+    until_writable(&host, 3).await;
+}
+
+#[tokio::test]
+async fn deploy_warns_about_a_file_that_went_missing_while_its_app_was_deleted() {
+    let lattice = Lattice::of(2).await;
+    deploy(&lattice, "h2").await;
+    let (host, app) = (&lattice.hosts[0], app("h2"));
+    // A restore waits until the store has its record.
+    Saved::through(host).await.restore(host, &[]).await;
+    host.cli(&["delete", "app", "kept"]).await;
+    lattice.settle().await;
+    std::fs::remove_file(folder_of_stores(&lattice.hosts[1].data).join(FILES[0])).unwrap();
+    let warnings = String::from_utf8(host.try_cli(&["deploy", &app.arg()]).await.stderr).unwrap();
+    assert_has(&warnings, "default/kept/values starts empty");
+    assert_eq!(warnings.matches("starts empty").count(), 1, "{warnings}");
+}
+
+#[tokio::test]
+async fn import_keeps_serving_stores_that_were_restored_before_it() {
+    let (lost, recovered) = (Lattice::of(1).await, Lattice::of(1).await);
+    deploy(&lost, "h1").await;
+    write(&lost.hosts[0], 1).await;
+    Saved::through(&lost.hosts[0])
+        .await
+        .restore(&lost.hosts[0], &[])
+        .await;
+    let saved = Saved::through(&lost.hosts[0]).await;
+    lost.cli(&["controller", "export", &saved.file("archive")]);
+
+    recovered.deploy(&app("h1")).await;
+    let host = &recovered.hosts[0];
+    saved.restore(host, &[]).await;
+    write(host, 2).await;
+    recovered.cli(&["controller", "import", &saved.file("archive"), "--replace"]);
+    recovered.settle().await;
+    assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
+}
+
+/// Starts `weft` with `args` and a small file system for its stores. Returns the host, and the path of a file on that file
+/// system.
+fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {
     let data = super::controllers::fresh();
     let stores = data.path().join("providers");
     std::fs::create_dir(&stores).unwrap();
-    // The host gets a small file system of its own. The test reaches it through the root of the host's process.
     let mut command = Command::new("unshare");
     command
         .args(["--map-root-user", "--mount", "sh", "-c"])
         .arg(r#"mount -t tmpfs -o size=16m tmpfs "$0" && echo $$ >"$0.pid" && exec "$@""#)
         .arg(&stores);
-    let (plain, app) = (crate::support::command(), app(""));
-    command.arg(plain.get_program()).args(["up", &app.arg()]);
+    let plain = crate::support::command();
+    command.arg(plain.get_program()).args(args);
     command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let host = Weft::spawn(command, data);
-    super::backups::prepare(&host).await;
+    // Only the host's process sees the mount.
     let pid = std::fs::read_to_string(stores.with_extension("pid")).unwrap();
-    let filler = format!("/proc/{}/root{}/filler", pid.trim(), stores.display());
-    std::fs::write(&filler, vec![0; 16 << 20]).unwrap_err();
+    (
+        host,
+        format!("/proc/{}/root{}/filler", pid.trim(), stores.display()).into(),
+    )
+}
+
+fn fill(filler: &Path) {
+    std::fs::write(filler, vec![0; 16 << 20]).unwrap_err();
+}
+
+#[tokio::test]
+async fn stores_move_off_a_full_disk_whatever_their_schema() {
+    let mut lattice = Lattice::of(1).await;
+    let (home, filler) = on_small_disk(&["host", "--nats", &lattice.nats.url(), "--name", "h2"]);
+    lattice.hosts.push(home);
+    lattice.wait_for_members(2).await;
+    deploy(&lattice, "h2").await;
+    let host = &lattice.hosts[0];
+    host.cli(&["sql", "kept", "CREATE VIEW v AS SELECT n FROM t"])
+        .await;
+    write(host, 1).await;
+    fill(&filler);
+    until_each_has(host, "or move the store").await;
+    for provider in PROVIDERS {
+        host.cli(&["provider", "move", provider, "--to", "h1"]).await;
+    }
+    write(host, 2).await;
+    assert_eq!(count(host, 1).await, 3);
+}
+
+#[tokio::test]
+async fn full_disk_is_a_condition_until_there_is_space_again() {
+    let app = app("");
+    let (host, filler) = on_small_disk(&["up", &app.arg()]);
+    super::backups::prepare(&host).await;
+    fill(&filler);
 
     let large = "x".repeat(500_000);
     let row = json!({ "sql": "CREATE TABLE large AS SELECT zeroblob(500000)" }).to_string();

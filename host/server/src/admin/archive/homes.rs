@@ -12,6 +12,7 @@ use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::ProviderRecord;
+use weft_compose::store::StoreRecord;
 use weft_compose::{HostName, ProviderName};
 use weft_lattice::control::{Entry, Index};
 
@@ -59,7 +60,7 @@ pub(super) fn adapt(
     }
     let (mut notes, mut providers) = (Vec::new(), Vec::new());
     let mut adapted = BTreeMap::new();
-    for entry in entries {
+    for mut entry in entries {
         match key::parse(&entry.key) {
             // Resuming the migration would overwrite a store that may have been in use since the export.
             Some(Key::Migration(name)) => {
@@ -67,6 +68,16 @@ pub(super) fn adapt(
                     "the data migration of {name} that is recorded in the archive is not resumed"
                 ));
                 continue;
+            }
+            // The archive's record would not accept a store that was restored into this lattice under another id.
+            Some(Key::Store(name)) => {
+                let archived = decode::<StoreRecord>(&entry.key, &entry.value).ok();
+                if let Some((archived, known)) = archived.zip(now.stores.get(&name))
+                    && known.backend == archived.backend
+                    && known.identity.epoch > archived.identity.epoch
+                {
+                    entry.value = encode::<StoreRecord>(known).into();
+                }
             }
             Some(Key::Provider(_)) => providers.extend(decode::<ProviderRecord>(&entry.key, &entry.value)),
             _ => {}

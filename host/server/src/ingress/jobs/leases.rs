@@ -2,7 +2,7 @@
 //!
 //! This runs beside the worker's other statements and on the provider's reserved connection, so that neither a slow
 //! statement nor the jobs themselves can delay it. A lease is lost if the database says that another attempt has the job,
-//! or if the lease has expired and the database does not answer.
+//! or if the lease has expired and the database is unavailable.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{Claimed, LEASE};
 use weft_remote::called_by;
 use weft_runtime::link::queue::QueueLink;
+use weft_runtime::provider::health::HealthState;
 
 /// How often leases are renewed. Several renewals may fail before a lease expires.
 const RENEW_INTERVAL: Duration = Duration::from_secs(LEASE.as_secs() / 5);
@@ -99,8 +100,9 @@ impl Leases {
         Ok(())
     }
 
-    /// Asks who has the jobs whose leases are about to expire. An attempt continues while it still has its job, because
-    /// whatever holds up the renewal, such as SQLite's write lock, usually holds up the claims of other hosts too.
+    /// Asks who has the jobs whose leases are about to expire. An attempt continues while it still has its job, or
+    /// while the question waits at a database that is available. Whatever holds up the renewal, such as SQLite's write lock
+    /// or a full pooler, usually holds up the claims of other hosts too.
     async fn check_expiring(&self) {
         let deadline = Instant::now() + CHECK_INTERVAL;
         let asked = self.select(|lease| lease.until <= deadline + CHECK_INTERVAL);
@@ -113,7 +115,12 @@ impl Leases {
         );
         let check = async { queue.jobs().await?.still_held(&asked, deadline.into_std()).await };
         let held = tokio::time::timeout_at(deadline, called_by(queue.caller.clone(), check)).await;
-        let held = held.ok().and_then(Result::ok).unwrap_or_default();
+        let held = match held {
+            Err(_) | Ok(Err(SqlError::Busy | SqlError::DeadlineExceeded)) if !is_down(&queue) => {
+                asked.clone()
+            }
+            held => held.ok().and_then(Result::ok).unwrap_or_default(),
+        };
         self.update(&asked, &held, deadline);
     }
 
@@ -135,4 +142,8 @@ impl Leases {
             !lease.lost.is_cancelled()
         });
     }
+}
+
+fn is_down(queue: &QueueLink) -> bool {
+    matches!(queue.provider.guard.health.state(), HealthState::Down { .. })
 }

@@ -8,7 +8,7 @@ use crate::sql::jobs::{Row, deadline};
 use crate::sql::tables::{Dialect, quoted};
 use crate::sql::{Sql, SqlError, SqlTransaction, SqlValue};
 
-/// The comment on a table that was created for one user. Other users share it only if they were granted access.
+/// The comment on a table that was created for one user, and so has no default privileges to revoke.
 const PRIVATE: &str = "Private table of Weft.";
 /// Precedes the names of the apps in a comment.
 const APPS: &str = "Jobs of:";
@@ -35,12 +35,23 @@ pub(super) const VALID_INDEXES: &str = "SELECT CAST(c.relname AS TEXT)
 /// The comment on a table, if the user may change the table.
 const OWN_COMMENT: &str = "SELECT coalesce(obj_description(oid, 'pg_class'), '')
     FROM pg_catalog.pg_class WHERE oid = to_regclass($1) AND pg_has_role(relowner, 'USAGE')";
-/// The roles that have access to a table because they get access to every new table of its owner.
-const DEFAULT_GRANTEES: &str = "SELECT DISTINCT
-        CASE WHEN acl.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(acl.grantee)) END
+/// The roles that have access to a table because they get access to every new table of its owner. The second column says
+/// whether another app may depend on that access, because a user who can't create a table of its own stores rows through it.
+const DEFAULT_GRANTEES: &str = "SELECT
+        CASE WHEN acl.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(acl.grantee)) END,
+        bool_or(acl.privilege_type = 'INSERT' AND EXISTS (
+            SELECT FROM pg_catalog.pg_roles login
+            WHERE login.rolcanlogin AND NOT has_schema_privilege(login.oid, c.relnamespace, 'CREATE')
+                AND CASE WHEN acl.grantee = 0 THEN TRUE ELSE pg_has_role(login.oid, acl.grantee, 'USAGE') END))
     FROM pg_catalog.pg_class c, pg_catalog.pg_default_acl d, aclexplode(d.defaclacl) acl
     WHERE c.oid = to_regclass($1) AND d.defaclrole = c.relowner AND d.defaclobjtype = 'r'
-        AND d.defaclnamespace IN (0, c.relnamespace) AND acl.grantee <> c.relowner";
+        AND d.defaclnamespace IN (0, c.relnamespace) AND acl.grantee <> c.relowner
+    GROUP BY 1";
+/// Whether the user and the user `$1` are members of one role, apart from the predefined roles.
+const SHARE_A_ROLE: &str = "SELECT 1 FROM pg_catalog.pg_auth_members mine
+    JOIN pg_catalog.pg_auth_members theirs USING (roleid)
+    WHERE pg_get_userbyid(mine.member) = current_user AND CAST(pg_get_userbyid(theirs.member) AS TEXT) = $1
+        AND NOT starts_with(pg_get_userbyid(roleid), 'pg_')";
 
 /// An existing table.
 struct Found {
@@ -70,9 +81,15 @@ impl Found {
     }
 }
 
+fn apps_in(comment: &str) -> impl Iterator<Item = &str> {
+    comment
+        .split_once(APPS)
+        .map_or("", |(_, apps)| apps)
+        .split_whitespace()
+}
+
 fn names_app(comment: &str, app: &str) -> bool {
-    let apps = comment.split_once(APPS).map_or("", |(_, apps)| apps);
-    apps.split_whitespace().any(|known| known == app)
+    apps_in(comment).any(|known| known == app)
 }
 
 /// The tables that the user can find, and the facts from which the name of a new table is made.
@@ -109,14 +126,27 @@ impl Catalog {
 pub(super) async fn choose(database: &dyn Sql, app: &str) -> Result<(JobsTable, bool), SqlError> {
     let catalog = Catalog::read(database).await?;
     let own_name = format!("{NAME}_{}", catalog.suffix);
-    let used_before = catalog
-        .tables
-        .iter()
-        .filter(|found| names_app(&found.comment, app));
-    let fits = |found: &&Found| {
-        (found.table.name == NAME || found.table.name == own_name)
-            && (found.is_granted || !found.comment.starts_with(PRIVATE))
-    };
+    let mut used_before = Vec::from_iter(
+        catalog
+            .tables
+            .iter()
+            .filter(|found| names_app(&found.comment, app)),
+    );
+    // Weft 0.3 writes no comment, and stores the jobs of every user in the table with the usual name.
+    let unregistered = catalog.tables.iter().filter(|found| {
+        found.table.name == NAME
+            && found.table.is_visible
+            && found.is_usable
+            && !names_app(&found.comment, app)
+    });
+    for found in unregistered {
+        if found.table.contains_job(database, app).await? {
+            used_before.push(found);
+        }
+    }
+    let used_before = used_before.into_iter();
+    let fits =
+        |found: &&Found| found.is_granted && (found.table.name == NAME || found.table.name == own_name);
     let mut candidates = used_before.clone().chain(catalog.tables.iter().filter(fits));
     let existing = candidates.find(|found| found.is_usable);
     let mut table = existing.map_or_else(
@@ -136,19 +166,50 @@ pub(super) async fn choose(database: &dyn Sql, app: &str) -> Result<(JobsTable, 
 
 /// Closes a table that `transaction` has just created to all other roles.
 pub(super) async fn make_private(transaction: &mut dyn SqlTransaction, table: &str) -> Result<(), SqlError> {
-    revoke_default_privileges(transaction, table).await?;
+    revoke_default_privileges(transaction, table, true).await?;
     let comment = format!("COMMENT ON TABLE {table} IS '{PRIVATE}'");
     transaction.execute(&comment, Vec::new()).await.map(drop)
 }
 
+/// Unless the table `is_new`, the privileges on which another app may depend are left in place.
 async fn revoke_default_privileges(
     transaction: &mut dyn SqlTransaction,
     table: &str,
+    is_new: bool,
 ) -> Result<(), SqlError> {
     let params = vec![SqlValue::Text(table.to_owned())];
     for row in transaction.query(DEFAULT_GRANTEES, params).await?.rows {
-        let revoke = format!("REVOKE ALL ON {table} FROM {} CASCADE", Row::of(row).text());
-        transaction.execute(&revoke, Vec::new()).await?;
+        let mut row = Row::of(row);
+        let (grantee, may_be_needed) = (row.text(), row.truth());
+        if is_new || !may_be_needed {
+            let revoke = format!("REVOKE ALL ON {table} FROM {grantee} CASCADE");
+            transaction.execute(&revoke, Vec::new()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Lets the user of `new` use the table in which `app` has stored its jobs through `old`, if that user sees the table and
+/// cannot use it. If other apps have jobs there, the two users must share a role, as those of a password rotation do.
+/// Otherwise the change is taken as the separation of `app` from those apps.
+pub(super) async fn hand_over(old: &dyn Sql, new: &dyn Sql, app: &str) -> Result<(), SqlError> {
+    let (Some(former), (table, true)) = (choose(new, app).await?.0.former, choose(old, app).await?) else {
+        return Ok(());
+    };
+    let comment = old.query(OWN_COMMENT, vec![SqlValue::Text(former.clone())], deadline());
+    let comment = comment.await?.rows.pop().map(|row| Row::of(row).text());
+    let Some(comment) = comment.filter(|_| table.qualified() == former) else {
+        return Ok(());
+    };
+    let user = new.query("SELECT CAST(current_user AS TEXT)", Vec::new(), deadline());
+    let user = Row::of(user.await?.rows.pop().unwrap_or_default()).text();
+    let shared = old.query(SHARE_A_ROLE, vec![SqlValue::Text(user.clone())], deadline());
+    if apps_in(&comment).all(|known| known == app) || !shared.await?.rows.is_empty() {
+        let grant = format!(
+            "GRANT SELECT, INSERT, UPDATE, DELETE ON {former} TO {}",
+            quoted(&user)
+        );
+        old.execute(&grant, Vec::new(), deadline()).await?;
     }
     Ok(())
 }
@@ -172,14 +233,13 @@ pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -
             let others = format!("SELECT 1 FROM {name} WHERE app <> $1 LIMIT 1");
             let others = transaction.query(&others, vec![SqlValue::Text(app.to_owned())]);
             if others.await?.rows.is_empty() {
-                revoke_default_privileges(&mut *transaction, &name).await?;
+                revoke_default_privileges(&mut *transaction, &name, false).await?;
             }
         }
         let heading = if comment.contains(APPS) { "" } else { APPS };
         let text = [comment.as_str(), heading, app].join(" ");
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let text = text.replace('\\', "\\\\").replace('\'', "''");
-        let statement = format!("COMMENT ON TABLE {name} IS E'{text}'");
+        let statement = format!("COMMENT ON TABLE {name} IS {}", literal(&text));
         transaction.execute(&statement, Vec::new()).await?;
         transaction.commit().await
     };
@@ -189,6 +249,10 @@ pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -
         Err(SqlError::Busy | SqlError::DeadlineExceeded | SqlError::Backend { .. }) => Ok(()),
         registered => registered,
     }
+}
+
+fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 /// Finds or creates the table of owners beside `jobs`, and returns its name for statements.
@@ -210,6 +274,18 @@ pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Resu
     let mut transaction = database.begin(deadline()).await?;
     transaction.execute(&definition, Vec::new()).await?;
     make_private(&mut *transaction, &table).await?;
+    // Every user who can run the jobs must see the same owners, even if that user gets access later. No other user sees any.
+    let runs_jobs = format!(
+        "has_table_privilege(to_regclass({}), 'UPDATE')",
+        literal(&jobs.qualified())
+    );
+    for statement in [
+        format!("ALTER TABLE {table} ENABLE ROW LEVEL SECURITY"),
+        format!("CREATE POLICY runs_jobs ON {table} USING ({runs_jobs})"),
+        format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO PUBLIC"),
+    ] {
+        transaction.execute(&statement, Vec::new()).await?;
+    }
     transaction.commit().await?;
     let is_visible = jobs.schema == catalog.schema;
     Ok(if is_visible { quoted(&name) } else { table })
