@@ -9,8 +9,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::known_version;
+use crate::name::{HostName, ProviderName};
 use crate::record::ProviderRecord;
-use crate::{HostName, ProviderName};
 
 /// Which store a file belongs to, and how current it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

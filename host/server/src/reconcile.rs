@@ -561,7 +561,9 @@ impl Reconciler {
                         .providers
                         .insert(name.clone(), (record.clone(), provider.clone()))
                     {
-                        handling::hand_over_jobs(self.state.load_full(), &before.1, &provider).await;
+                        if before.0.backend == "postgres" && record.backend == "postgres" {
+                            handling::hand_over_jobs(self.state.load_full(), &before.1, &provider).await;
+                        }
                         // Running invocations end on the previous one, which is then closed.
                         tracing::info!(provider = %name, revision = record.revision, "the provider was reopened");
                         self.retire(before);

@@ -7,9 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use weft_capabilities::Sql;
 use weft_capabilities::sql::jobs::JobsTable;
-use weft_capabilities::sql::tables::Dialect;
 use weft_compose::{ActorName, ActorRecord, LinkKey, LinkRecord, LinkTarget, ProviderName};
 use weft_runtime::link::breaker::FAILURES_TO_OPEN;
 use weft_runtime::link::fault::Fault;
@@ -193,15 +191,7 @@ pub(super) async fn hand_over_jobs(state: Arc<Snapshot>, old: &Provider, new: &P
     let (Backend::Sql(from), Backend::Sql(to)) = (&old.backend, &new.backend) else {
         return;
     };
-    let is_postgres = |database: &dyn Sql| {
-        database
-            .tables()
-            .is_some_and(|tables| tables.dialect() == Dialect::Postgres)
-    };
-    if is_postgres(&**from)
-        && is_postgres(&**to)
-        && state.queues.keys().any(|queue| queue.provider == new.name)
-    {
+    if state.queues.keys().any(|queue| queue.provider == new.name) {
         let app = new.name.app_name();
         let handed =
             tokio::time::timeout(HAND_OVER_WAIT, JobsTable::hand_over(&**from, &**to, app.as_str())).await;

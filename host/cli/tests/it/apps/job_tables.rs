@@ -114,7 +114,7 @@ async fn jobs_are_hidden_from_other_users_despite_default_privileges() {
         until_counts(host, [0, 1, 0, 0]).await;
     }
     let readers = "SELECT string_agg(DISTINCT pg_get_userbyid(relowner) || ':' || rolname, ' ') \
-        FROM pg_class, pg_roles WHERE relname LIKE 'weft_jobs%' AND relname NOT LIKE '%owners' AND relkind = 'r' \
+        FROM pg_class, pg_roles WHERE relname LIKE 'weft_jobs%' AND relkind = 'r' \
         AND rolname IN ('first', 'second', 'visitor') AND has_table_privilege(rolname, pg_class.oid, 'SELECT')";
     assert_eq!(database.text(readers).await, "first:first second:second");
 }
@@ -227,8 +227,17 @@ async fn second_lattice_on_a_database_claims_nothing_until_the_first_is_silent()
     let first = start(on(&database.user("first").await)).await;
     enqueue(&first, "name=early").await;
     until_counts(&first, [0; 4]).await;
-    let user = database.user("second").await;
-    database.run(&["GRANT ALL ON weft_jobs, ran TO second"]).await;
+    // A released version has left a table that two users share, and no table of owners.
+    let (data, user) = (first.stop(), database.user("second").await);
+    database
+        .run(&[
+            "GRANT ALL ON weft_jobs, ran TO second",
+            "DROP TABLE weft_jobs_owners",
+        ])
+        .await;
+    let first = again(data);
+    enqueue(&first, "how=nothing").await;
+    until_counts(&first, [0; 4]).await;
     let second = Weft::app(&on(&user).file(), &[]);
     second
         .cli_until(&["get", "conditions"], "this lattice runs none of these jobs")

@@ -24,10 +24,12 @@ async fn second_engine_is_made_for_the_first_such_component_and_after_a_restart(
     ask(&weft, "/later", "").await;
     weft.wait_for_log("work after the response").await;
     weft.wait_until_idle().await;
-    assert_has(
-        get(weft.monitor, "/metrics").await.text(),
-        r#"weft_invocation_count_total{weft_outcome="ok",weft_actor="default/app/web"} 5"#,
-    );
+    // An invocation is counted just after its instance is gone.
+    weft_servers::eventually("five invocations are counted", async || {
+        let counted = r#"weft_invocation_count_total{weft_outcome="ok",weft_actor="default/app/web"} 5"#;
+        get(weft.monitor, "/metrics").await.text().contains(counted)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -47,6 +47,11 @@ const DEFAULT_GRANTEES: &str = "SELECT
     WHERE c.oid = to_regclass($1) AND d.defaclrole = c.relowner AND d.defaclobjtype = 'r'
         AND d.defaclnamespace IN (0, c.relnamespace) AND acl.grantee <> c.relowner
     GROUP BY 1";
+/// The roles that may update a table.
+const WRITERS: &str =
+    "SELECT CASE WHEN acl.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(acl.grantee)) END
+    FROM pg_catalog.pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) acl
+    WHERE c.oid = to_regclass($1) AND acl.privilege_type = 'UPDATE'";
 /// Whether the user and the user `$1` are members of one role, apart from the predefined roles.
 const SHARE_A_ROLE: &str = "SELECT 1 FROM pg_catalog.pg_auth_members mine
     JOIN pg_catalog.pg_auth_members theirs USING (roleid)
@@ -205,11 +210,10 @@ pub(super) async fn hand_over(old: &dyn Sql, new: &dyn Sql, app: &str) -> Result
     let user = Row::of(user.await?.rows.pop().unwrap_or_default()).text();
     let shared = old.query(SHARE_A_ROLE, vec![SqlValue::Text(user.clone())], deadline());
     if apps_in(&comment).all(|known| known == app) || !shared.await?.rows.is_empty() {
-        let grant = format!(
-            "GRANT SELECT, INSERT, UPDATE, DELETE ON {former} TO {}",
-            quoted(&user)
-        );
-        old.execute(&grant, Vec::new(), deadline()).await?;
+        // One statement grants both, so that another host never finds only one of them.
+        let tables = format!("{former}, {}", prepare_owners(old, &table).await?);
+        old.execute(&grant(&tables, &quoted(&user)), Vec::new(), deadline())
+            .await?;
     }
     Ok(())
 }
@@ -239,7 +243,8 @@ pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -
         let heading = if comment.contains(APPS) { "" } else { APPS };
         let text = [comment.as_str(), heading, app].join(" ");
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let statement = format!("COMMENT ON TABLE {name} IS {}", literal(&text));
+        let text = text.replace('\\', "\\\\").replace('\'', "''");
+        let statement = format!("COMMENT ON TABLE {name} IS E'{text}'");
         transaction.execute(&statement, Vec::new()).await?;
         transaction.commit().await
     };
@@ -251,8 +256,8 @@ pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -
     }
 }
 
-fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+fn grant(table: &str, role: &str) -> String {
+    format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO {role}")
 }
 
 /// Finds or creates the table of owners beside `jobs`, and returns its name for statements.
@@ -274,17 +279,11 @@ pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Resu
     let mut transaction = database.begin(deadline()).await?;
     transaction.execute(&definition, Vec::new()).await?;
     make_private(&mut *transaction, &table).await?;
-    // Every user who can run the jobs must see the same owners, even if that user gets access later. No other user sees any.
-    let runs_jobs = format!(
-        "has_table_privilege(to_regclass({}), 'UPDATE')",
-        literal(&jobs.qualified())
-    );
-    for statement in [
-        format!("ALTER TABLE {table} ENABLE ROW LEVEL SECURITY"),
-        format!("CREATE POLICY runs_jobs ON {table} USING ({runs_jobs})"),
-        format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO PUBLIC"),
-    ] {
-        transaction.execute(&statement, Vec::new()).await?;
+    // Every user who can run the jobs must see the same owners.
+    let users = transaction.query(WRITERS, vec![SqlValue::Text(jobs.qualified())]);
+    for user in users.await?.rows {
+        let grant = grant(&table, &Row::of(user).text());
+        transaction.execute(&grant, Vec::new()).await?;
     }
     transaction.commit().await?;
     let is_visible = jobs.schema == catalog.schema;
