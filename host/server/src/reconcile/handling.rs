@@ -318,10 +318,10 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         }) = queue.former_table.lock().clone()
         {
             let reason = format!(
-                "the app now stores its jobs in {successor}, and the jobs that it stored in {name} with another database user do \
+                "the app now stores its jobs in {successor}, and any jobs that it stored in {name} with another database user do \
                  not run: as an admin of the database, run `WITH moved AS (DELETE FROM {name} WHERE app = '{app}' RETURNING *) \
                  INSERT INTO {successor} SELECT * FROM moved ON CONFLICT DO NOTHING` once nothing uses the other user, and then \
-                 `COMMENT ON TABLE {name} IS NULL`"
+                 `COMMENT ON TABLE {name} IS 'Jobs of:'`"
             );
             found.push(condition(app.clone(), queue.name.to_string(), reason, since));
         }

@@ -134,6 +134,30 @@ async fn jobs_and_their_keys_survive_a_change_of_the_database_user() {
 }
 
 #[tokio::test]
+async fn jobs_that_a_new_database_user_cannot_reach_are_a_condition_whose_advice_moves_them() {
+    let database = Database::start();
+    let (old, new) = (database.user("old_user").await, database.user("new_user").await);
+    let host = Weft::app(&on(&old).file(), &[]);
+    enqueue(&host, "how=nothing&delay=3600000").await;
+    database
+        .run(&[
+            "ALTER TABLE weft_jobs OWNER TO CURRENT_USER",
+            "GRANT ALL ON weft_jobs TO old_user",
+            "COMMENT ON TABLE weft_jobs IS NULL",
+        ])
+        .await;
+    host.cli(&["deploy", &on(&new).file().arg()]).await;
+    let host = again(host.stop());
+    let condition = host
+        .cli_until(&["get", "conditions"], "another database user")
+        .await;
+    database
+        .run(&Vec::from_iter(condition.split('`').skip(1).step_by(2)))
+        .await;
+    until_counts(&host, [0, 1, 0, 0]).await;
+}
+
+#[tokio::test]
 async fn table_of_a_released_version_is_closed_except_to_users_who_may_depend_on_it() {
     let database = Database::start();
     let owner = database.user("owner").await;

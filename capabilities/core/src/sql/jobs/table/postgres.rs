@@ -139,13 +139,16 @@ pub(super) async fn choose(database: &dyn Sql, app: &str) -> Result<(JobsTable, 
     );
     // Weft 0.3 writes no comment, and stores the jobs of every user in the table with the usual name.
     let unregistered = catalog.tables.iter().filter(|found| {
-        found.table.name == NAME
-            && found.table.is_visible
-            && found.is_usable
-            && !names_app(&found.comment, app)
+        found.table.name == NAME && found.table.is_visible && !names_app(&found.comment, app)
     });
     for found in unregistered {
-        if found.table.contains_job(database, app).await? {
+        let may_have_jobs = if found.is_usable {
+            found.table.contains_job(database, app).await?
+        } else {
+            // No app can register in a table that an admin owns.
+            !found.comment.contains(APPS) && !found.comment.starts_with(PRIVATE)
+        };
+        if may_have_jobs {
             used_before.push(found);
         }
     }
