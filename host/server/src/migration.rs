@@ -318,8 +318,12 @@ impl Migrator {
         if !is_paused {
             pass.paused_since = None;
         }
+        // This host is listed for the next leader, but is never among its own runs.
+        let own = self.mesh.as_ref().map(|mesh| &mesh.name);
         let is_missing = |host: &&HostName| {
-            !runs.iter().any(|(name, _)| name == host.as_str()) && !pass.left.contains(*host)
+            own != Some(*host)
+                && !runs.iter().any(|(name, _)| name == host.as_str())
+                && !pass.left.contains(*host)
         };
         let seen = Observed {
             provider: provider.as_ref().map(BackendConfig::of),
@@ -401,7 +405,9 @@ impl Migrator {
             Action::Put(mut put) => {
                 if put.pass != record.pass {
                     let names = runs.iter().filter_map(|(name, _)| name.parse().ok());
-                    put.hosts.extend(names);
+                    // If this host is cut off, it keeps writing to a shared backend, so the next leader must wait for it.
+                    let own = own.filter(|_| !is_single_host(&record.from.backend));
+                    put.hosts.extend(names.chain(own.cloned()));
                     put.hosts.retain(|host| !pass.left.contains(host));
                 }
                 put

@@ -111,6 +111,11 @@ pub(super) fn run(run: Run<'_>) -> anyhow::Result<Report> {
     let changes: BTreeSet<_> = changes.map(|change| change.namespace).collect();
     check(&testbed, &operator, &sent, &changes, &mut results);
     if let [local, placed] = loads[..] {
+        // The short form does not wait the 30 s for which `weft doctor` still reports failed calls.
+        let content = wait_until_doctor_is_content(&testbed, &operator, |_| true);
+        results
+            .violations
+            .extend(content.err().map(|error| format!("{error:#}")));
         results.violations.extend(missed_budgets(local, placed, gap));
     }
     let failed = |at: usize| {
@@ -243,8 +248,20 @@ fn wait_until_healed(testbed: &Testbed, operator: &Operator, results: &mut Resul
         ensure!(is_done, "the queue has {jobs}");
         Ok(())
     })?;
-    entry.wait_until("`weft doctor` is content", || {
-        let problems = operator.doctors_problems()?;
+    wait_until_doctor_is_content(testbed, operator, |problem| {
+        !problem.contains("recent calls failed")
+    })
+}
+
+/// Waits until `weft doctor` reports no problem that `counts`.
+fn wait_until_doctor_is_content(
+    testbed: &Testbed,
+    operator: &Operator,
+    counts: fn(&str) -> bool,
+) -> anyhow::Result<()> {
+    testbed.observer()?.wait_until("`weft doctor` is content", || {
+        let mut problems = operator.doctors_problems()?;
+        problems.retain(|problem| counts(problem));
         ensure!(problems.is_empty(), "it reports {problems:?}");
         Ok(())
     })

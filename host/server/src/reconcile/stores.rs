@@ -37,7 +37,7 @@ pub(crate) struct StoreChecks {
     pub confirmer: Option<Arc<Confirmer>>,
 }
 
-/// What is wrong with a file.
+/// The reason why a file is not served.
 enum Refusal {
     /// It has this identity, which does not continue the record.
     Outdated(StoreIdentity),

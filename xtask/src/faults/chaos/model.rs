@@ -1,4 +1,4 @@
-//! What must hold after a chaos run, whatever its rounds were.
+//! The rules that must hold after a chaos run, whatever its rounds were.
 //!
 //! 1. Every acknowledged write is readable, and every committed job ran. There are two exceptions. A restore announces the
 //!    loss of the writes since its backup, and a condition may name an abandoned file that holds the write.

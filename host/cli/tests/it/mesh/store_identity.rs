@@ -280,7 +280,7 @@ async fn file_that_is_deleted_while_open_accepts_no_write_and_can_still_be_saved
     std::fs::rename(&aside, &stores).unwrap();
     let n = until_writable(&host, 2).await;
 
-    // The advice for a file that is gone for good: back the open store up, and restore that backup.
+    // The advice for a deleted file is to back up the open store, and to restore that backup.
     let saved = Saved(tempfile::tempdir().unwrap());
     for (provider, file) in PROVIDERS.into_iter().zip(FILES).take(2) {
         std::fs::remove_file(stores.join(file)).unwrap();

@@ -101,7 +101,7 @@ impl Leases {
     }
 
     /// Asks who has the jobs whose leases are about to expire. An attempt continues while it still has its job, or
-    /// while the question waits at a database that is available. Whatever holds up the renewal, such as SQLite's write lock
+    /// while the question waits at a database that is available. The cause of a slow renewal, such as SQLite's write lock
     /// or a full pooler, usually holds up the claims of other hosts too.
     async fn check_expiring(&self) {
         let deadline = Instant::now() + CHECK_INTERVAL;
