@@ -77,4 +77,4 @@ jobs:
           GH_TOKEN: ${{ github.token }}
         run: |
           gh release create "$GITHUB_REF_NAME" packages/* --repo "$GITHUB_REPOSITORY" --draft --verify-tag \
-            --title "Weft ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md lists the changes, and docs/install.md explains the files."
+            --title "Weft ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md lists the changes, and docs/start/install.md explains the files."

@@ -421,7 +421,7 @@ const AZURE: &[BackendOption] = &[
     OBJECT,
 ];
 
-/// The backend of external providers: a process outside of the host serves the provider's subject (docs/providers.md).
+/// The backend of external providers: a process outside of the host serves the provider's subject (docs/build/providers.md).
 pub const OUTSIDE: &str = "outside";
 
 /// Messaging between the hosts of the lattice over their NATS connections; on a single host, within its process.

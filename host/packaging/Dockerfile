@@ -1,4 +1,4 @@
-# The image of a Weft host. The build context is the project's root. See docs/deployment.md for the commands.
+# The image of a Weft host. The build context is the project's root. See docs/operate/deployment.md for the commands.
 ARG RUST=rust:1.95.0-bookworm
 ARG BASE=debian:bookworm-slim
 

@@ -3,7 +3,7 @@
 //! Owns how they are recorded, retained and exported, the W3C trace context, the sampling decision, and the names of all
 //! metrics. Must not know Wasm, HTTP servers or the lattice: callers pass numbers and names.
 //!
-//! Start with [`init`], then read [`metrics`] and [`trace`]. Operators read `docs/monitoring.md` and `docs/metrics.md`.
+//! Start with [`init`], then read [`metrics`] and [`trace`]. Operators read `docs/operate/monitoring.md` and `docs/reference/metrics.md`.
 
 mod attributes;
 mod environment;

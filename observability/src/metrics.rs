@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn metrics_document_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
         if std::fs::read_to_string(path).unwrap_or_default() != page() {
             std::fs::write(path, page()).unwrap();
             panic!("{path} differed from the catalog and was written again: check it in");

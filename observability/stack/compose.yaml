@@ -1,5 +1,5 @@
 # A lattice with all its monitoring, to try on one machine. All ports are bound to loopback, because only NATS and
-# the console require a login. docs/deployment.md lists the ports.
+# the console require a login. docs/operate/deployment.md lists the ports.
 name: weft
 
 x-weft: &weft

@@ -2,7 +2,7 @@
 
     python provider.py nats://user:password@127.0.0.1:4222 LATTICE NAMESPACE/APP/NAME...
 
-It speaks docs/wire.md with two libraries, nats-py and cbor2, and no code of Weft.
+It speaks docs/reference/wire.md with two libraries, nats-py and cbor2, and no code of Weft.
 """
 
 import asyncio
@@ -275,7 +275,7 @@ async def main(url, lattice, names):
     # Takes no more, answers what came, and goes.
     await client.drain()
     if complaints:
-        sys.exit(f"failed to serve {', '.join(names)}: {complaints[0]}; what it may do, docs/providers.md says")
+        sys.exit(f"failed to serve {', '.join(names)}: {complaints[0]}; what it may do, docs/build/providers.md says")
 
 
 if __name__ == "__main__":

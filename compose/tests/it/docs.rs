@@ -68,7 +68,8 @@ fn completed(block: &str) -> String {
 #[test]
 fn every_manifest_in_the_documentation_is_valid() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let documents = fs::read_dir(root.join("docs")).unwrap();
+    let folders = fs::read_dir(root.join("docs")).unwrap();
+    let documents = folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).into_iter().flatten());
     let documents = documents.map(|entry| entry.unwrap().path());
     let mut read = BTreeSet::new();
     for path in documents.chain([root.join("README.md")]) {
@@ -135,7 +136,7 @@ fn ends(range: &str) -> Option<[u64; 2]> {
 
 #[test]
 fn the_documented_limits_have_the_defaults_and_ranges_of_the_schema() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/apps.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/build/apps.md");
     let page = fs::read_to_string(page).unwrap();
     let schema = json_schema();
     let actor = &schema["properties"]["actors"]["additionalProperties"];

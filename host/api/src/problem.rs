@@ -13,7 +13,7 @@ pub struct Problem {
     pub title: String,
     /// The HTTP status code.
     pub status: u16,
-    /// Stable code for programs; docs/api.md lists all codes.
+    /// Stable code for programs; docs/reference/api.md lists all codes.
     pub code: String,
     /// Explanation for people.
     pub detail: String,

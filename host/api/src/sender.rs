@@ -1,6 +1,6 @@
 //! Describes the sender of a change as a person would say it.
 //!
-//! Records and JSON output name a sender in a fixed form, such as `lattice:uid:0 by NATS at b`, which `docs/api.md`
+//! Records and JSON output name a sender in a fixed form, such as `lattice:uid:0 by NATS at b`, which `docs/reference/api.md`
 //! defines. `sender` in `observability/console/src/format.js` does the same for the console.
 
 /// Rewrites the value of a field `by` for people: `lattice:uid:0 by NATS at b` becomes `root via NATS (host b)`.

@@ -77,7 +77,8 @@ fn splits_a_shell_line_into_weft_commands() {
 #[test]
 fn commands_in_the_documentation_are_valid() {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let docs = fs::read_dir(root.join("docs")).unwrap();
+    let folders = fs::read_dir(root.join("docs")).unwrap();
+    let docs = folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).into_iter().flatten());
     let docs = docs.map(|entry| entry.unwrap().path());
     let docs = docs.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let readmes = ["README.md", "actors/examples/shop/README.md"].map(|name| root.join(name));

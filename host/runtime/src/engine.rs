@@ -39,7 +39,7 @@ const MAPS_PER_SLOT: u64 = MAPS_PER_STACK + MAPS_PER_INSTANCE;
 const ASYNC_SLOTS_DIVISOR: u32 = 4;
 /// The most spare stacks in the second pool. An instance needs an extra stack while one task blocks and another runs.
 const SPARE_STACKS_MAX: u32 = 512;
-/// Bytes of memory that a small actor's live instance takes (measured: docs/performance.md).
+/// Bytes of memory that a small actor's live instance takes (measured: docs/operate/performance.md).
 const BYTES_PER_INSTANCE: u64 = 40 << 10;
 /// The number of open files that a host needs for its default connection limit, its components and its stores.
 const OPEN_FILES_WANTED: u64 = 12_000;

@@ -19,7 +19,7 @@ pub struct CallError {
     pub source: Option<wasmtime::Error>,
 }
 
-/// The typed errors of the data plane (docs/errors.md).
+/// The typed errors of the data plane (docs/reference/errors.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
     /// The invocation was shed, because no slot became free in time.

@@ -5,7 +5,7 @@
 //! Neither module may know which function is called.
 //!
 //! An instance is reused only if its invocation succeeded and it has released all resources of that invocation (see
-//! [`InstanceState::end`]). The next invocation sees the data that the guest left in its memory, as `docs/serving.md`
+//! [`InstanceState::end`]). The next invocation sees the data that the guest left in its memory, as `docs/operate/serving.md`
 //! explains to authors. An instance that cannot be reused is restored instead, so that reuse never makes an actor slower.
 
 mod handles;

@@ -1,4 +1,4 @@
-//! Records everything that enters an invocation, and plays it back (`docs/replay.md`).
+//! Records everything that enters an invocation, and plays it back (`docs/build/replay.md`).
 //!
 //! An invocation of an app with `record` has a [`Tape`]. Everything that it asks of the outside world is one [`Exchange`]:
 //! the tape notes the arguments, lets the real operation run, and notes the result. A replay has a tape too, whose

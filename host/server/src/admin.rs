@@ -1,7 +1,7 @@
 //! HTTP servers for operators, probes and metrics scrapers.
 //!
 //! The monitor (`/metrics`, `/live`, `/ready`) is read-only and open to every client that reaches its address. The
-//! admin API (docs/api.md, docs/openapi.json) listens on a unix socket that only the host's user can open, and
+//! admin API (docs/reference/api.md, docs/openapi.json) listens on a unix socket that only the host's user can open, and
 //! optionally on TCP, where it requires a token.
 //!
 //! An admin request is authenticated ([`access`]), checked against the sender's scope ([`scope`]), and forwarded to the

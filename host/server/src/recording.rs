@@ -1,4 +1,4 @@
-//! Stores the recordings of this host, and replays them (`docs/replay.md`).
+//! Stores the recordings of this host, and replays them (`docs/build/replay.md`).
 //!
 //! The runtime hands over finished tapes. [`collect`] joins them with the tapes of nested calls on other hosts, [`hidden`]
 //! removes secrets and credentials, and [`disk`] stores the result on the host where the call entered its app. [`replay`]

@@ -1,4 +1,4 @@
-// Finds problems, and sorts causes before their effects. docs/console.md lists the rules.
+// Finds problems, and sorts causes before their effects. docs/operate/console.md lists the rules.
 
 import { appOf, capital, clock, count, duration, percent, seconds, sender, short, span, isBuiltIn } from "./format.js";
 

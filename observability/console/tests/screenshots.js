@@ -1,4 +1,4 @@
-// Makes the pictures of docs/console.md: a bad release, and then a store that goes away.
+// Makes the pictures of docs/operate/console.md: a bad release, and then a store that goes away.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { PHONE, run, signIn, WIDE } from "./browser.js";
@@ -16,7 +16,7 @@ await run(async () => {
     await page.emulateMedia({ colorScheme });
     await page.goto(`/?view=${view}`);
     await page.locator("h1").waitFor();
-    await page.screenshot({ path: `../../../docs/console/${name}.png`, fullPage: size === WIDE });
+    await page.screenshot({ path: `../../../docs/operate/console/${name}.png`, fullPage: size === WIDE });
   };
   await sleep(60_000);
   await deploy(app("search", "config", { config: { "trap-percent": 5 } }));

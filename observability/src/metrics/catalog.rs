@@ -1,6 +1,6 @@
 //! Every metric of a host: name, kind, unit, attributes and meaning, each in one place.
 //!
-//! A row describes a metric completely: `/metrics` and OTLP send its text, and `docs/metrics.md` is generated from this
+//! A row describes a metric completely: `/metrics` and OTLP send its text, and `docs/reference/metrics.md` is generated from this
 //! table. The modules beside this one record the values.
 //!
 //! To add a metric, add a row, record it or report it to [`super::Readings`], and run the tests of this crate twice: the
@@ -28,7 +28,7 @@ macro_rules! catalog {
             help: $help,
         };)+)+
 
-        /// All metrics by the headings of `docs/metrics.md`.
+        /// All metrics by the headings of `docs/reference/metrics.md`.
         #[cfg(any(test, feature = "test-util"))]
         pub(super) static SECTIONS: &[(&str, &[&Description])] = &[$(($section, &[$(&$id),+])),+];
     };
@@ -320,7 +320,7 @@ catalog! {
         LATTICE_SLOW_CONSUMERS: Counter, count("{event}"), "weft.lattice.slow_consumers", [WEFT_LATTICE_CONNECTION],
             "Times that this host read messages too slowly and some were dropped.";
         LATTICE_DENIED: Counter, count("{refusal}"), "weft.lattice.denied", [WEFT_LATTICE_CONNECTION],
-            "Permission violations that the NATS server reported for this host's user. docs/wire.md lists the permissions that it needs.";
+            "Permission violations that the NATS server reported for this host's user. docs/reference/wire.md lists the permissions that it needs.";
         LATTICE_STRAYS: Counter, count("{message}"), "weft.lattice.strays", [WEFT_LATTICE_CONNECTION],
             "Replies that came after their caller had stopped waiting, and requests without a reply subject.";
         LATTICE_ROUND_TRIP: Gauge, SECONDS, "weft.lattice.round_trip", [WEFT_LATTICE_CONNECTION],

@@ -58,7 +58,7 @@ macro_rules! operations {
     };
 }
 
-// Keep the operations of a capability together, because `docs/metrics.md` lists them in this order.
+// Keep the operations of a capability together, because `docs/reference/metrics.md` lists them in this order.
 operations! {
     KeyValueGet => ("key-value", "get"),
     KeyValueSet => ("key-value", "set"),

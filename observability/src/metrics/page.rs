@@ -1,4 +1,4 @@
-//! Generates `docs/metrics.md` from the catalog.
+//! Generates `docs/reference/metrics.md` from the catalog.
 
 use std::fmt::Write;
 
@@ -10,7 +10,7 @@ use super::text::prometheus_name;
 const START: &str = "\
 # Metrics
 
-Every host serves these at `/metrics` for Prometheus, and exports them over OTLP ([monitoring](monitoring.md)). Names
+Every host serves these at `/metrics` for Prometheus, and exports them over OTLP ([monitoring](../operate/monitoring.md)). Names
 follow OpenTelemetry's semantic conventions; names that the conventions do not cover begin with `weft.`. In \
 Prometheus, attributes have
 underscores for dots, and a histogram has `_bucket`, `_sum` and `_count`. Counters start at zero with the process.

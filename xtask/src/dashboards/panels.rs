@@ -839,7 +839,7 @@ fn nats() -> Vec<Vec<Panel>> {
                 host,
                 &rate("instance", "weft_lattice_denied_total{JOB}"),
                 "These errors are permission violations. Give the host's NATS user the permissions listed in \
-                 docs/wire.md.",
+                 docs/reference/wire.md.",
             ),
         ],
     ]

@@ -183,7 +183,7 @@ fn many_deploys(site: &mut Site<'_>) -> anyhow::Result<String> {
     Ok("each was probed and promoted".to_owned())
 }
 
-/// Follows "Restart or upgrade hosts" in docs/operations.md, while commands make changes over NATS. Each host gets requests as
+/// Follows "Restart or upgrade hosts" in docs/operate/operations.md, while commands make changes over NATS. Each host gets requests as
 /// soon as it is ready again.
 fn rolling_restart(site: &mut Site<'_>) -> anyhow::Result<String> {
     let (weft, nats, is_over) = (&site.programs.weft, site.nats["eu"].url(), AtomicBool::new(false));

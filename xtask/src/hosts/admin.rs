@@ -1,4 +1,4 @@
-//! A client of a host's admin API (docs/api.md), over the socket in its data folder.
+//! A client of a host's admin API (docs/reference/api.md), over the socket in its data folder.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -1,5 +1,5 @@
 // Finds the features that a bundle uses and the engine lacks. The build adds a polyfill for each, or warns about it.
-// docs/javascript.md has the same two lists.
+// docs/languages/javascript.md has the same two lists.
 import { writeFileSync } from "node:fs";
 import { intlModule } from "./intl.js";
 import { MISSING } from "./node-modules.js";

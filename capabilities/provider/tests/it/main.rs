@@ -31,7 +31,7 @@ fn password(user: &str) -> Auth {
     }
 }
 
-/// A NATS server with a user for a host, and one for a provider that may serve `p0` to `p15`, as in `docs/wire.md`.
+/// A NATS server with a user for a host, and one for a provider that may serve `p0` to `p15`, as in `docs/reference/wire.md`.
 fn server() -> Nats {
     let own = |n| format!(r#""weft.one.p.default.test.p{n} weft", "weft.one.p.default.test.p{n}.* weft""#);
     let own: Vec<_> = (0..STORES).map(own).collect();

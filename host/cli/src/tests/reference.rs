@@ -1,4 +1,4 @@
-//! Generates the command reference, `docs/commands.md`, from the help, and checks that the page is up to date.
+//! Generates the command reference, `docs/reference/commands.md`, from the help, and checks that the page is up to date.
 
 use clap::{Arg, Args as _, Command, CommandFactory as _};
 
@@ -127,7 +127,7 @@ fn sentences(help: &str) -> String {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
     let page = page();
     if std::fs::read_to_string(path).ok().as_ref() != Some(&page) {
         std::fs::write(path, page).unwrap();

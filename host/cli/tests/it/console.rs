@@ -167,7 +167,7 @@ fn takes_only_its_own_page_in_a_browser_that_signed_in() {
 }
 
 #[test]
-#[ignore = "it rewrites the pictures in docs/console, and takes minutes"]
+#[ignore = "it rewrites the pictures in docs/operate/console, and takes minutes"]
 fn screenshots() {
     run(&["screenshots.js", &Redis::start().url()]);
 }

@@ -9,7 +9,7 @@ use crate::support::guests::HELLO;
 use crate::support::{AppFile, Weft, assert_has, guest, weft};
 
 const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wadm");
-const DOCS: &str = include_str!("../../../../docs/wasmcloud.md");
+const DOCS: &str = include_str!("../../../../docs/build/wasmcloud.md");
 
 fn source(name: &str) -> String {
     let text = std::fs::read_to_string(format!("{MANIFESTS}/{name}.yaml")).unwrap();

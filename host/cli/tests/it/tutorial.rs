@@ -1,4 +1,4 @@
-//! Follows `docs/tutorial.md`: writes its files, types its commands, and compares their output with the page.
+//! Follows `docs/start/tutorial.md`: writes its files, types its commands, and compares their output with the page.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use weft_servers::{Nats, eventually, free_port, when};
 
 use crate::support::terminal::{SharedBuild, Terminal};
 
-const PAGE: &str = include_str!("../../../../docs/tutorial.md");
+const PAGE: &str = include_str!("../../../../docs/start/tutorial.md");
 
 /// Whether a line of output is the line that the page shows, where `...` stands for any text.
 fn is_shown_as(line: &str, shown: &str) -> bool {

@@ -29,7 +29,7 @@ use crate::table::{
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  weft get actors\n  weft get links catalog          links of one actor; DRIFT marks links changed at run time\n  weft get conditions             current problems, with their reasons\n  weft get traces --failed --actor pricing --over 100ms\n  weft get messages --dead\n  weft get apps --output json\n\n\
-        A name can be shortened (catalog, shop/catalog) if it is unique. docs/api.md describes the JSON\n\
+        A name can be shortened (catalog, shop/catalog) if it is unique. docs/reference/api.md describes the JSON\n\
         output."
 )]
 pub(crate) struct Get {

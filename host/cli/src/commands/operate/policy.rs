@@ -17,7 +17,7 @@ pub(crate) enum Command {
     /// Add rules to the policy of a namespace.
     #[command(
         after_help = "Examples:\n  weft policy allow shop route shop.example.com '*.shop.example.com'\n  weft policy allow shop destination db.internal:5432\n  weft policy allow shop signer cosign.pub\n  weft get policy shop\n\n\
-            A namespace starts with the default policy. docs/policies.md describes each kind of rule."
+            A namespace starts with the default policy. docs/operate/policies.md describes each kind of rule."
     )]
     Allow(Rules),
     /// Remove rules from the policy of a namespace.

@@ -20,7 +20,7 @@ use super::{Lattice, calls, component, hosts_of, one};
 use crate::support::guests::{FAULT, HELLO};
 use crate::support::{AppFile, WAIT_MAX, Weft, command, guest, weft};
 
-/// A user of the NATS server, with permissions from the table in docs/wire.md.
+/// A user of the NATS server, with permissions from the table in docs/reference/wire.md.
 struct User {
     name: &'static str,
     subscribe: Vec<String>,
@@ -214,7 +214,7 @@ impl Drop for Follower {
     }
 }
 
-/// The request `sum(1, [2, 3], none)` to the callee, as in docs/wire.md.
+/// The request `sum(1, [2, 3], none)` to the callee, as in docs/reference/wire.md.
 fn sum() -> Request {
     Request {
         id: InvocationId::random(),

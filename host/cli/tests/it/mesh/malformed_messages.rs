@@ -14,9 +14,9 @@ use crate::support::guests::HELLO;
 /// The maximum length of a message.
 const FULL: usize = 1 << 20;
 
-/// The example messages in docs/wire.md.
+/// The example messages in docs/reference/wire.md.
 fn vectors() -> Vec<Vec<u8>> {
-    let text = include_str!("../../../../../docs/wire.md");
+    let text = include_str!("../../../../../docs/reference/wire.md");
     let blocks = text.split("\n```hex ").skip(1);
     let bytes = |block: &str| {
         let (_, rest) = block.split_once('\n').unwrap();
@@ -38,7 +38,11 @@ fn garbage() -> Vec<Bytes> {
     ];
     let mut rng = StdRng::seed_from_u64(7);
     let vectors = vectors();
-    assert!(vectors.len() > 15, "{} messages in docs/wire.md", vectors.len());
+    assert!(
+        vectors.len() > 15,
+        "{} messages in docs/reference/wire.md",
+        vectors.len()
+    );
     for whole in vectors {
         for _ in 0..8 {
             let mut spoilt = whole.clone();

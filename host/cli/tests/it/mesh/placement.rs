@@ -168,13 +168,16 @@ async fn the_autoscalers_examples_read_the_hosts_that_a_region_wants() {
         get(lattice.hosts[0].monitor, "/metrics").await.text(),
         &format!("{series} 3"),
     );
-    assert_has(include_str!("../../../../../docs/scaling/keda.yaml"), series);
     assert_has(
-        include_str!("../../../../../docs/scaling/nomad.hcl"),
+        include_str!("../../../../../docs/operate/scaling/keda.yaml"),
+        series,
+    );
+    assert_has(
+        include_str!("../../../../../docs/operate/scaling/nomad.hcl"),
         &series.replace('"', "\\\""),
     );
     assert_has(
-        include_str!("../../../../../docs/scaling/hpa.yaml"),
+        include_str!("../../../../../docs/operate/scaling/hpa.yaml"),
         "name: weft_capacity_hosts_wanted\n",
     );
 }

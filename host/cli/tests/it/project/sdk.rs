@@ -93,7 +93,7 @@ fn the_sdks_pass_their_checks_and_packages_answer_as_on_node_and_cpython() {
     ));
     let (table, page) = (
         std::fs::read_to_string(project.0.path().join("packages.md")).unwrap(),
-        format!("{ROOT}/docs/packages.md"),
+        format!("{ROOT}/docs/reference/packages.md"),
     );
     assert!(table.matches("| works |").count() >= 40, "{table}");
     assert_eq!(

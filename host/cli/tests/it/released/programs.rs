@@ -83,7 +83,7 @@ fn vectors(text: &str) -> BTreeSet<&str> {
 /// Other tests check that the document matches the bytes that are written and read.
 #[test]
 fn wire_messages_keep_the_bytes_of_released_builds() {
-    let new = vectors(include_str!("../../../../../docs/wire.md"));
+    let new = vectors(include_str!("../../../../../docs/reference/wire.md"));
     for release in releases() {
         let text = read(&release, "wire.md");
         let old = vectors(&text);
@@ -109,7 +109,7 @@ fn metrics(text: &str) -> BTreeMap<&str, (Vec<&str>, BTreeSet<&str>)> {
 /// Another test checks that the document matches the metrics that are emitted.
 #[test]
 fn metrics_keep_the_names_units_and_attributes_of_released_builds() {
-    let new = metrics(include_str!("../../../../../docs/metrics.md"));
+    let new = metrics(include_str!("../../../../../docs/reference/metrics.md"));
     for release in releases() {
         let text = read(&release, "metrics.md");
         let old = metrics(&text);

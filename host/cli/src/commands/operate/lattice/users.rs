@@ -108,7 +108,7 @@ impl User {
         matches!(self.kind, Kind::Host | Kind::Pool)
     }
 
-    /// The permissions of docs/wire.md, as claims of a JWT.
+    /// The permissions of docs/reference/wire.md, as claims of a JWT.
     pub(super) fn permissions(&self, lattice: &str) -> Value {
         let name = &self.name;
         let of_lattice = |subjects: &[&str]| {
