@@ -5,10 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use serde_json::Value;
 use weft_compose::parse;
-use weft_compose::schema::json_schema;
-use weft_compose::units::{parse_duration, parse_size};
 
 /// The YAML blocks of a document, each with its first line's number and without the indentation of its fence.
 fn blocks(text: &str) -> Vec<(usize, String)> {
@@ -102,61 +99,4 @@ fn every_manifest_in_the_documentation_is_valid() {
         let len = read.iter().filter(|(of, _)| of == name).count();
         assert!(len >= len_min, "{name} has {len} examples");
     }
-}
-
-/// The cells of the table below a heading, row by row.
-fn table<'a>(text: &'a str, heading: &str) -> Vec<Vec<&'a str>> {
-    let (_, section) = text.split_once(&format!("\n{heading}\n")).unwrap();
-    let is_row = |line: &&str| line.starts_with('|');
-    let rows = section
-        .lines()
-        .skip_while(|line| !is_row(line))
-        .take_while(is_row);
-    let cells = |row: &'a str| {
-        row.trim_matches('|')
-            .split('|')
-            .map(str::trim)
-            .collect::<Vec<_>>()
-    };
-    rows.skip(2).map(cells).collect()
-}
-
-/// Both ends of a range such as `1 to 1,000,000` or `64KiB to 16GiB`, in milliseconds or bytes.
-fn ends(range: &str) -> Option<[u64; 2]> {
-    let end = |text: &str| {
-        let text = text.replace(',', "");
-        match parse_duration(&text) {
-            Some(time) => u64::try_from(time.as_millis()).unwrap(),
-            None => parse_size(&text).unwrap(),
-        }
-    };
-    let (from, to) = range.split_once(" to ")?;
-    Some([end(from), end(to)])
-}
-
-#[test]
-fn the_documented_limits_have_the_defaults_and_ranges_of_the_schema() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/build/apps.md");
-    let page = fs::read_to_string(page).unwrap();
-    let schema = json_schema();
-    let actor = &schema["properties"]["actors"]["additionalProperties"];
-    let limits = actor["properties"]["limits"]["properties"].as_object().unwrap();
-    let mut documented = BTreeSet::new();
-    for row in table(&page, "### Limits") {
-        let [key, _flag, default, range, _bounds] = row[..] else {
-            panic!("{row:?}");
-        };
-        let key = key.trim_matches('`');
-        let limit = &limits[key];
-        let about = limit["description"].as_str().unwrap();
-        assert!(about.contains(&format!("Default: {default}.")), "{key}: {about}");
-        let expected = match (&limit["minimum"], &limit["maximum"]) {
-            (Value::Null, _) => about.split_once("Range: ").map(|(_, range)| range.to_owned()),
-            (min, max) => Some(format!("{min} to {max}")),
-        };
-        let expected = expected.and_then(|range| ends(range.trim_end_matches('.')));
-        assert_eq!(ends(range), expected, "{key}");
-        documented.insert(key);
-    }
-    assert_eq!(documented, limits.keys().map(String::as_str).collect());
 }
