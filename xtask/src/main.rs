@@ -10,6 +10,7 @@ mod bench;
 mod borders;
 mod cache;
 mod dashboards;
+mod docs;
 mod faults;
 mod hosts;
 mod package;
@@ -80,6 +81,8 @@ enum Command {
     Soak(soak::Args),
     /// Write the Grafana dashboards in observability/dashboards from their panels
     Dashboards,
+    /// Build the manual as a searchable site, in target/docs/site
+    Docs,
     /// Make a tar.gz, a .deb, a Python wheel and an npm package, with checksums, in target/package
     Package(package::Args),
 }
@@ -106,6 +109,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Faults(args) => return faults::run(&project, &args),
         Command::Bench(args) => bench::run(&project, &args)?,
         Command::Dashboards => dashboards::run(&project)?,
+        Command::Docs => docs::run(&project)?,
         Command::Package(args) => package::run(&project, &args)?,
         Command::Soak(args) => return soak::run(&project, &args),
     }
