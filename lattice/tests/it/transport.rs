@@ -169,16 +169,13 @@ pub(crate) async fn conforms(a: &dyn Transport, b: &dyn Transport) {
     drop(served);
     until_nobody_serves(a, &subject).await;
 
-    // Two servers share requests.
+    // Two servers of an actor share its requests. The subjects of a host have only one server.
+    let serving = || Serving { concurrency: 200 };
     let served = (
-        a.serve(subject.clone(), Serving { concurrency: 64 }, echo("a"))
-            .await
-            .unwrap(),
-        b.serve(subject.clone(), Serving { concurrency: 64 }, echo("b"))
-            .await
-            .unwrap(),
+        a.serve(catalog.clone(), serving(), echo("a")).await.unwrap(),
+        b.serve(catalog.clone(), serving(), echo("b")).await.unwrap(),
     );
-    let answers = future::join_all((0..200).map(|_| request(a, &subject, "x"))).await;
+    let answers = future::join_all((0..200).map(|_| request(a, &catalog, "x"))).await;
     let of_b = answers
         .iter()
         .filter(|answer| answer.as_ref().unwrap() == "bx")
