@@ -1,7 +1,7 @@
 //! The identity of an embedded store, and the record that remembers it.
 //!
 //! A name and a path do not say whether a file is the right one. Each file therefore carries an id, which stays the same
-//! for the life of the store, and an epoch, which rises whenever another file takes its place. The record has a key of its
+//! for the life of the store, and an epoch, which rises whenever a file is opened or replaced. The record has a key of its
 //! own, because older hosts drop unknown fields when they rewrite a provider's record.
 
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::record::ProviderRecord;
 pub struct StoreIdentity {
     /// The id of the store, which is never 0. It has 32 bits, so that it fits into the header of a SQLite file.
     pub id: u32,
-    /// A move or a restore raises it. It begins at 1.
+    /// A move, a restore and each opening raise it. It begins at 1.
     pub epoch: u32,
 }
 

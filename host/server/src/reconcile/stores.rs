@@ -5,10 +5,11 @@
 //! | is missing | says that it exists | withheld |
 //! | has another id or a lower epoch | binds this host | withheld |
 //! | was deleted or replaced while it was last open | binds this host | withheld |
-//! | continues the record | binds this host | served |
+//! | continues the record | binds this host | gets the next epoch, and is served |
 //! | has no identity | any | gets the next identity, and is served |
 //! | any | does not bind this host | gets the next identity, and is served |
 //!
+//! Each opening raises the epoch, so that a snapshot from before it is recognized as outdated.
 //! Nothing is opened while the host is unconfirmed. The hosts of `weft dev` and `weft test` make none of these checks.
 
 use std::io;
@@ -262,8 +263,8 @@ fn open_file(
             return Err(Refusal::Outdated(*found));
         }
         (Ok(found), Some(_)) if may_be_incomplete(path, *found) => return Err(Refusal::Incomplete),
-        (Ok(None), _) => advance_identity(record.capability, path, recorded).map(Some),
-        (found, _) => Ok(found.as_ref().ok().copied().flatten()),
+        (Ok(_), _) => advance_identity(record.capability, path, recorded).map(Some),
+        (Err(_), _) => Ok(None),
     };
     // If the file is damaged, the backend explains that best.
     let provider = Provider::open(record, folder).map_err(Refusal::Failed)?;
@@ -275,12 +276,12 @@ fn open_file(
         );
         Refusal::Failed(ProviderError::refused(record, reason))
     };
-    found.map_err(unreadable)?;
+    let found = found.map_err(unreadable)?;
     // A store on a full disk must still be readable, so that it can be moved away.
     let identity = identity.unwrap_or_else(|error| {
         let (path, error) = (path.display(), error_chain(&error));
         tracing::warn!(%path, error, "failed to give a store its identity: the host tries again at its next start");
-        None
+        found
     });
     Ok((
         provider,

@@ -271,6 +271,22 @@ async fn file_that_is_missing_or_older_than_a_restore_is_not_served() {
 }
 
 #[tokio::test]
+async fn snapshot_from_before_the_last_start_is_not_served() {
+    let (data, snapshot) = (single_host().await.stop(), tempfile::tempdir().unwrap());
+    let stores = folder_of_stores(&data);
+    copy(&stores, snapshot.path());
+    let host = again(data);
+    write(&host, 2).await;
+
+    let data = host.stop();
+    std::fs::remove_dir_all(&stores).unwrap();
+    copy(snapshot.path(), &stores);
+    let host = again(data);
+    until_each_has(&host, "is not the provider's current data").await;
+    assert_eq!(acknowledged(&host, 3).await, 0);
+}
+
+#[tokio::test]
 async fn file_that_is_deleted_while_open_accepts_no_write_and_can_still_be_saved() {
     let host = single_host().await;
     let (stores, aside) = (folder_of_stores(&host.data), host.data.path().join("aside"));
@@ -297,8 +313,10 @@ async fn file_that_is_deleted_while_open_accepts_no_write_and_can_still_be_saved
 async fn file_that_was_replaced_while_open_is_still_a_condition_after_a_crash() {
     let (data, older) = (single_host().await.stop(), tempfile::tempdir().unwrap());
     let stores = folder_of_stores(&data);
-    copy(&stores, older.path());
+    // A copy from after the start has the current epoch.
     let host = again(data);
+    until_writable(&host, 4).await;
+    copy(&stores, older.path());
     write(&host, 2).await;
     for file in FILES {
         std::fs::rename(stores.join(file), stores.join(file).with_extension("gone")).unwrap();
