@@ -4,7 +4,7 @@
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
 //! `home-labels/NS/APP/NAME`, `store/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
-//! `token/NAME`, `fault/NS/APP/NAME/INTERFACE`, `schedule/NS/APP/NAME`,
+//! `lattice/id`, `token/NAME`, `fault/NS/APP/NAME/INTERFACE`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
 //! `route/HOST|PATH|METHOD|HEADERS`. Because a route's claim is its key, two apps cannot make the same claim: the
 //! second deploy finds that the key belongs to another app.
@@ -35,6 +35,8 @@ pub(crate) const MIGRATIONS: &str = "move/";
 pub(crate) const HOMES: &str = "home/";
 /// The prefix of the keys of quotas.
 pub(crate) const QUOTAS: &str = "quota/";
+/// The key of the [`crate::lattice::LatticeRecord`].
+pub const LATTICE: &str = "lattice/id";
 
 /// The prefix of the keys of replaced revisions.
 const REVISIONS: &str = "revision/";
@@ -73,6 +75,8 @@ pub enum Key {
     HomeLabels(ProviderName),
     /// The key of a [`crate::store::StoreRecord`].
     Store(ProviderName),
+    /// The key of the [`crate::lattice::LatticeRecord`].
+    Lattice,
     /// The key of a [`crate::policy::PolicyRecord`], with the namespace.
     Policy(String),
     /// The key of a [`crate::backup::BackupRecord`].
@@ -238,6 +242,7 @@ pub fn parse(key: &str) -> Option<Key> {
         HOMES => Key::Home(rest.parse().ok()?),
         HOME_LABELS => Key::HomeLabels(rest.parse().ok()?),
         STORES => Key::Store(rest.parse().ok()?),
+        _ if key == LATTICE => Key::Lattice,
         POLICIES => Key::Policy(is_label(rest).then(|| rest.to_owned())?),
         BACKUPS => Key::Backup(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),

@@ -21,6 +21,7 @@ mod interface;
 pub mod journal;
 pub mod key;
 mod key_parts;
+pub mod lattice;
 pub mod limits;
 mod link;
 pub mod manifest;

@@ -1,5 +1,7 @@
 //! Diagnostics: problems in the environment of a lattice that can lead to failures.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +61,9 @@ pub struct HostFacts {
     /// Null if this host, or the host that has asked it, runs Weft 0.3 or older.
     #[serde(default)]
     pub running_jobs: Option<Vec<String>>,
+    /// The queues whose tables the host can use, each with whether the host can run its jobs. Null like `running_jobs`.
+    #[serde(default)]
+    pub usable_queues: Option<BTreeMap<String, bool>>,
     /// The state of the host's NATS servers, if the host is in a lattice.
     pub nats: Option<NatsFacts>,
 }

@@ -218,6 +218,9 @@ pub struct Moves {
     /// Notes about how the new stores were prepared before the migrations began, and warnings about their hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The index of the commit that has moved a provider without its data. `GET /v1/applied` waits until hosts serve it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u64>,
 }
 
 /// An active migration.

@@ -1,6 +1,7 @@
 //! The client of the admin API, and the transports by which it reaches a host.
 
 pub(crate) mod admin;
+pub(crate) mod applied;
 pub(crate) mod lattice;
 pub(crate) mod lattice_args;
 mod tcp;

@@ -173,7 +173,7 @@ impl Backups {
         self.0
             .lattice
             .id()
-            .ok_or_else(|| refused("this host has no records yet: try again"))
+            .ok_or_else(|| refused("this host does not know the id of its lattice yet: try again"))
     }
 
     /// When the schedule of a provider's backups began for its present store.

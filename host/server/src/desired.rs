@@ -13,6 +13,7 @@ use weft_compose::deploy::rollout::Canary;
 use weft_compose::encoding::{RecordError, decode};
 use weft_compose::injection::FaultRecord;
 use weft_compose::key::{self, Key};
+use weft_compose::lattice::LatticeRecord;
 use weft_compose::migration::MigrationRecord;
 use weft_compose::placement::{CordonRecord, GoneRecord, PlanRecord};
 use weft_compose::policy::PolicyRecord;
@@ -75,6 +76,8 @@ pub struct Desired {
     pub home_labels: BTreeMap<ProviderName, Arc<HomeLabelsRecord>>,
     /// The identities of the stores that homes have reported.
     pub stores: BTreeMap<ProviderName, Arc<StoreRecord>>,
+    /// The random part of the lattice's id, by its key.
+    pub lattice: BTreeMap<String, Arc<LatticeRecord>>,
     /// The policies that admins have set for namespaces.
     pub policies: BTreeMap<String, Arc<PolicyRecord>>,
     /// The results of scheduled backups.
@@ -191,6 +194,7 @@ impl Desired {
             Key::Home(name) => put(&mut self.homes, name, key, value),
             Key::HomeLabels(name) => put(&mut self.home_labels, name, key, value),
             Key::Store(name) => put(&mut self.stores, name, key, value),
+            Key::Lattice => put(&mut self.lattice, key.to_owned(), key, value),
             Key::Policy(namespace) => put(&mut self.policies, namespace, key, value),
             Key::Backup(name) => put(&mut self.backups, name, key, value),
             Key::Fault(..) => put(&mut self.faults, key.to_owned(), key, value),

@@ -2,7 +2,8 @@
 //!
 //! A name is no identity, because two lattices can have the same. The id is derived from the id of the control store,
 //! which is new after each import, restore or recovery of that store. A lattice from an archive therefore never passes
-//! for the original. Only a copy of a controller's data folder does.
+//! for the original. A copy of a controller's data folder has the same control store, so the id also depends on a random
+//! salt, which the leader renews if its folder is a copy ([`crate::provenance`]).
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use weft_api::{DataAccess, DataKind};
-use weft_compose::{ActorName, AppName, HostName};
+use weft_compose::lattice::LatticeRecord;
+use weft_compose::{ActorName, AppName, HostName, key};
 use weft_lattice::control::{ControlStore, Transaction};
 use weft_runtime::digest::Digest;
 
@@ -19,6 +21,7 @@ use crate::events::with_event;
 use crate::ingress::host_lattice::HostLattice;
 use crate::mesh::Mesh;
 use crate::progress::Progress;
+use crate::provenance::{FolderProvenance, Provenance};
 
 /// The name of a lattice that was given none. A host without a lattice has it too, so that it keeps its id if it becomes
 /// the first controller of such a lattice.
@@ -31,22 +34,18 @@ pub(crate) struct LatticeIdentity {
     pub mesh: Option<Arc<Mesh>>,
     pub progress: watch::Receiver<Progress>,
     pub purpose: Purpose,
+    pub provenance: FolderProvenance,
 }
 
 impl LatticeIdentity {
-    /// The ids that this lattice had before its control store was restored or recovered from its own hosts.
-    pub(crate) fn earlier_ids(&self) -> Vec<String> {
-        let origin = self.control.origin();
-        origin
-            .replaced
-            .iter()
-            .map(|(store, _)| self.id_of(store))
-            .collect()
+    fn record(&self) -> Option<Arc<LatticeRecord>> {
+        self.progress.borrow().desired.lattice.get(key::LATTICE).cloned()
     }
 
     /// An id has nine digits, so that it fits into the name of a backup as the fraction of a second.
-    fn id_of(&self, store: &str) -> String {
-        let digest = Digest::of(format!("{store} {}", self.name()).as_bytes());
+    fn id_of(&self, store: &str, salt: Option<u32>) -> String {
+        let salt = salt.map(|salt| format!(" {salt}")).unwrap_or_default();
+        let digest = Digest::of(format!("{store} {}{salt}", self.name()).as_bytes());
         let number = digest
             .to_bytes()
             .into_iter()
@@ -59,7 +58,20 @@ impl LatticeIdentity {
 impl HostLattice for LatticeIdentity {
     fn id(&self) -> Option<String> {
         let origin = self.control.origin();
-        (!origin.store.is_empty()).then(|| self.id_of(&origin.store))
+        let is_known = !origin.store.is_empty()
+            && self.progress.borrow().rounds > 0
+            && self.provenance.get() != Provenance::Copied;
+        is_known.then(|| self.id_of(&origin.store, self.record().map(|record| record.salt)))
+    }
+
+    fn earlier_ids(&self) -> Vec<String> {
+        let (origin, record) = (self.control.origin(), self.record());
+        let salt = record.as_ref().map(|record| record.salt);
+        let mut ids = Vec::from_iter(origin.replaced.iter().map(|(store, _)| self.id_of(store, salt)));
+        if record.is_some_and(|record| !record.is_copy) {
+            ids.push(self.id_of(&origin.store, None));
+        }
+        ids
     }
 
     fn name(&self) -> String {

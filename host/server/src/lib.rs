@@ -39,6 +39,7 @@ mod monitoring;
 pub mod panics;
 mod policy;
 mod progress;
+mod provenance;
 mod reconcile;
 pub mod recording;
 mod schedule_state;

@@ -261,6 +261,7 @@ impl Monitoring {
                 .collect(),
             scheduled_runs: self.deployer.invoker.schedules.running(),
             running_jobs: Some(self.deployer.invoker.state.load().actors_with_running_jobs()),
+            usable_queues: Some(self.deployer.invoker.state.load().usable_queues()),
             nats: self.nats_facts(),
         }
     }

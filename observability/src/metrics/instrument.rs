@@ -4,7 +4,7 @@
 //!
 //! The SDK's instruments take a lock per reader for each record, which is 21 ns on one thread and up to 200 ns when two
 //! threads contend, and a request records six. These cost 16 to 34 ns either way, and no more with a second reader
-//! (`examples/record_cost.rs` measures both; docs/operate/monitoring.md has the figures).
+//! (`examples/record_cost.rs` measures both).
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

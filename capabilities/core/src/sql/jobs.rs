@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub use self::inspect::{Counts, JobState, Listed, Selection, Signature};
-pub use self::owners::{Claimant, OWNER_SILENCE_MAX, Ownership};
-pub use self::table::{JobsTable, is_table_of_jobs};
+pub use self::owners::{Claimant, OWNER_SILENCE_MAX, Owners, Ownership};
+pub use self::table::{Exposure, JobsTable, is_table_of_jobs};
 use super::tables::Dialect;
 use super::{Rows, Sql, SqlError, SqlValue};
 

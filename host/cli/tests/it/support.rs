@@ -653,3 +653,15 @@ pub(crate) async fn put_until(weft: &Weft, path: &str, is_over: impl Fn() -> boo
     assert_eq!(reply.status, 200, "PUT {path}: {}", reply.text());
     sent
 }
+
+/// A copy of a folder that keeps as much as a copy can.
+pub(crate) fn copy_of_folder(folder: &Path) -> Arc<TempDir> {
+    let copy = tempfile::tempdir().unwrap();
+    let copied = Command::new("cp")
+        .arg("-a")
+        .arg(folder.join("."))
+        .arg(copy.path())
+        .status();
+    assert!(copied.unwrap().success(), "{}", folder.display());
+    Arc::new(copy)
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use weft_capabilities::sql::jobs::{Counts, Jobs, JobsTable};
+use weft_capabilities::sql::jobs::{Counts, Exposure, Jobs, JobsTable};
 use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::{Sql, SqlError, SqlTables};
 use weft_compose::{ActorName, AppName, InterfacePattern, LinkOptions, ProviderName};
@@ -113,6 +113,12 @@ pub struct QueueState {
     pub is_working: AtomicBool,
     /// The other lattice that owns the queue, and since when this host knows that, in seconds since 1970.
     pub other_owner: Mutex<Option<(String, u64)>>,
+    /// The statement that would let this host keep other lattices out, and since when it can't, in seconds since 1970.
+    pub unguarded: Mutex<Option<(String, u64)>>,
+    /// The access of other roles to the table, and since when this host knows of it, in seconds since 1970.
+    pub exposure: Mutex<Option<(Exposure, u64)>>,
+    /// Whether the worker's last round could use the table, and if so, whether the worker can run jobs.
+    pub readiness: Mutex<Option<bool>>,
     /// A table that may hold stranded jobs of the app.
     pub former_table: Mutex<Option<FormerTable>>,
     /// The table, with the backend in which it was found. A migration or a restore replaces the backend under running
@@ -165,6 +171,9 @@ impl QueueState {
             attempts: AttemptCounts::default(),
             is_working: AtomicBool::new(false),
             other_owner: Mutex::default(),
+            unguarded: Mutex::default(),
+            exposure: Mutex::default(),
+            readiness: Mutex::default(),
             former_table: Mutex::default(),
             table: Mutex::default(),
             preparing: tokio::sync::Mutex::default(),
@@ -181,15 +190,18 @@ impl QueueState {
         may_have_changed
     }
 
-    /// Notes whether `table` has a former table. If so, the table is looked up again, to notice an operator's repair.
-    pub fn note_former_table(&self, table: &JobsTable) {
+    /// Notes whether `table` is exposed or has a former table. If so, it is looked up again, to notice an operator's repair.
+    pub fn note_table(&self, table: &JobsTable) {
+        let mut exposure = self.exposure.lock();
+        let since = exposure.as_ref().map_or_else(seconds_now, |(_, since)| *since);
+        *exposure = table.exposure.clone().map(|found| (found, since));
         let mut known = self.former_table.lock();
         *known = table.former.clone().map(|name| FormerTable {
             name,
             successor: table.qualified(),
             since: known.as_ref().map_or_else(seconds_now, |known| known.since),
         });
-        if known.is_some() {
+        if known.is_some() || exposure.is_some() {
             self.table.lock().take();
         }
     }

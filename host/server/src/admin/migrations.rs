@@ -92,13 +92,13 @@ pub(super) async fn to_host(
     let host = request.to.parse::<HostName>();
     let host = host.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))?;
     let migrator = &admin.services.migrator;
-    let moves = if request.no_copy {
+    let (moves, index) = if request.no_copy {
         let moved = migrator.move_without_copy(&name, &host, request.force, &by).await;
-        moved.map_err(|error| problem(&error))?;
-        Vec::new()
+        let index = moved.map_err(|error| problem(&error))?;
+        (Vec::new(), Some(index.of_store().0))
     } else {
         let begun = migrator.begin_to_host(&name, &host, request.replace, &by).await;
-        begun.map_err(|error| problem(&error))?
+        (begun.map_err(|error| problem(&error))?, None)
     };
     tracing::info!(
         by,
@@ -110,6 +110,7 @@ pub(super) async fn to_host(
     let mesh = admin.status.mesh.iter();
     Ok(Json(Moves {
         moves,
+        index,
         notes: mesh
             .flat_map(|mesh| mesh.homes().place_warnings(&name, &host, &desired))
             .collect(),

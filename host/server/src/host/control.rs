@@ -21,6 +21,7 @@ use crate::leader::Leader;
 use crate::mesh::{Confirmer, OwnRecords, follow_while_impaired};
 use crate::migration::Migrator;
 use crate::progress::{NewestBackups, Progress};
+use crate::provenance::FolderProvenance;
 use crate::reconcile::{Parts, Reconciler, StoreChecks};
 use crate::recording::Recordings;
 use crate::recording::replay::Replayer;
@@ -110,7 +111,12 @@ impl ControlPlane {
         );
         let recordings = Recordings::new(data, vault.clone(), replayer);
         let (reports, progress) = watch::channel(Progress::default());
+        let provenance = match records.store().filter(|_| config.purpose == Purpose::Service) {
+            Some(store) => FolderProvenance::read(data.path(), store.index().0 > 0),
+            None => FolderProvenance::default(),
+        };
         let lattice = LatticeIdentity {
+            provenance: provenance.clone(),
             control: records.control(),
             mesh: mesh.clone(),
             progress: progress.clone(),
@@ -159,6 +165,7 @@ impl ControlPlane {
             mesh: mesh.clone(),
             invoker: guests.invoker.clone(),
             runs: Arc::default(),
+            provenance,
             backups: backups.clone(),
         };
         let migrator = Migrator {

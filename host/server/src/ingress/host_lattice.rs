@@ -5,8 +5,12 @@ use weft_compose::{ActorName, AppName};
 
 /// The facts about their lattice that the workers of queues need.
 pub(crate) trait HostLattice: Send + Sync {
-    /// The id of the lattice, once this host has records.
+    /// The id of the lattice, once this host knows it.
     fn id(&self) -> Option<String>;
+
+    /// The ids that this lattice had before an upgrade, or before its control store was replaced on its own hosts. They
+    /// don't include the id of a lattice that it is a copy of.
+    fn earlier_ids(&self) -> Vec<String>;
 
     /// The name of the lattice.
     fn name(&self) -> String;

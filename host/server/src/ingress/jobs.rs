@@ -107,6 +107,9 @@ impl Worker {
             let result = called_by(self.queue.caller.clone(), self.round(is_ending)).await;
             let is_working = !self.running.is_empty() || !self.outcomes.is_empty();
             self.queue.state.is_working.store(is_working, Relaxed);
+            let has_links = !self.queue.links.is_empty();
+            *self.queue.state.readiness.lock() =
+                (result.is_ok() && has_links).then(|| self.runs_jobs() && !is_ending);
             // If an outcome can't be stored, its lease expires and another host runs the job again.
             if is_ending && self.running.is_empty() && (self.outcomes.is_empty() || result.is_err()) {
                 return;
@@ -182,6 +185,8 @@ impl Worker {
         let (queue, lattice) = (self.queue.clone(), self.context.lattice.clone());
         if !self.runs_jobs() {
             *queue.state.other_owner.lock() = None;
+            *queue.state.unguarded.lock() = None;
+            self.owner.look_again();
             return Ok(POLL_INTERVAL);
         }
         if !self.owner.check(jobs, &queue.state, &*lattice).await? {
@@ -237,7 +242,7 @@ impl Worker {
         let counts = jobs.counts().await?;
         let needs_attention =
             |counts: Counts| counts.dead > 0 || self.queue.links.is_empty() && !counts.is_empty();
-        state.note_former_table(&jobs.table);
+        state.note_table(&jobs.table);
         if !state.counts.lock().replace(counts).is_some_and(needs_attention) {
             state.attention_since.store(seconds_now(), Relaxed);
         }

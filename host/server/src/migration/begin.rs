@@ -261,6 +261,7 @@ impl Migrator {
             });
         }
         Ok(Moves {
+            index: None,
             moves: until_no_conflict(|| self.start(&starts, by)).await?,
             notes,
             ..Moves::default()
@@ -319,7 +320,7 @@ impl Migrator {
         host: &HostName,
         force: bool,
         by: &str,
-    ) -> Result<(), BeginError> {
+    ) -> Result<Index, BeginError> {
         until_no_conflict(|| self.try_move_without_copy(name, host, force, by)).await
     }
 
@@ -329,7 +330,7 @@ impl Migrator {
         host: &HostName,
         force: bool,
         by: &str,
-    ) -> Result<(), BeginError> {
+    ) -> Result<Index, BeginError> {
         let (record, stored) = self.on_one_host(name, host, force).await?;
         if let Some(home) = self.here(&record).host
             && home != *host
@@ -366,8 +367,7 @@ impl Migrator {
             .put(key::home(name), encode(&home_record(name, host)));
         let message = format!("{} moved to {host} without copying its data", name.name());
         let write = with_event(write, "provider", Some(&name.app_name()), &message);
-        self.control.commit(write).await?;
-        Ok(())
+        Ok(self.control.commit(write).await?)
     }
 
     /// The backend of a provider, with the host that has its data.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use weft_capabilities::sql::jobs::JobsTable;
+use weft_capabilities::sql::jobs::{Exposure, JobsTable};
 use weft_compose::{ActorName, ActorRecord, LinkKey, LinkRecord, LinkTarget, ProviderName};
 use weft_runtime::link::breaker::FAILURES_TO_OPEN;
 use weft_runtime::link::fault::Fault;
@@ -253,7 +253,7 @@ fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
     }
 }
 
-/// Reports open circuits, injected faults, queues that can't be used or have another owner, and jobs that are dead or have no link.
+/// Reports open circuits, injected faults, queues that can't be used, are exposed or have another owner, and jobs that are dead or have no link.
 pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
     let condition = |app, subject, reason, since| Condition {
         app: Some(app),
@@ -308,6 +308,28 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                 "this lattice runs none of these jobs, because the workers of {owner} use the same database and run them: give \
                  each lattice a database of its own; if the other lattice has stopped, or was this lattice before a recovery, \
                  this one takes the queue over after five minutes"
+            );
+            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+        }
+        if let Some((remedy, since)) = queue.unguarded.lock().clone() {
+            let reason = format!(
+                "these jobs run, but another lattice on the same database could run them too, because the database's user can't \
+                 use the table of owners: as an admin of the database, run `{remedy}`"
+            );
+            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+        }
+        if let Some((
+            Exposure {
+                roles,
+                revoke,
+                accept,
+            },
+            since,
+        )) = queue.exposure.lock().clone()
+        {
+            let reason = format!(
+                "default privileges give {roles} access to these jobs and their arguments: if no app stores jobs through that \
+                 access, run `{revoke}` as an admin of the database; if the access is intended, run `{accept}`"
             );
             found.push(condition(app.clone(), queue.name.to_string(), reason, since));
         }

@@ -12,6 +12,18 @@ use crate::sql::{SqlError, SqlValue};
 /// How long the workers of a lattice may be silent before another lattice takes their queue over.
 pub const OWNER_SILENCE_MAX: Duration = Duration::from_mins(5);
 
+/// The outcome of the search for the table of owners.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Owners {
+    /// The name of the table for statements.
+    Table(String),
+    /// The database's user may not create the table, or may not use it.
+    Denied {
+        /// The statement with which an admin of the database allows that.
+        remedy: String,
+    },
+}
+
 /// A lattice that wants to run the jobs of a queue.
 #[derive(Debug, Clone)]
 pub struct Claimant {
@@ -39,8 +51,8 @@ pub enum Ownership {
 }
 
 impl Jobs<'_> {
-    /// Finds or creates the table of owners, and returns its name.
-    pub async fn prepare_owners(&self) -> Result<String, SqlError> {
+    /// Finds or creates the table of owners.
+    pub async fn prepare_owners(&self) -> Result<Owners, SqlError> {
         self.table.prepare_owners(self.database).await
     }
 

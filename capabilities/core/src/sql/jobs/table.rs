@@ -9,7 +9,7 @@ mod postgres;
 
 use std::time::{Duration, Instant};
 
-use super::{KEY_RETENTION, Row, deadline, now};
+use super::{KEY_RETENTION, Owners, Row, deadline, now};
 use crate::sql::tables::{Column, Dialect, Kind, SqlTables, Table, quoted};
 use crate::sql::{Sql, SqlError, SqlValue};
 
@@ -49,10 +49,23 @@ pub struct JobsTable {
     pub name: String,
     /// A table of another database user in which the app has stored jobs before.
     pub former: Option<String>,
+    /// Set by [`Self::prepare`] if other roles still have access through default privileges.
+    pub exposure: Option<Exposure>,
     /// Its schema on Postgres.
     schema: Option<String>,
     /// Whether the user's default search path finds it by its name alone.
     is_visible: bool,
+}
+
+/// The access that other roles have to a table of Weft 0.3. Weft does not revoke it, because other apps may depend on it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Exposure {
+    /// The roles, separated by commas.
+    pub roles: String,
+    /// The statement that ends their access.
+    pub revoke: String,
+    /// The statement that marks their access as intended.
+    pub accept: String,
 }
 
 /// Whether `name` is a table of jobs or a table of their owners, of any database user.
@@ -76,11 +89,12 @@ impl JobsTable {
     pub async fn prepare(database: &dyn Sql, dialect: Dialect, app: &str) -> Result<Self, SqlError> {
         let mut tries = 1;
         loop {
-            let (table, exists) = Self::choose(database, dialect, app).await?;
+            let (mut table, exists) = Self::choose(database, dialect, app).await?;
             match table.complete(database, exists).await {
                 Ok(()) => {
                     if dialect == Dialect::Postgres {
                         postgres::register(database, &table, app).await?;
+                        table.exposure = postgres::exposure(database, &table).await?;
                     }
                     return Ok(table);
                 }
@@ -148,8 +162,8 @@ impl JobsTable {
         }
     }
 
-    /// Finds or creates the table that says which lattice runs the jobs of each queue. Returns its name for statements.
-    pub(super) async fn prepare_owners(&self, database: &dyn Sql) -> Result<String, SqlError> {
+    /// Finds or creates the table that says which lattice runs the jobs of each queue.
+    pub(super) async fn prepare_owners(&self, database: &dyn Sql) -> Result<Owners, SqlError> {
         postgres::prepare_owners(database, self).await
     }
 
@@ -172,6 +186,7 @@ impl JobsTable {
             dialect,
             name: NAME.to_owned(),
             former: None,
+            exposure: None,
             schema: None,
             is_visible: true,
         };
@@ -322,7 +337,6 @@ mod tests {
             "weft_jobs_owners",
             "weft_jobs_0a1b2c3d",
             "weft_jobs_0a1b2c3d_owners",
-            "weft_jobs_owners_0a1b2c3d",
         ] {
             assert!(is_table_of_jobs(own), "{own}");
         }

@@ -14,6 +14,7 @@ use crate::app::files;
 use crate::app::overrides::Overrides;
 use crate::app::source::{self, RegistryArgs};
 use crate::client::admin::{AdminClient, Answer, HostArgs};
+use crate::client::applied::wait_until_applied;
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
@@ -100,7 +101,7 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
         _ if deploy.dry_run || deploy.detach => Ok(()),
         Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
         None => {
-            super::hosts::wait_until_applied(&client, index, output)?;
+            wait_until_applied(&client, index, output)?;
             super::hosts::report_failed_loads(&client, app.as_str(), &conditions);
             Ok(())
         }

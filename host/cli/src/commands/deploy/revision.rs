@@ -5,6 +5,7 @@ use weft_api::{Changed, Revision, Revisions, RollBack};
 
 use super::{apply, plan};
 use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::client::applied::wait_until_applied;
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, with_progress};
 use crate::table::{Column, or_dash, sender, table, whole_seconds};
@@ -82,7 +83,7 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
             index, conditions, ..
         } => {
             apply::show(&changed, output)?;
-            super::hosts::wait_until_applied(&client, index, output)?;
+            wait_until_applied(&client, index, output)?;
             super::hosts::report_failed_loads(&client, &rollback.app, &conditions);
             Ok(())
         }

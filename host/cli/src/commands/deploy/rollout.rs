@@ -9,6 +9,7 @@ use weft_compose::rollout::Phase;
 
 use super::apply;
 use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
+use crate::client::applied::wait_until_applied;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 use crate::table::text;
@@ -158,7 +159,7 @@ pub(crate) fn follow(
             _ => {}
         }
     };
-    super::hosts::wait_until_applied(client, promoted_by, output)?;
+    wait_until_applied(client, promoted_by, output)?;
     done("now serves all calls")
 }
 

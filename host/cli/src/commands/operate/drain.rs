@@ -4,14 +4,16 @@
 //! leadership. An actor or store that exists only on this host is first set up on another host, and is removed from
 //! this host once it is served there. Each step is a separate change, so an interrupted command can be run again.
 
+mod work;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use http::Method;
 use serde::Serialize;
 use weft_api::{
-    Actor, Actors, Applied, Changed, Conditions, ControllerName, Controllers, Cordon, Diagnostics, Host,
-    Hosts, Jobs, MoveToHost, Placement, Provider, Providers,
+    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Host, Hosts, MoveToHost,
+    Placement, Provider, Providers,
 };
 use weft_compose::HostName;
 use weft_compose::placement::has_labels;
@@ -33,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[command(
     after_help = "Examples:\n  weft drain eu-2                  move the actors that run only on eu-2\n  weft drain eu-2 --move-data      also move the data that is stored on eu-2\n\n\
         The exit code is 0 once the host is safe to stop: no actor is placed on it, it stores no provider\n\
-        data, no scheduled run or running job depends on it, and the other controllers form a majority without it and\n\
+        data, no scheduled run or job depends on it, and the other controllers form a majority without it and\n\
         without other drained hosts. Actors that run on every host keep running on this host until it stops.\n\n\
         The host stays cordoned (no actors are placed on it), even after a restart, until you run `weft\n\
         uncordon`. It is safe to interrupt this command and run it again."
@@ -150,13 +152,17 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
                 force: false,
                 by: Some("weft drain".to_owned()),
             };
-            provider::move_data(&client, &wanted)?;
+            provider::move_data(&client, &wanted, output)?;
             drained.providers.insert(name, to);
         }
         if hand_over_lead(&client, own, &others)? {
             drained.reasons.extend(needed_by_controllers(&client, own)?);
         }
-        drained.reasons.extend(wait_for_running_work(&client, own)?);
+        drained.reasons.extend(work::wait_for_running_work(&client, own)?);
+        let other_names = Vec::from_iter(others.hosts.keys());
+        drained
+            .reasons
+            .extend(work::stranded_queues(&client, own, &other_names)?);
         if !drain.keep_data {
             drained.reasons.extend(abandoned_files(&client, own)?);
         }
@@ -468,57 +474,6 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
     Ok(Some(format!(
         "without this host the controllers have no majority, which would block all changes: {remedy}"
     )))
-}
-
-/// The actors of the jobs that have been running on any host since the first call, whose ids `earlier` keeps. Weft 0.3 does
-/// not say which host runs a job, and older versions have no jobs to list.
-fn actors_of_earlier_jobs(client: &AdminClient, earlier: &mut Option<BTreeSet<String>>) -> Vec<String> {
-    let listed = client.get::<Jobs>("/v1/jobs?state=running&limit=1000");
-    let Jobs { jobs, .. } = listed.unwrap_or_default();
-    let earlier = earlier.get_or_insert_with(|| jobs.iter().map(|job| job.id.clone()).collect());
-    let left = jobs.into_iter().filter(|job| earlier.contains(&job.id));
-    Vec::from_iter(BTreeSet::from_iter(left.map(|job| job.actor)))
-}
-
-/// Waits for the scheduled runs and the jobs that would end with the host. Returns a reason if they take too long.
-fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
-    let (until, mut reported) = (Instant::now() + START_MAX, String::new());
-    // The host claims jobs until it has learned that it is drained.
-    let Actors { index, .. } = client.get_with_retries("/v1/actors")?;
-    let is_pending = || {
-        let applied = client.get::<Applied>(&format!("/v1/applied?index={index}"));
-        applied.is_ok_and(|applied| applied.pending.iter().any(|host| host == own))
-    };
-    while is_pending() && Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    let mut earlier_jobs = None;
-    loop {
-        let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
-        let facts = hosts
-            .into_iter()
-            .find(|facts| facts.host == own)
-            .unwrap_or_default();
-        let jobs = match facts.running_jobs {
-            Some(actors) => actors,
-            None => actors_of_earlier_jobs(client, &mut earlier_jobs),
-        };
-        let work = match (facts.scheduled_runs.as_slice(), jobs.as_slice()) {
-            ([], []) => return Ok(None),
-            ([], actors) => format!("a job of {}", actors.join(", ")),
-            (actors, _) => format!("a scheduled run of {}", actors.join(", ")),
-        };
-        if Instant::now() >= until {
-            return Ok(Some(format!(
-                "{work} is in progress, and would end with the host: run `weft drain {own}` again to keep waiting"
-            )));
-        }
-        if work != reported {
-            print_stderr(&format!("weft: waiting for {work}"));
-            reported = work;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
 }
 
 /// Transfers leadership to another controller if this host is the leader. Returns whether leadership was transferred.

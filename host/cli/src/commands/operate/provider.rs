@@ -14,6 +14,7 @@ use weft_compose::Capability;
 use weft_compose::migration::Step;
 
 use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
+use crate::client::applied::wait_until_applied;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
@@ -131,13 +132,22 @@ fn if_host_is_older(failure: Failure) -> Failure {
 }
 
 /// Moves the data of a provider to another host, and waits until that is done.
-pub(crate) fn move_data(client: &AdminClient, wanted: &MoveToHost) -> Result<Answer<Moves>, Failure> {
+pub(crate) fn move_data(
+    client: &AdminClient,
+    wanted: &MoveToHost,
+    output: Output,
+) -> Result<Answer<Moves>, Failure> {
     let begun: Answer<Moves> = client.send(Method::POST, "/v1/providers/move", wanted)?;
-    let Moves { moves, notes, .. } = begun.read()?;
+    let Moves {
+        moves, notes, index, ..
+    } = begun.read()?;
     for note in notes {
         print_stderr(&format!("weft: warning: {note}"));
     }
     moves.iter().try_for_each(|begun| follow(client, begun))?;
+    if let Some(index) = index {
+        wait_until_applied(client, index, output)?;
+    }
     Ok(begun)
 }
 
@@ -150,7 +160,7 @@ fn move_to_host(wanted: &MoveArgs, output: Output) -> Result<(), Failure> {
         force: wanted.force,
         by: None,
     };
-    let begun = move_data(&wanted.host.client()?, &body)?;
+    let begun = move_data(&wanted.host.client()?, &body, output)?;
     match output {
         Output::Json => print_json(&begun.json),
         Output::Text => print(&format!("the data of {} is on {}", wanted.provider, wanted.to)),
@@ -193,6 +203,7 @@ pub(crate) fn migrate_data(
         moves,
         unchanged,
         notes,
+        ..
     } = match begun {
         Err(failure)
             if failure.message.contains("unknown field `deploy`")

@@ -9,7 +9,7 @@ use weft_servers::{Postgres, eventually, when};
 use super::again;
 use super::jobs::{column, enqueue, postgres, ran, start, until_counts};
 use super::link_options::Work;
-use crate::support::{Weft, assert_has};
+use crate::support::{Weft, assert_has, copy_of_folder};
 
 /// A Postgres server with a connection of its superuser.
 pub(super) struct Database {
@@ -178,6 +178,91 @@ async fn table_of_a_released_version_is_closed_except_to_users_who_may_depend_on
     let readers = "SELECT string_agg(rolname, ' ') FROM pg_roles \
         WHERE rolname IN ('visitor', 'other_app') AND has_table_privilege(rolname, 'weft_jobs', 'SELECT')";
     assert_eq!(database.text(readers).await, "other_app");
+
+    let condition = host
+        .cli_until(&["get", "conditions"], "default privileges give other_app access")
+        .await;
+    database.run(&[condition.split('`').nth(1).unwrap()]).await;
+    database.run(&["GRANT ALL ON weft_jobs TO visitor"]).await;
+    let host = again(host.stop());
+    let condition = host
+        .cli_until(&["get", "conditions"], "default privileges give visitor access")
+        .await;
+    database.run(&[condition.split('`').nth(3).unwrap()]).await;
+    until_no_condition(&host).await;
+    assert_eq!(database.text(readers).await, "visitor");
+}
+
+async fn until_no_condition(host: &Weft) {
+    eventually("the host has no condition", async || {
+        when(host.api("/v1/conditions")["conditions"].clone(), |found| {
+            found.as_array().unwrap().is_empty()
+        })
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn user_without_a_table_of_owners_runs_jobs_and_has_a_condition_whose_advice_works() {
+    let obstacles: [&[&str]; 2] = [
+        &[
+            "DROP TABLE weft_jobs_owners",
+            "REVOKE CREATE ON SCHEMA public FROM worker",
+        ],
+        &["ALTER TABLE weft_jobs_owners OWNER TO CURRENT_USER"],
+    ];
+    let trials = obstacles.map(async |obstacle| {
+        let database = Database::start();
+        let host = start(on(&database.user("worker").await)).await;
+        enqueue(&host, "name=early").await;
+        until_counts(&host, [0; 4]).await;
+        let data = host.stop();
+        database.run(obstacle).await;
+
+        let host = again(data);
+        let condition = host.cli_until(&["get", "conditions"], "table of owners").await;
+        enqueue(&host, "name=late").await;
+        eventually("the job runs", async || {
+            when(ran(&host).await, |ran| ran.len() == 2)
+        })
+        .await;
+        database.run(&[condition.split('`').nth(1).unwrap()]).await;
+        until_no_condition(&host).await;
+        let tables = "SELECT string_agg(tablename, ' ') FROM pg_tables WHERE tablename LIKE 'weft_jobs_%'";
+        assert_eq!(database.text(tables).await, "weft_jobs_owners");
+    });
+    futures::future::join_all(trials).await;
+}
+
+#[tokio::test]
+async fn copy_of_a_data_folder_runs_no_job_of_the_original() {
+    // A folder of a released version has no fingerprint.
+    for is_of_release in [false, true] {
+        let database = Database::start();
+        let data = start(on(&database.backend())).await.stop();
+        if is_of_release {
+            std::fs::remove_file(data.path().join("fingerprint")).unwrap();
+            database.run(&["DROP TABLE IF EXISTS weft_jobs_owners"]).await;
+        }
+        let copied = copy_of_folder(data.path());
+        let original = again(data);
+        enqueue(&original, "name=early").await;
+        eventually("the job runs", async || {
+            when(ran(&original).await, |ran| ran.len() == 1)
+        })
+        .await;
+
+        let copy = again(copied);
+        copy.cli_until(&["get", "conditions"], "this lattice runs none of these jobs")
+            .await;
+        let original = again(original.stop());
+        enqueue(&copy, "name=late").await;
+        eventually("the job runs", async || {
+            when(ran(&original).await, |ran| ran.len() == 2)
+        })
+        .await;
+        until_no_condition(&original).await;
+    }
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use super::backups::ok;
 use super::controllers::fresh;
 use super::{Lattice, component};
 use crate::support::guests::KV;
-use crate::support::{AppFile, Weft, assert_has};
+use crate::support::{AppFile, Weft, assert_has, copy_of_folder};
 
 const EACH_SECOND: &str = "* * * * * *";
 const RARELY: &str = "0 0 1 1 *";
@@ -93,6 +93,26 @@ async fn lattice_that_imported_an_archive_restores_the_originals_backups_and_del
     .await;
     assert_eq!(copy.get("/b/k").await.text(), "of production");
     until_more_backups(&copy, 4).await;
+    assert_eq!(names(&copy, false), inherited);
+}
+
+#[tokio::test]
+async fn controller_in_a_copied_data_folder_deletes_none_of_the_originals_backups() {
+    let (server, mut production) = (S3::start(), Lattice::of(1).await);
+    production.deploy(&saved(EACH_SECOND, "", &bucket(&server))).await;
+    until_more_backups(&production.hosts[0], 3).await;
+    let data = production.hosts.remove(0).stop();
+
+    let nats = Nats::start("");
+    let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy_of_folder(data.path()));
+    copy.cli_until(&["events"], "the lattice has a new id").await;
+    until_more_backups(&copy, 4).await;
+    assert!(names(&copy, false).len() >= 2);
+
+    // The copy keeps its new id.
+    let inherited = names(&copy, false);
+    let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy.stop());
+    until_more_backups(&copy, 3).await;
     assert_eq!(names(&copy, false), inherited);
 }
 

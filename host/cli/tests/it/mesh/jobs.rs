@@ -8,9 +8,10 @@ use futures::future::join_all;
 use weft_servers::{Postgres, eventually};
 
 use super::Lattice;
+use super::controllers::fresh;
 use crate::apps::jobs::{column, create_tables, enqueue, postgres, ran, until_counts};
 use crate::apps::link_options::Work;
-use crate::support::Weft;
+use crate::support::{Weft, assert_has};
 
 const CLIENTS: usize = 8;
 
@@ -194,4 +195,31 @@ async fn drain_waits_for_the_jobs_that_run_on_the_host() {
     lattice.hosts[1].wait_until_live(1).await;
     host.cli(&["drain", "h2"]).await;
     assert_eq!(ran(host).await, ["slow 1"]);
+}
+
+#[tokio::test]
+async fn drain_fails_while_no_other_host_can_run_the_jobs() {
+    let (mut lattice, server) = (Lattice::of(1).await, Postgres::start());
+    let (url, db) = (server.url(), postgres("${env:WEFT_SECRET_DB}"));
+    let (nats, env) = (lattice.nats.url(), [("WEFT_SECRET_DB", url.as_str())]);
+    let join = |name: &str| Weft::host_with(&nats, name, &[], &env, fresh());
+    lattice.hosts.push(join("h2"));
+    lattice.wait_for_members(2).await;
+    let work = Work {
+        db: &db,
+        ..Work::with("queue: db")
+    };
+    lattice.hosts[0].cli(&["deploy", &work.file().arg()]).await;
+    enqueue(&lattice.hosts[1], "how=nothing").await;
+    until_counts(&lattice.hosts[1], [0; 4]).await;
+    let refused = lattice.hosts[0].try_cli(&["drain", "h2"]).await;
+    assert!(!refused.status.success());
+    assert_has(
+        &String::from_utf8_lossy(&refused.stderr),
+        "no other host can run the jobs of",
+    );
+
+    lattice.hosts.push(join("h3"));
+    lattice.wait_for_members(3).await;
+    lattice.hosts[0].cli(&["drain", "h2"]).await;
 }

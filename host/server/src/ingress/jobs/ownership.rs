@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weft_capabilities::SqlError;
-use weft_capabilities::sql::jobs::{Claimant, Jobs, JobsTable, Ownership};
+use weft_capabilities::sql::jobs::{Claimant, Jobs, JobsTable, Owners, Ownership};
 use weft_capabilities::sql::tables::Dialect;
 use weft_runtime::clock::seconds_now;
 use weft_runtime::link::queue::QueueState;
@@ -22,7 +22,7 @@ const EVENT_WAIT: Duration = Duration::from_secs(2);
 pub(super) struct Owner {
     /// The table of jobs that the other fields are about.
     table: Option<Arc<JobsTable>>,
-    /// This lattice, or `None` if the database has no table of owners.
+    /// This lattice, or `None` if the database has no usable table of owners.
     claimant: Option<Claimant>,
     reported_at: Option<Instant>,
     is_own: bool,
@@ -35,6 +35,11 @@ impl Owner {
         self.claimant.as_ref()
     }
 
+    /// Makes the next check look for the table of owners.
+    pub(super) fn look_again(&mut self) {
+        self.table = None;
+    }
+
     /// Reports that the worker is alive if that is due, and returns whether it may claim jobs.
     pub(super) async fn check(
         &mut self,
@@ -45,30 +50,38 @@ impl Owner {
         let Some(id) = lattice.id() else {
             return Ok(false);
         };
-        if !self
+        let is_known = self
             .table
             .as_ref()
-            .is_some_and(|known| Arc::ptr_eq(known, &jobs.table))
-        {
+            .is_some_and(|known| Arc::ptr_eq(known, &jobs.table));
+        // An admin may have followed the advice of the condition.
+        let looks_again = is_due(self.reported_at) && queue.unguarded.lock().is_some();
+        if !is_known || looks_again {
             let previous_id = self.claimant.as_ref().map_or(&id, |known| &known.id).clone();
-            self.claimant = owners_table(jobs).await?.map(|table| Claimant {
+            self.claimant = owners_table(jobs, queue).await?.map(|table| Claimant {
                 table,
                 id: previous_id.clone(),
                 previous_id,
                 name: lattice.name(),
                 is_lasting: lattice.is_lasting(),
             });
-            (self.table, self.reported_at) = (Some(jobs.table.clone()), None);
+            self.table = Some(jobs.table.clone());
+            self.reported_at = self.claimant.is_none().then(Instant::now);
         }
         let Some(claimant) = &mut self.claimant else {
             *queue.other_owner.lock() = None;
             return Ok(true);
         };
         if claimant.id != id {
-            claimant.previous_id = std::mem::replace(&mut claimant.id, id);
+            let previous = std::mem::replace(&mut claimant.id, id.clone());
+            claimant.previous_id = if lattice.earlier_ids().contains(&previous) {
+                previous
+            } else {
+                id
+            };
             self.reported_at = None;
         }
-        if self.reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+        if is_due(self.reported_at) {
             let ownership = jobs.report_alive(claimant).await?;
             self.note(ownership, queue);
             if let Some(event) = &self.event
@@ -97,22 +110,24 @@ impl Owner {
     }
 }
 
-/// The table of owners, if the database needs one and its user may have one.
-async fn owners_table(jobs: &Jobs<'_>) -> Result<Option<String>, SqlError> {
-    if jobs.table.dialect == Dialect::Sqlite {
-        return Ok(None);
-    }
-    match jobs.prepare_owners().await {
+fn is_due(reported_at: Option<Instant>) -> bool {
+    reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+}
+
+/// The table of owners, if the database needs one and its user may use it.
+async fn owners_table(jobs: &Jobs<'_>, queue: &QueueState) -> Result<Option<String>, SqlError> {
+    let owners = match jobs.table.dialect {
+        Dialect::Sqlite => None,
+        Dialect::Postgres => Some(jobs.prepare_owners().await?),
+    };
+    let mut unguarded = queue.unguarded.lock();
+    let since = unguarded.take().map_or_else(seconds_now, |(_, since)| since);
+    Ok(owners.and_then(|owners| match owners {
+        Owners::Table(table) => Some(table),
         // The user can run the jobs of a table that somebody else has created, and that must keep working.
-        Err(error @ SqlError::Denied { .. }) => {
-            tracing::warn!(
-                actor = jobs.actor,
-                %error,
-                "other lattices can't be kept from running the jobs of this queue, because the table of owners can't be \
-                 created: let the database's user create tables, and restart the host"
-            );
-            Ok(None)
+        Owners::Denied { remedy } => {
+            *unguarded = Some((remedy, since));
+            None
         }
-        table => table.map(Some),
-    }
+    }))
 }

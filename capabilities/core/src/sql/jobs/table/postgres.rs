@@ -3,12 +3,12 @@
 //! The comment on a table names the apps that have used it, because every user can read comments. If an app's database
 //! user is replaced, the new user can therefore tell that jobs may be left in a table that it cannot read.
 
-use super::{JobsTable, NAME};
-use crate::sql::jobs::{Row, deadline};
+use super::{Exposure, JobsTable, NAME};
+use crate::sql::jobs::{Owners, Row, deadline};
 use crate::sql::tables::{Dialect, quoted};
 use crate::sql::{Sql, SqlError, SqlTransaction, SqlValue};
 
-/// The comment on a table that was created for one user, and so has no default privileges to revoke.
+/// The comment on a table that has no default privileges to revoke, so that all access to it is intended.
 const PRIVATE: &str = "Private table of Weft.";
 /// Precedes the names of the apps in a comment.
 const APPS: &str = "Jobs of:";
@@ -47,6 +47,18 @@ const DEFAULT_GRANTEES: &str = "SELECT
     WHERE c.oid = to_regclass($1) AND d.defaclrole = c.relowner AND d.defaclobjtype = 'r'
         AND d.defaclnamespace IN (0, c.relnamespace) AND acl.grantee <> c.relowner
     GROUP BY 1";
+/// The roles that get access to every new table of a table's owner and still have access to that table, unless its comment
+/// begins with `$2`. The second column is the comment.
+const EXPOSED_TO: &str = "SELECT DISTINCT
+        CASE WHEN acl.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(acl.grantee)) END, comment
+    FROM pg_catalog.pg_class c, coalesce(obj_description(c.oid, 'pg_class'), '') comment, aclexplode(c.relacl) acl,
+        pg_catalog.pg_default_acl d, aclexplode(d.defaclacl) by_default
+    WHERE c.oid = to_regclass($1) AND NOT starts_with(comment, $2) AND d.defaclrole = c.relowner AND d.defaclobjtype = 'r'
+        AND d.defaclnamespace IN (0, c.relnamespace) AND by_default.grantee = acl.grantee AND acl.grantee <> c.relowner
+        AND NOT CASE WHEN acl.grantee = 0 THEN FALSE ELSE pg_get_userbyid(acl.grantee) = current_user END
+    ORDER BY 1";
+/// Whether the user may create tables in the schema `$1`, and the user's name for statements.
+const MAY_CREATE: &str = "SELECT has_schema_privilege(CAST($1 AS TEXT), 'CREATE'), quote_ident(current_user)";
 /// The roles that may update a table.
 const WRITERS: &str =
     "SELECT CASE WHEN acl.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(acl.grantee)) END
@@ -78,6 +90,7 @@ impl Found {
                 name: row.text(),
                 is_visible: row.truth(),
                 former: None,
+                exposure: None,
             },
             is_usable: row.truth(),
             is_granted: row.truth(),
@@ -162,6 +175,7 @@ pub(super) async fn choose(database: &dyn Sql, app: &str) -> Result<(JobsTable, 
             dialect: Dialect::Postgres,
             name: catalog.free_name(catalog.schema.as_ref(), NAME),
             former: None,
+            exposure: None,
             schema: catalog.schema.clone(),
             is_visible: true,
         },
@@ -175,26 +189,29 @@ pub(super) async fn choose(database: &dyn Sql, app: &str) -> Result<(JobsTable, 
 /// Closes a table that `transaction` has just created to all other roles.
 pub(super) async fn make_private(transaction: &mut dyn SqlTransaction, table: &str) -> Result<(), SqlError> {
     revoke_default_privileges(transaction, table, true).await?;
-    let comment = format!("COMMENT ON TABLE {table} IS '{PRIVATE}'");
+    let comment = set_comment(table, &[PRIVATE]);
     transaction.execute(&comment, Vec::new()).await.map(drop)
 }
 
-/// Unless the table `is_new`, the privileges on which another app may depend are left in place.
+/// Unless the table `is_new`, the privileges on which another app may depend are left in place. Returns whether all were
+/// revoked.
 async fn revoke_default_privileges(
     transaction: &mut dyn SqlTransaction,
     table: &str,
     is_new: bool,
-) -> Result<(), SqlError> {
-    let params = vec![SqlValue::Text(table.to_owned())];
+) -> Result<bool, SqlError> {
+    let (params, mut is_closed) = (vec![SqlValue::Text(table.to_owned())], true);
     for row in transaction.query(DEFAULT_GRANTEES, params).await?.rows {
         let mut row = Row::of(row);
         let (grantee, may_be_needed) = (row.text(), row.truth());
         if is_new || !may_be_needed {
             let revoke = format!("REVOKE ALL ON {table} FROM {grantee} CASCADE");
             transaction.execute(&revoke, Vec::new()).await?;
+        } else {
+            is_closed = false;
         }
     }
-    Ok(())
+    Ok(is_closed)
 }
 
 /// Lets the user of `new` use the table in which `app` has stored its jobs through `old`, if that user sees the table and
@@ -214,7 +231,10 @@ pub(super) async fn hand_over(old: &dyn Sql, new: &dyn Sql, app: &str) -> Result
     let shared = old.query(SHARE_A_ROLE, vec![SqlValue::Text(user.clone())], deadline());
     if apps_in(&comment).all(|known| known == app) || !shared.await?.rows.is_empty() {
         // One statement grants both, so that another host never finds only one of them.
-        let tables = format!("{former}, {}", prepare_owners(old, &table).await?);
+        let tables = match prepare_owners(old, &table).await? {
+            Owners::Table(owners) => format!("{former}, {owners}"),
+            Owners::Denied { .. } => former,
+        };
         old.execute(&grant(&tables, &quoted(&user)), Vec::new(), deadline())
             .await?;
     }
@@ -236,18 +256,18 @@ pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -
     }
     let registered = async {
         let mut transaction = database.begin(deadline()).await?;
+        let mut mark = "";
         if !comment.contains(APPS) && !comment.starts_with(PRIVATE) {
             let others = format!("SELECT 1 FROM {name} WHERE app <> $1 LIMIT 1");
             let others = transaction.query(&others, vec![SqlValue::Text(app.to_owned())]);
-            if others.await?.rows.is_empty() {
-                revoke_default_privileges(&mut *transaction, &name, false).await?;
+            if others.await?.rows.is_empty()
+                && revoke_default_privileges(&mut *transaction, &name, false).await?
+            {
+                mark = PRIVATE;
             }
         }
         let heading = if comment.contains(APPS) { "" } else { APPS };
-        let text = [comment.as_str(), heading, app].join(" ");
-        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let text = text.replace('\\', "\\\\").replace('\'', "''");
-        let statement = format!("COMMENT ON TABLE {name} IS E'{text}'");
+        let statement = set_comment(&name, &[mark, &comment, heading, app]);
         transaction.execute(&statement, Vec::new()).await?;
         transaction.commit().await
     };
@@ -259,22 +279,54 @@ pub(super) async fn register(database: &dyn Sql, table: &JobsTable, app: &str) -
     }
 }
 
+/// The access to `table` that default privileges have given to other roles, and that [`register`] has not revoked.
+pub(super) async fn exposure(database: &dyn Sql, table: &JobsTable) -> Result<Option<Exposure>, SqlError> {
+    let name = table.qualified();
+    let params = vec![SqlValue::Text(name.clone()), SqlValue::Text(PRIVATE.to_owned())];
+    let rows = database.query(EXPOSED_TO, params, deadline()).await?.rows;
+    let rows = rows
+        .into_iter()
+        .map(Row::of)
+        .map(|mut row| (row.text(), row.text()));
+    let (roles, comments): (Vec<_>, Vec<_>) = rows.unzip();
+    let roles = roles.join(", ");
+    Ok(comments.first().map(|comment| Exposure {
+        revoke: format!("REVOKE ALL ON {name} FROM {roles}"),
+        accept: set_comment(&name, &[PRIVATE, comment]),
+        roles,
+    }))
+}
+
+/// The statement that makes the words of `parts` the comment on `table`.
+fn set_comment(table: &str, parts: &[&str]) -> String {
+    let words = Vec::from_iter(parts.iter().flat_map(|part| part.split_whitespace()));
+    let text = words.join(" ").replace('\\', "\\\\").replace('\'', "''");
+    format!("COMMENT ON TABLE {table} IS E'{text}'")
+}
+
 fn grant(table: &str, role: &str) -> String {
     format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO {role}")
 }
 
-/// Finds or creates the table of owners beside `jobs`, and returns its name for statements.
-pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Result<String, SqlError> {
-    let (catalog, usual) = (Catalog::read(database).await?, format!("{}_owners", jobs.name));
-    let own_name = format!("{usual}_{}", catalog.suffix);
-    let existing = catalog.tables.iter().find(|Found { table, is_usable, .. }| {
-        *is_usable && table.schema == jobs.schema && (table.name == usual || table.name == own_name)
-    });
-    if let Some(found) = existing {
-        return Ok(found.table.reference());
+/// Finds or creates the table of owners beside `jobs`. There is only one, because all lattices must see the same owners.
+pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Result<Owners, SqlError> {
+    let (catalog, name) = (Catalog::read(database).await?, format!("{}_owners", jobs.name));
+    let mut tables = catalog.tables.iter();
+    let existing = tables.find(|found| found.table.schema == jobs.schema && found.table.name == name);
+    if let Some(found) = existing.filter(|found| found.is_usable) {
+        return Ok(Owners::Table(found.table.reference()));
     }
-    let name = catalog.free_name(jobs.schema.as_ref(), &usual);
-    let table = jobs.beside(&name);
+    let (table, schema) = (jobs.beside(&name), jobs.schema.clone().unwrap_or_default());
+    let user = database.query(MAY_CREATE, vec![SqlValue::Text(schema.clone())], deadline());
+    let mut user = Row::of(user.await?.rows.pop().unwrap_or_default());
+    let (may_create, user) = (user.truth(), user.text());
+    if existing.is_some() || !may_create {
+        let remedy = match existing {
+            Some(_) => grant(&table, &user),
+            None => format!("GRANT CREATE ON SCHEMA {} TO {user}", quoted(&schema)),
+        };
+        return Ok(Owners::Denied { remedy });
+    }
     let definition = format!(
         "CREATE TABLE {table} (app TEXT NOT NULL, actor TEXT NOT NULL, lattice_id TEXT NOT NULL, \
          lattice_name TEXT NOT NULL, seen_at BIGINT NOT NULL, PRIMARY KEY (app, actor))"
@@ -290,5 +342,5 @@ pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Resu
     }
     transaction.commit().await?;
     let is_visible = jobs.schema == catalog.schema;
-    Ok(if is_visible { quoted(&name) } else { table })
+    Ok(Owners::Table(if is_visible { quoted(&name) } else { table }))
 }

@@ -23,6 +23,7 @@ use weft_runtime::digest::Digest;
 use super::archive::{Archive, Writer};
 use crate::args::show_bytes;
 use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
+use crate::client::applied::wait_until_applied;
 use crate::commands::deploy::push;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, with_progress};
@@ -237,6 +238,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
         missing_keys: root_keys,
         notes,
     } = imported;
+    wait_until_applied(&client, index, output)?;
     let missing = Missing {
         components,
         stores: needs.stores,

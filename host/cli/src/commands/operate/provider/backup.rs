@@ -404,7 +404,7 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
         host, provider, kept, ..
     } = &transfer.status;
     if wanted.to.is_some() {
-        serve_from(&client, provider, host, wanted.force).map_err(|failure| {
+        serve_from(&client, provider, host, wanted.force, output).map_err(|failure| {
             let text = format!(
                 "the backup is on {host}, but that host does not serve it yet: {}. To complete the restore, run \
                  `weft provider move {provider} --to {host} --no-copy --force`. The previous host's data then stays \
@@ -430,7 +430,13 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
 }
 
 /// Makes `host` the home of a provider, unless it already is.
-fn serve_from(client: &AdminClient, provider: &str, host: &str, force: bool) -> Result<(), Failure> {
+fn serve_from(
+    client: &AdminClient,
+    provider: &str,
+    host: &str,
+    force: bool,
+    output: Output,
+) -> Result<(), Failure> {
     let Providers { providers, .. } =
         client.get(&format!("/v1/providers?name={}", percent_encoded(provider)))?;
     if providers
@@ -447,5 +453,5 @@ fn serve_from(client: &AdminClient, provider: &str, host: &str, force: bool) -> 
         force,
         by: None,
     };
-    super::move_data(client, &request).map(drop)
+    super::move_data(client, &request, output).map(drop)
 }

@@ -1,0 +1,100 @@
+//! The steps of `weft drain` that concern jobs and scheduled runs.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use weft_api::{Actors, Applied, Diagnostics, Jobs};
+
+use super::{POLL_INTERVAL, START_MAX};
+use crate::client::admin::AdminClient;
+use crate::failure::Failure;
+use crate::output::print_stderr;
+
+/// How long another host may take to start the worker of a queue whose actor it already runs.
+const WORKER_START_MAX: Duration = Duration::from_secs(10);
+
+/// The actors of the jobs that have been running on any host since the first call, whose ids `earlier` keeps. Weft 0.3 does
+/// not say which host runs a job, and older versions have no jobs to list.
+fn actors_of_earlier_jobs(client: &AdminClient, earlier: &mut Option<BTreeSet<String>>) -> Vec<String> {
+    let listed = client.get::<Jobs>("/v1/jobs?state=running&limit=1000");
+    let Jobs { jobs, .. } = listed.unwrap_or_default();
+    let earlier = earlier.get_or_insert_with(|| jobs.iter().map(|job| job.id.clone()).collect());
+    let left = jobs.into_iter().filter(|job| earlier.contains(&job.id));
+    Vec::from_iter(BTreeSet::from_iter(left.map(|job| job.actor)))
+}
+
+/// Waits for the scheduled runs and the jobs that would end with the host. Returns a reason if they take too long.
+pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
+    let (until, mut reported) = (Instant::now() + START_MAX, String::new());
+    // The host claims jobs until it has learned that it is drained.
+    let Actors { index, .. } = client.get_with_retries("/v1/actors")?;
+    let is_pending = || {
+        let applied = client.get::<Applied>(&format!("/v1/applied?index={index}"));
+        applied.is_ok_and(|applied| applied.pending.iter().any(|host| host == own))
+    };
+    while is_pending() && Instant::now() < until {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let mut earlier_jobs = None;
+    loop {
+        let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
+        let facts = hosts
+            .into_iter()
+            .find(|facts| facts.host == own)
+            .unwrap_or_default();
+        let jobs = match facts.running_jobs {
+            Some(actors) => actors,
+            None => actors_of_earlier_jobs(client, &mut earlier_jobs),
+        };
+        let work = match (facts.scheduled_runs.as_slice(), jobs.as_slice()) {
+            ([], []) => return Ok(None),
+            ([], actors) => format!("a job of {}", actors.join(", ")),
+            (actors, _) => format!("a scheduled run of {}", actors.join(", ")),
+        };
+        if Instant::now() >= until {
+            return Ok(Some(format!(
+                "{work} is in progress, and would end with the host: run `weft drain {own}` again to keep waiting"
+            )));
+        }
+        if work != reported {
+            print_stderr(&format!("weft: waiting for {work}"));
+            reported = work;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns a reason for each queue that the host `own` can use, and whose jobs none of the hosts `others` can run.
+pub(super) fn stranded_queues(
+    client: &AdminClient,
+    own: &str,
+    others: &[&String],
+) -> Result<Vec<String>, Failure> {
+    let until = Instant::now() + WORKER_START_MAX;
+    loop {
+        let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
+        let is_served = |queue: &str| {
+            let mut others = hosts.iter().filter(|facts| others.contains(&&facts.host));
+            // Weft 0.3 does not say which queues it serves.
+            others.any(|facts| {
+                facts
+                    .usable_queues
+                    .as_ref()
+                    .is_none_or(|queues| queues.get(queue) == Some(&true))
+            })
+        };
+        let own_facts = hosts.iter().filter(|facts| facts.host == own);
+        let queues = own_facts.flat_map(|facts| facts.usable_queues.iter().flatten());
+        let stranded = queues.filter(|(queue, _)| !is_served(queue));
+        let reasons = Vec::from_iter(stranded.map(|(queue, _)| {
+            format!(
+                "no other host can run the {queue}, so they wait: fix what `weft get conditions` reports and run `weft drain \
+                 {own}` again, or run `weft uncordon {own}`"
+            )
+        }));
+        if reasons.is_empty() || Instant::now() >= until {
+            return Ok(reasons);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
