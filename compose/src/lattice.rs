@@ -12,6 +12,6 @@ pub struct LatticeRecord {
     pub v: u32,
     /// The random number.
     pub salt: u32,
-    /// Whether the leader's data folder was known to be a copy. Otherwise an older version has written that folder.
-    pub is_copy: bool,
+    /// The id of the lattice whose data folder was copied. `None` if an older version has written the leader's folder.
+    pub original: Option<String>,
 }

@@ -12,12 +12,16 @@ use crate::encoding::known_version;
 use crate::name::{HostName, ProviderName};
 use crate::record::ProviderRecord;
 
+/// A file that takes the place of another begins at the next multiple of this number, so that an epoch also tells how often
+/// that has happened.
+const EPOCHS_PER_FILE: u32 = 1_000;
+
 /// Which store a file belongs to, and how current it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreIdentity {
     /// The id of the store, which is never 0. It has 32 bits, so that it fits into the header of a SQLite file.
     pub id: u32,
-    /// A move, a restore and each opening raise it. It begins at 1.
+    /// A move, a restore and each opening raise it. It is never 0.
     pub epoch: u32,
 }
 
@@ -25,11 +29,25 @@ impl StoreIdentity {
     /// The identity of a file that succeeds all of `known`. It has the id of the first, or else `new_id`.
     pub fn after(known: impl IntoIterator<Item = Self>, new_id: u32) -> Self {
         let known: Vec<_> = known.into_iter().collect();
-        let last_epoch = known.iter().map(|known| known.epoch).max();
+        let last_file = known.iter().map(|known| known.file_number()).max();
         Self {
             id: known.first().map_or(new_id.max(1), |first| first.id),
-            epoch: last_epoch.unwrap_or_default().saturating_add(1),
+            epoch: (last_file.unwrap_or_default() + 1).saturating_mul(EPOCHS_PER_FILE),
         }
+    }
+
+    /// The identity of the same file after it was opened again.
+    #[must_use]
+    pub fn reopened(self) -> Self {
+        Self {
+            epoch: self.epoch.saturating_add(1),
+            ..self
+        }
+    }
+
+    /// How many files the store has had.
+    pub fn file_number(self) -> u32 {
+        self.epoch / EPOCHS_PER_FILE
     }
 
     /// Whether a file with this identity may be served although `recorded` is the last one that the records know.
@@ -76,12 +94,12 @@ mod tests {
     fn successor_keeps_the_first_id_and_passes_every_epoch() {
         let (recorded, file) = (
             StoreIdentity { id: 7, epoch: 2 },
-            StoreIdentity { id: 9, epoch: 5 },
+            StoreIdentity { id: 9, epoch: 5_003 },
         );
         let next = StoreIdentity::after([recorded, file], 1);
-        assert_eq!(next, StoreIdentity { id: 7, epoch: 6 });
+        assert_eq!(next, StoreIdentity { id: 7, epoch: 6_000 });
         assert!(next.continues(recorded) && !recorded.continues(next) && !file.continues(recorded));
-        assert_eq!(StoreIdentity::after([], 0), StoreIdentity { id: 1, epoch: 1 });
+        assert_eq!(StoreIdentity::after([], 0), StoreIdentity { id: 1, epoch: 1_000 });
     }
 
     #[test]

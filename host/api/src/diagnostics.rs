@@ -61,11 +61,22 @@ pub struct HostFacts {
     /// Null if this host, or the host that has asked it, runs Weft 0.3 or older.
     #[serde(default)]
     pub running_jobs: Option<Vec<String>>,
-    /// The queues whose tables the host can use, each with whether the host can run its jobs. Null like `running_jobs`.
+    /// The queues whose tables the host can use. Null like `running_jobs`.
     #[serde(default)]
-    pub usable_queues: Option<BTreeMap<String, bool>>,
+    pub usable_queues: Option<Vec<UsableQueue>>,
     /// The state of the host's NATS servers, if the host is in a lattice.
     pub nats: Option<NatsFacts>,
+}
+
+/// A queue whose table a host can use.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct UsableQueue {
+    /// Full name of the actor that runs the jobs.
+    pub actor: String,
+    /// Full name of the provider that stores them.
+    pub provider: String,
+    /// Whether the host runs the actor, and is not drained.
+    pub runs_jobs: bool,
 }
 
 /// A host's report about its NATS servers.

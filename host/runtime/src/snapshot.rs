@@ -141,14 +141,6 @@ impl Snapshot {
         actors
     }
 
-    /// The queues whose tables this host can use, each with whether the host can run its jobs.
-    pub fn usable_queues(&self) -> BTreeMap<String, bool> {
-        let queues = self.queues.iter();
-        queues
-            .filter_map(|(name, queue)| Some((name.to_string(), (*queue.state.readiness.lock())?)))
-            .collect()
-    }
-
     /// How the calls of an actor's app are split, during a rollout.
     #[inline]
     pub fn split(&self, actor: &ActorName) -> Option<&Split> {

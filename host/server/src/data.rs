@@ -7,7 +7,7 @@
 //! lock         held while a host runs
 //! host.key     32 random bytes, 0600: machine code is only loaded if it carries a code made with this key
 //! host-id      the host's name in a lattice
-//! fingerprint  tells a controller's folder from its copies; see provenance.rs
+//! fingerprint  tells the folder from its copies; see provenance.rs
 //! aot/         machine code, 0700; see component/aot.rs
 //! artifacts/   components by their digest; see artifact.rs
 //! control.redb the control store: what is deployed

@@ -132,6 +132,7 @@ impl Host {
                 status: &status,
                 records: &records,
                 progress: &plane.progress,
+                provenance: &plane.provenance,
             };
             joining.run(&guests, api).await?;
         }

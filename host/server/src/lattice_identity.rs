@@ -3,7 +3,9 @@
 //! A name is no identity, because two lattices can have the same. The id is derived from the id of the control store,
 //! which is new after each import, restore or recovery of that store. A lattice from an archive therefore never passes
 //! for the original. A copy of a controller's data folder has the same control store, so the id also depends on a random
-//! salt, which the leader renews if its folder is a copy ([`crate::provenance`]).
+//! salt, which a copied lattice renews ([`settle`]).
+
+mod settle;
 
 use std::sync::Arc;
 
@@ -42,6 +44,20 @@ impl LatticeIdentity {
         self.progress.borrow().desired.lattice.get(key::LATTICE).cloned()
     }
 
+    fn salt(&self) -> Option<u32> {
+        self.record().map(|record| record.salt)
+    }
+
+    /// The ids that this lattice may have had before an upgrade, or before its control store was replaced on its own hosts.
+    pub(crate) fn earlier_ids(&self) -> Vec<String> {
+        let replaced = self.control.origin().replaced;
+        let ids = replaced
+            .iter()
+            .flat_map(|(store, _)| [self.salt(), None].map(|salt| self.id_of(store, salt)));
+        let ids = ids.chain(self.id_before_upgrade());
+        ids.filter(|id| !self.is_copy_of(id)).collect()
+    }
+
     /// An id has nine digits, so that it fits into the name of a backup as the fraction of a second.
     fn id_of(&self, store: &str, salt: Option<u32>) -> String {
         let salt = salt.map(|salt| format!(" {salt}")).unwrap_or_default();
@@ -61,17 +77,17 @@ impl HostLattice for LatticeIdentity {
         let is_known = !origin.store.is_empty()
             && self.progress.borrow().rounds > 0
             && self.provenance.get() != Provenance::Copied;
-        is_known.then(|| self.id_of(&origin.store, self.record().map(|record| record.salt)))
+        is_known.then(|| self.id_of(&origin.store, self.salt()))
     }
 
-    fn earlier_ids(&self) -> Vec<String> {
-        let (origin, record) = (self.control.origin(), self.record());
-        let salt = record.as_ref().map(|record| record.salt);
-        let mut ids = Vec::from_iter(origin.replaced.iter().map(|(store, _)| self.id_of(store, salt)));
-        if record.is_some_and(|record| !record.is_copy) {
-            ids.push(self.id_of(&origin.store, None));
-        }
-        ids
+    fn id_before_upgrade(&self) -> Option<String> {
+        let is_upgraded = self.record().is_some_and(|record| record.original.is_none());
+        is_upgraded.then(|| self.id_of(&self.control.origin().store, None))
+    }
+
+    fn is_copy_of(&self, id: &str) -> bool {
+        self.record()
+            .is_some_and(|record| record.original.as_deref() == Some(id))
     }
 
     fn name(&self) -> String {
@@ -81,6 +97,15 @@ impl HostLattice for LatticeIdentity {
 
     fn is_lasting(&self) -> bool {
         self.purpose == Purpose::Service
+    }
+
+    fn is_drained(&self) -> bool {
+        let desired = self.progress.borrow().desired.clone();
+        let cordon = self
+            .mesh
+            .as_ref()
+            .and_then(|mesh| desired.cordons.get(&mesh.name));
+        cordon.is_some_and(|cordon| cordon.drain)
     }
 
     fn leaves_jobs_to_others(&self, actor: &ActorName) -> bool {

@@ -8,7 +8,6 @@ mod backups;
 mod evidence;
 mod faults;
 mod hosts;
-mod identity;
 mod outages;
 mod placements;
 pub(crate) mod rollouts;
@@ -30,7 +29,6 @@ use crate::events;
 use crate::ingress::invoker::Invoker;
 use crate::mesh::Mesh;
 use crate::progress::Progress;
-use crate::provenance::FolderProvenance;
 
 /// How often a duty polls for changes that send no notification: leadership, other hosts, and the clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,7 +48,6 @@ pub(crate) struct Leader {
     pub(crate) invoker: Invoker,
     pub(crate) runs: Arc<RunCounts>,
     pub(crate) backups: crate::backup::Backups,
-    pub(crate) provenance: FolderProvenance,
 }
 
 impl Leader {
@@ -63,7 +60,6 @@ impl Leader {
                 self.tick_schedules(),
                 self.make_backups(),
                 self.record_stores(),
-                self.settle_provenance(),
                 self.record_outages(),
                 self.end_faults(),
                 self.trim_events()

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use weft_api::{HostFacts, NatsFacts};
+use weft_api::{HostFacts, NatsFacts, UsableQueue};
 use weft_capabilities::Usage;
 use weft_compose::ProviderName;
 use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
@@ -20,6 +20,7 @@ use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
 use weft_runtime::clock::{process_cpu_time, unix_seconds};
 use weft_runtime::provider::data_path;
+use weft_runtime::snapshot::Snapshot;
 use weft_runtime::system::{SystemFacts, may_swap};
 
 use crate::data::DataDir;
@@ -261,8 +262,19 @@ impl Monitoring {
                 .collect(),
             scheduled_runs: self.deployer.invoker.schedules.running(),
             running_jobs: Some(self.deployer.invoker.state.load().actors_with_running_jobs()),
-            usable_queues: Some(self.deployer.invoker.state.load().usable_queues()),
+            usable_queues: Some(usable_queues(&self.deployer.invoker.state.load())),
             nats: self.nats_facts(),
         }
     }
+}
+
+fn usable_queues(state: &Snapshot) -> Vec<UsableQueue> {
+    let queues = state.queues.iter().filter_map(|(name, queue)| {
+        Some(UsableQueue {
+            actor: name.actor.to_string(),
+            provider: name.provider.to_string(),
+            runs_jobs: (*queue.state.readiness.lock())?,
+        })
+    });
+    queues.collect()
 }

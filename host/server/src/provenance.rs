@@ -1,4 +1,4 @@
-//! Tells whether a controller's data folder is a copy, whose original may still be running.
+//! Tells whether a data folder is a copy, whose original may still be running.
 //!
 //! The file `fingerprint` holds facts that a copy does not keep: the inode and the creation time of the file `host-id`, and
 //! the id of the machine. They stay the same if the folder is renamed, or if a container mounts it again.
@@ -28,7 +28,7 @@ pub(crate) enum Provenance {
     Unknown,
 }
 
-/// The provenance of this host's data folder. The default is for hosts whose folders don't determine the lattice's id.
+/// The provenance of this host's data folder. The default is for hosts whose data is disposable.
 #[derive(Clone, Default)]
 pub(crate) struct FolderProvenance {
     folder: PathBuf,

@@ -117,7 +117,7 @@ pub struct QueueState {
     pub unguarded: Mutex<Option<(String, u64)>>,
     /// The access of other roles to the table, and since when this host knows of it, in seconds since 1970.
     pub exposure: Mutex<Option<(Exposure, u64)>>,
-    /// Whether the worker's last round could use the table, and if so, whether the worker can run jobs.
+    /// Whether the worker's last round could use the table, and if so, whether its host runs jobs and is not drained.
     pub readiness: Mutex<Option<bool>>,
     /// A table that may hold stranded jobs of the app.
     pub former_table: Mutex<Option<FormerTable>>,

@@ -9,7 +9,6 @@ use weft_compose::ProviderName;
 use weft_runtime::provider::custody::Trouble;
 
 use super::{Backups, names, stored};
-use crate::ingress::host_lattice::HostLattice as _;
 use crate::progress::{NewestBackup, NewestBackups};
 
 /// How often the host checks which stores need a restore.

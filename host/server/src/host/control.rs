@@ -6,7 +6,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use weft_control::Store;
 use weft_http::{HttpClient, Proxies};
-use weft_lattice::control::{ControlStore, Replica};
+use weft_lattice::control::{ControlStore, Index, Replica};
 
 use super::guests::Guests;
 use super::{HostError, Setup};
@@ -64,6 +64,13 @@ impl Records {
         }
     }
 
+    fn index(&self) -> Index {
+        match self {
+            Self::Store(store) => store.index(),
+            Self::Copy(copy) => copy.position().index,
+        }
+    }
+
     pub(super) fn store(&self) -> Option<&Arc<Store>> {
         match self {
             Self::Store(store) => Some(store),
@@ -78,6 +85,7 @@ pub(super) struct ControlPlane {
     pub(super) vault: Arc<Vault>,
     pub(super) commands: Option<Arc<ProviderProcesses>>,
     pub(super) progress: watch::Receiver<Progress>,
+    pub(super) provenance: FolderProvenance,
     /// Cancelled to end the reconciler.
     pub(super) reconciling: CancellationToken,
     pub(super) deployer: Deployer,
@@ -111,9 +119,9 @@ impl ControlPlane {
         );
         let recordings = Recordings::new(data, vault.clone(), replayer);
         let (reports, progress) = watch::channel(Progress::default());
-        let provenance = match records.store().filter(|_| config.purpose == Purpose::Service) {
-            Some(store) => FolderProvenance::read(data.path(), store.index().0 > 0),
-            None => FolderProvenance::default(),
+        let provenance = match config.purpose {
+            Purpose::Service => FolderProvenance::read(data.path(), records.index().0 > 0),
+            _ => FolderProvenance::default(),
         };
         let lattice = LatticeIdentity {
             provenance: provenance.clone(),
@@ -122,6 +130,7 @@ impl ControlPlane {
             progress: progress.clone(),
             purpose: config.purpose,
         };
+        shutdown.spawn_until_end(lattice.clone().settle());
         let stores = start_store_checks(setup, records)?;
         let newest_backups = stores.newest_backups.clone();
         let reconciler = reconciler(
@@ -165,7 +174,6 @@ impl ControlPlane {
             mesh: mesh.clone(),
             invoker: guests.invoker.clone(),
             runs: Arc::default(),
-            provenance,
             backups: backups.clone(),
         };
         let migrator = Migrator {
@@ -184,6 +192,7 @@ impl ControlPlane {
             recordings,
             commands,
             progress,
+            provenance,
             reconciling,
             deployer,
             backups,

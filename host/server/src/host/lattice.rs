@@ -16,6 +16,7 @@ use super::{HostError, Setup};
 use crate::mesh::service::{Api, HostService};
 use crate::mesh::{self, FollowedReplica, JoinContext, JoinError, Mesh};
 use crate::progress::Progress;
+use crate::provenance::FolderProvenance;
 use crate::status::HostStatus;
 
 /// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.
@@ -32,6 +33,7 @@ pub(super) struct Joining<'a> {
     pub(super) status: &'a HostStatus,
     pub(super) records: &'a Records,
     pub(super) progress: &'a watch::Receiver<Progress>,
+    pub(super) provenance: &'a FolderProvenance,
 }
 
 impl Joining<'_> {
@@ -71,6 +73,7 @@ impl Joining<'_> {
             }),
             progress: self.progress.clone(),
             components: guests.components.clone(),
+            provenance: self.provenance.clone(),
             provider_folder: self.setup.data.providers(),
             utilization: self.status.utilization.clone(),
             http: format!("http://{}", self.status.http),

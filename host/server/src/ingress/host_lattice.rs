@@ -8,15 +8,20 @@ pub(crate) trait HostLattice: Send + Sync {
     /// The id of the lattice, once this host knows it.
     fn id(&self) -> Option<String>;
 
-    /// The ids that this lattice had before an upgrade, or before its control store was replaced on its own hosts. They
-    /// don't include the id of a lattice that it is a copy of.
-    fn earlier_ids(&self) -> Vec<String>;
+    /// The id that this lattice had while its leader ran Weft 0.3, if it has one of its own now.
+    fn id_before_upgrade(&self) -> Option<String>;
+
+    /// Whether this lattice runs in a copy of the data folders of the lattice with the id `id`.
+    fn is_copy_of(&self, id: &str) -> bool;
 
     /// The name of the lattice.
     fn name(&self) -> String;
 
     /// Whether the lattice outlasts its process. The host of `weft dev` or `weft test` does not, so it owns no queue.
     fn is_lasting(&self) -> bool;
+
+    /// Whether this host is drained.
+    fn is_drained(&self) -> bool;
 
     /// Whether this host is drained, and another host can run the jobs of `actor`.
     fn leaves_jobs_to_others(&self, actor: &ActorName) -> bool;

@@ -108,8 +108,8 @@ impl Worker {
             let is_working = !self.running.is_empty() || !self.outcomes.is_empty();
             self.queue.state.is_working.store(is_working, Relaxed);
             let has_links = !self.queue.links.is_empty();
-            *self.queue.state.readiness.lock() =
-                (result.is_ok() && has_links).then(|| self.runs_jobs() && !is_ending);
+            *self.queue.state.readiness.lock() = (result.is_ok() && has_links)
+                .then(|| self.runs_jobs() && !is_ending && !self.context.lattice.is_drained());
             // If an outcome can't be stored, its lease expires and another host runs the job again.
             if is_ending && self.running.is_empty() && (self.outcomes.is_empty() || result.is_err()) {
                 return;

@@ -89,6 +89,9 @@ pub struct Details {
     /// The identities of the stores that it serves, until the control store records them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrecorded_stores: Vec<UnrecordedStore>,
+    /// Whether its data folder is a copy, and it does not know the id of its lattice yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// The controller's store, if this host refuses its records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuses: Option<String>,

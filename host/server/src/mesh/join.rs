@@ -35,6 +35,7 @@ use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServic
 use super::{DuplicateHost, LatticeSettings, Member, Mesh, copies, locality_of};
 use crate::desired::Desired;
 use crate::progress::Progress;
+use crate::provenance::{FolderProvenance, Provenance};
 use crate::utilization::Utilization;
 
 /// First wait before a retry; it doubles up to [`RETRY_MAX`].
@@ -206,6 +207,8 @@ pub struct JoinContext {
     pub components: Arc<Components>,
     /// The folder for files of embedded backends.
     pub provider_folder: PathBuf,
+    /// Whether its data folder is a copy.
+    pub(crate) provenance: FolderProvenance,
     /// The address at which it serves HTTP.
     pub http: String,
     /// How busy it is.
@@ -415,6 +418,8 @@ impl Mesh {
     }
 
     fn details(&self, links: &JoinContext) -> Details {
+        // This is read first, because a host must not report an original folder with the index of earlier records.
+        let is_copy = links.provenance.get() == Provenance::Copied;
         let progress = links.progress.borrow();
         let position = self.records().position();
         let controllers = self.controllers().status();
@@ -441,6 +446,7 @@ impl Mesh {
             home: controllers
                 .map(|status| status.home)
                 .filter(|home| !home.is_empty()),
+            is_copy,
             level: LEVEL,
             utilization: Some(links.utilization.percent()),
             unrecorded_files: self

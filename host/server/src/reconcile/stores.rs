@@ -263,7 +263,10 @@ fn open_file(
             return Err(Refusal::Outdated(*found));
         }
         (Ok(found), Some(_)) if may_be_incomplete(path, *found) => return Err(Refusal::Incomplete),
-        (Ok(_), _) => advance_identity(record.capability, path, recorded).map(Some),
+        (Ok(Some(found)), _) => {
+            identity::write(record.capability, path, found.reopened()).map(|()| Some(found.reopened()))
+        }
+        (Ok(None), _) => advance_identity(record.capability, path, recorded).map(Some),
         (Err(_), _) => Ok(None),
     };
     // If the file is damaged, the backend explains that best.

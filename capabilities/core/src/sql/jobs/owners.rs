@@ -9,6 +9,8 @@ use std::time::Duration;
 use super::{Jobs, Row, deadline, now};
 use crate::sql::{SqlError, SqlValue};
 
+/// How often a worker reports that it is alive, or asks whether the other owner still is.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the workers of a lattice may be silent before another lattice takes their queue over.
 pub const OWNER_SILENCE_MAX: Duration = Duration::from_mins(5);
 
@@ -33,6 +35,9 @@ pub struct Claimant {
     pub id: String,
     /// An id that the lattice had until its control store was replaced, or else the same as `id`.
     pub previous_id: String,
+    /// The id that the lattice had during its upgrade. A copy of its data folder may still use that id, so the queue is taken
+    /// from it only after three reports were missed.
+    pub id_before_upgrade: Option<String>,
     /// The name of the lattice, for people.
     pub name: String,
     /// Whether the lattice becomes the owner. One that does not only runs jobs while the queue has no live owner.
@@ -90,6 +95,15 @@ impl Jobs<'_> {
                 || run(insert, &[id, name]).await?.is_some()
             {
                 return Ok(Ownership::Own);
+            }
+            if let Some(earlier) = &claimant.id_before_upgrade {
+                let has_ended = format!(
+                    "lattice_id = $5 AND seen_at <= {now} - {}",
+                    3 * REPORT_INTERVAL.as_millis()
+                );
+                if run(update(&has_ended), &[id, name, earlier]).await?.is_some() {
+                    return Ok(Ownership::Own);
+                }
             }
         }
         let read = format!(

@@ -170,6 +170,7 @@ async fn table_of_a_released_version_is_closed_except_to_users_who_may_depend_on
             "CREATE ROLE other_app LOGIN",
             "ALTER DEFAULT PRIVILEGES FOR ROLE owner GRANT ALL ON TABLES TO visitor, other_app",
             "GRANT ALL ON weft_jobs TO visitor, other_app",
+            "DROP TABLE IF EXISTS weft_jobs_owners",
             "COMMENT ON TABLE weft_jobs IS NULL",
         ])
         .await;
@@ -183,6 +184,8 @@ async fn table_of_a_released_version_is_closed_except_to_users_who_may_depend_on
         .cli_until(&["get", "conditions"], "default privileges give other_app access")
         .await;
     database.run(&[condition.split('`').nth(1).unwrap()]).await;
+    let may_write = "SELECT CAST(has_table_privilege('other_app', 'weft_jobs_owners', 'UPDATE') AS TEXT)";
+    assert_eq!(database.text(may_write).await, "false");
     database.run(&["GRANT ALL ON weft_jobs TO visitor"]).await;
     let host = again(host.stop());
     let condition = host
@@ -232,6 +235,30 @@ async fn user_without_a_table_of_owners_runs_jobs_and_has_a_condition_whose_advi
         assert_eq!(database.text(tables).await, "weft_jobs_owners");
     });
     futures::future::join_all(trials).await;
+}
+
+#[tokio::test]
+async fn upgraded_lattice_continues_with_the_queue_that_it_owned_under_its_earlier_id() {
+    let database = Database::start();
+    let host = start(on(&database.backend())).await;
+    enqueue(&host, "name=early").await;
+    until_counts(&host, [0; 4]).await;
+    let data = host.stop();
+    std::fs::remove_file(data.path().join("fingerprint")).unwrap();
+    let earlier = database.text("SELECT lattice_id FROM weft_jobs_owners").await;
+    // The first start commits a salt, and its worker takes the queue along. The row is then put back.
+    let host = again(data);
+    eventually("the lattice has a new id", async || {
+        database.text("SELECT lattice_id FROM weft_jobs_owners").await != earlier
+    })
+    .await;
+    let data = host.stop();
+    let put_back = format!("UPDATE weft_jobs_owners SET lattice_id = '{earlier}', seen_at = seen_at - 15000");
+    database.run(&[&put_back]).await;
+
+    let host = again(data);
+    enqueue(&host, "name=late").await;
+    until_counts(&host, [0; 4]).await;
 }
 
 #[tokio::test]

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use weft_servers::{Postgres, eventually};
+use weft_servers::{Nats, Postgres, eventually};
 
 use super::Lattice;
 use super::controllers::fresh;
 use crate::apps::jobs::{column, create_tables, enqueue, postgres, ran, until_counts};
 use crate::apps::link_options::Work;
-use crate::support::{Weft, assert_has};
+use crate::support::{Weft, assert_has, copy_of_folder};
 
 const CLIENTS: usize = 8;
 
@@ -221,5 +221,36 @@ async fn drain_fails_while_no_other_host_can_run_the_jobs() {
 
     lattice.hosts.push(join("h3"));
     lattice.wait_for_members(3).await;
+    // A host that is only cordoned still runs jobs.
+    lattice.hosts[0].cli(&["cordon", "h3"]).await;
     lattice.hosts[0].cli(&["drain", "h2"]).await;
+}
+
+#[tokio::test]
+async fn copied_hosts_run_no_job_before_or_after_their_controller_starts() {
+    let (mut lattice, server) = (Lattice::of(2).await, Postgres::start());
+    let db = postgres(&server.url());
+    let work = Work {
+        db: &db,
+        ..Work::with("queue: db")
+    };
+    lattice.deploy(&work.file()).await;
+    create_tables(&lattice.hosts[1]).await;
+    enqueue(&lattice.hosts[1], "name=early").await;
+    until_counts(&lattice.hosts[1], [0; 4]).await;
+    let copies: Vec<_> = lattice
+        .hosts
+        .drain(..)
+        .rev()
+        .map(|host| copy_of_folder(host.stop().path()))
+        .collect();
+
+    let nats = Nats::start("");
+    let worker = Weft::host(&nats.url(), "h2", &[], copies[0].clone());
+    enqueue(&worker, "name=late").await;
+    // A worker that wrongly claims jobs does so as soon as it is woken.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let _controller = Weft::host(&nats.url(), "h1", &["--controller"], copies[1].clone());
+    worker.wait_for_log("another lattice owns this queue").await;
+    assert_eq!(ran(&worker).await, ["early 1"]);
 }

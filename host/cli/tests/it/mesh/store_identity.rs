@@ -369,6 +369,40 @@ async fn import_keeps_serving_stores_that_were_restored_before_it() {
     assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
 }
 
+/// Exports the records of `host` once they have the identities of all stores.
+async fn export_with_identities(host: &Weft, archive: &str) {
+    eventually("the identities are recorded", async || {
+        host.cli(&["controller", "export", archive]).await;
+        let bytes = std::fs::read(archive).unwrap();
+        String::from_utf8_lossy(&bytes)
+            .matches("\"store/default/")
+            .count()
+            == PROVIDERS.len()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn import_does_not_take_an_empty_store_for_the_archives_because_its_host_has_restarted() {
+    let (lost, mut other, folder) = (
+        Lattice::of(1).await,
+        Lattice::of(1).await,
+        super::controllers::fresh(),
+    );
+    deploy(&lost, "h1").await;
+    write(&lost.hosts[0], 1).await;
+    let archive = folder.path().join("archive").display().to_string();
+    export_with_identities(&lost.hosts[0], &archive).await;
+
+    deploy(&other, "h1").await;
+    export_with_identities(&other.hosts[0], &format!("{archive}-other")).await;
+    let data = other.hosts.remove(0).stop();
+    let host = Weft::host(&other.nats.url(), "h1", &["--controller"], data);
+    until_writable(&host, 1).await;
+    host.cli(&["controller", "import", &archive, "--replace"]).await;
+    until_each_has(&host, "is not the provider's current data").await;
+}
+
 /// Starts `weft` with `args` and a small file system for its stores. Returns the host, and the path of a file on that file
 /// system.
 fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {

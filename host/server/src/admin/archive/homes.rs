@@ -74,7 +74,8 @@ pub(super) fn adapt(
                 let archived = decode::<StoreRecord>(&entry.key, &entry.value).ok();
                 if let Some((archived, known)) = archived.zip(now.stores.get(&name))
                     && known.backend == archived.backend
-                    && known.identity.epoch > archived.identity.epoch
+                    && (known.identity.continues(archived.identity)
+                        || known.identity.file_number() > archived.identity.file_number())
                 {
                     entry.value = encode::<StoreRecord>(known).into();
                 }

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weft_capabilities::SqlError;
-use weft_capabilities::sql::jobs::{Claimant, Jobs, JobsTable, Owners, Ownership};
+use weft_capabilities::sql::jobs::{Claimant, Jobs, JobsTable, Owners, Ownership, REPORT_INTERVAL};
 use weft_capabilities::sql::tables::Dialect;
 use weft_runtime::clock::seconds_now;
 use weft_runtime::link::queue::QueueState;
 
 use crate::ingress::host_lattice::HostLattice;
 
-/// How often a worker reports that it is alive, or asks whether the other owner still is.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a worker waits for the leader to record an event. It tries again with its next report.
 const EVENT_WAIT: Duration = Duration::from_secs(2);
 
@@ -62,6 +60,7 @@ impl Owner {
                 table,
                 id: previous_id.clone(),
                 previous_id,
+                id_before_upgrade: None,
                 name: lattice.name(),
                 is_lasting: lattice.is_lasting(),
             });
@@ -74,14 +73,15 @@ impl Owner {
         };
         if claimant.id != id {
             let previous = std::mem::replace(&mut claimant.id, id.clone());
-            claimant.previous_id = if lattice.earlier_ids().contains(&previous) {
-                previous
-            } else {
+            claimant.previous_id = if lattice.is_copy_of(&previous) {
                 id
+            } else {
+                previous
             };
             self.reported_at = None;
         }
         if is_due(self.reported_at) {
+            claimant.id_before_upgrade = lattice.id_before_upgrade();
             let ownership = jobs.report_alive(claimant).await?;
             self.note(ownership, queue);
             if let Some(event) = &self.event
@@ -95,7 +95,7 @@ impl Owner {
 
     fn note(&mut self, ownership: Ownership, queue: &QueueState) {
         let (mut other_owner, name) = (queue.other_owner.lock(), &queue.name);
-        let since = other_owner.take().map_or_else(seconds_now, |(_, since)| since);
+        let since = other_owner.take().map(|(_, since)| since);
         match ownership {
             Ownership::Own => {}
             Ownership::TakenFrom(owner) => {
@@ -104,7 +104,12 @@ impl Owner {
                 tracing::warn!("{event}");
                 self.event = Some(event);
             }
-            Ownership::Other(owner) => *other_owner = Some((owner, since)),
+            Ownership::Other(owner) => {
+                if since.is_none() {
+                    tracing::warn!(queue = %name, owner, "another lattice owns this queue: this host runs none of its jobs");
+                }
+                *other_owner = Some((owner, since.unwrap_or_else(seconds_now)));
+            }
         }
         (self.is_own, self.reported_at) = (other_owner.is_none(), Some(Instant::now()));
     }

@@ -290,8 +290,16 @@ pub(super) async fn exposure(database: &dyn Sql, table: &JobsTable) -> Result<Op
         .map(|mut row| (row.text(), row.text()));
     let (roles, comments): (Vec<_>, Vec<_>) = rows.unzip();
     let roles = roles.join(", ");
-    Ok(comments.first().map(|comment| Exposure {
-        revoke: format!("REVOKE ALL ON {name} FROM {roles}"),
+    let Some(comment) = comments.first() else {
+        return Ok(None);
+    };
+    // Every role that may write the jobs has also been granted the table of owners.
+    let tables = match prepare_owners(database, table).await? {
+        Owners::Table(_) => format!("{name}, {}", table.beside(&format!("{}_owners", table.name))),
+        Owners::Denied { .. } => name.clone(),
+    };
+    Ok(Some(Exposure {
+        revoke: format!("REVOKE ALL ON {tables} FROM {roles}"),
         accept: set_comment(&name, &[PRIVATE, comment]),
         roles,
     }))

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use weft_api::{Actors, Applied, Diagnostics, Jobs};
+use weft_api::{Actors, Applied, Diagnostics, HostFacts, Jobs, UsableQueue};
 
 use super::{POLL_INTERVAL, START_MAX};
 use crate::client::admin::AdminClient;
@@ -64,32 +64,36 @@ pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<O
     }
 }
 
-/// Returns a reason for each queue that the host `own` can use, and whose jobs none of the hosts `others` can run.
+/// Returns a reason for each queue that the host `own` can use, and whose jobs no other host can run.
 pub(super) fn stranded_queues(
     client: &AdminClient,
     own: &str,
-    others: &[&String],
+    uncordoned: &[&String],
 ) -> Result<Vec<String>, Failure> {
     let until = Instant::now() + WORKER_START_MAX;
     loop {
         let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
-        let is_served = |queue: &str| {
-            let mut others = hosts.iter().filter(|facts| others.contains(&&facts.host));
-            // Weft 0.3 does not say which queues it serves.
-            others.any(|facts| {
-                facts
-                    .usable_queues
-                    .as_ref()
-                    .is_none_or(|queues| queues.get(queue) == Some(&true))
-            })
+        let Actors { actors, .. } = client.get_with_retries("/v1/actors")?;
+        let runs = |facts: &HostFacts, queue: &UsableQueue| {
+            let Some(usable) = &facts.usable_queues else {
+                // Weft 0.3 does not say which queues it can use.
+                let callee = actors.iter().find(|actor| actor.name == queue.actor);
+                let placed_on = callee.and_then(|callee| callee.placed_on.as_ref());
+                return uncordoned.contains(&&facts.host)
+                    && placed_on.is_none_or(|hosts| hosts.contains(&facts.host));
+            };
+            let mut served = usable.iter().filter(|other| other.runs_jobs);
+            served.any(|other| other.actor == queue.actor && other.provider == queue.provider)
         };
-        let own_facts = hosts.iter().filter(|facts| facts.host == own);
-        let queues = own_facts.flat_map(|facts| facts.usable_queues.iter().flatten());
-        let stranded = queues.filter(|(queue, _)| !is_served(queue));
-        let reasons = Vec::from_iter(stranded.map(|(queue, _)| {
+        let (own_facts, others): (Vec<_>, Vec<_>) = hosts.iter().partition(|facts| facts.host == own);
+        let queues = own_facts
+            .iter()
+            .flat_map(|facts| facts.usable_queues.iter().flatten());
+        let stranded = queues.filter(|queue| !others.iter().any(|facts| runs(facts, queue)));
+        let reasons = Vec::from_iter(stranded.map(|UsableQueue { actor, provider, .. }| {
             format!(
-                "no other host can run the {queue}, so they wait: fix what `weft get conditions` reports and run `weft drain \
-                 {own}` again, or run `weft uncordon {own}`"
+                "no other host can run the jobs of {actor} in {provider}: place that actor on another host, or fix what \
+                 `weft get conditions` reports, and run `weft drain {own}` again; `weft uncordon {own}` ends the drain"
             )
         }));
         if reasons.is_empty() || Instant::now() >= until {

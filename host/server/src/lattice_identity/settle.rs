@@ -1,0 +1,94 @@
+//! Gives a lattice that runs in copied data folders an id of its own.
+//!
+//! A host whose folder is a copy belongs to the lattice of any controller whose folder is not one. If there is no such
+//! controller, the leader commits a new salt, and its folder then counts as an original. A copy of a folder of Weft 0.3
+//! can't be recognized, so the first leader in such a folder commits a salt too.
+
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use weft_capabilities::error_chain;
+use weft_compose::encoding::{VERSION, encode};
+use weft_compose::key;
+use weft_compose::lattice::LatticeRecord;
+use weft_lattice::control::{CommitError, Transaction};
+
+use super::LatticeIdentity;
+use crate::events::{BY_LATTICE, with_event};
+use crate::provenance::Provenance;
+
+/// How often a host checks the leadership and the other hosts.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+impl LatticeIdentity {
+    /// Returns once this host's data folder counts as an original.
+    pub(crate) async fn settle(mut self) {
+        let is_copy = match self.provenance.get() {
+            Provenance::Original => return,
+            provenance => provenance == Provenance::Copied,
+        };
+        drop(self.progress.wait_for(|progress| progress.rounds > 0).await);
+        loop {
+            let is_settled = if is_copy {
+                self.follows_an_original()
+            } else {
+                self.record().is_some()
+            };
+            if is_settled {
+                break;
+            }
+            if self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads()) {
+                match self.renew_salt(is_copy).await {
+                    Ok(()) => break,
+                    Err(error) => {
+                        tracing::debug!(error = error_chain(&error), "failed to give the lattice a new id")
+                    }
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        // If the task is cancelled, the host is stopping, and settles its folder again at its next start.
+        drop(spawn_blocking(move || self.provenance.adopt()).await);
+    }
+
+    /// Whether this host has applied the records of a controller whose folder is not a copy.
+    fn follows_an_original(&self) -> bool {
+        let (Some(mesh), store) = (&self.mesh, self.control.origin().store) else {
+            return false;
+        };
+        let applied = self.progress.borrow().applied.0;
+        mesh.members().iter().any(|member| {
+            let details = &member.details;
+            member.is_available()
+                && member.host.name != mesh.name.as_str()
+                && details.is_member
+                && !details.is_copy
+                && details.store.as_ref() == Some(&store)
+                && details.applied <= applied
+        })
+    }
+
+    /// Commits a new salt, and waits until this host uses it.
+    async fn renew_salt(&mut self, is_copy: bool) -> Result<(), CommitError> {
+        let record = LatticeRecord {
+            v: VERSION,
+            salt: rand::random(),
+            original: is_copy.then(|| self.id_of(&self.control.origin().store, self.salt())),
+        };
+        let mut write = Transaction::by(BY_LATTICE).put(key::LATTICE, encode(&record));
+        if is_copy {
+            let message = "the lattice has a new id, because the data folder of its leader is a copy or is on another \
+                machine: it deletes none of the earlier backups, and takes over a queue in Postgres only after five minutes \
+                of silence";
+            write = with_event(write, "stores", None, message);
+        }
+        let index = self.control.commit(write).await?;
+        drop(
+            self.progress
+                .wait_for(|progress| progress.desired.index >= index)
+                .await,
+        );
+        Ok(())
+    }
+}
