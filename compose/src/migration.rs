@@ -190,7 +190,7 @@ pub enum Action {
 pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
     let is_switched = seen.provider.as_ref() == Some(&record.to);
     match record.step {
-        Step::Failed => return Action::Wait("the migration failed or was cancelled".to_owned()),
+        Step::Failed => return Action::Wait("the move failed or was cancelled".to_owned()),
         Step::Switched => {
             // A host that has not applied the switch still pauses its writes: only its reads are stale.
             return if !is_switched || seen.applied || seen.paused_too_long {
@@ -236,7 +236,7 @@ fn missing(hosts: &[HostName], has_one_host: bool) -> String {
     let names: Vec<_> = hosts.iter().map(HostName::as_str).collect();
     if has_one_host {
         return format!(
-            "the host {}, which has the data, can't be reached: start that host, or stop the migration with `weft \
+            "the host {}, which has the data, can't be reached: start that host, or stop the move with `weft \
              provider cancel`",
             names.join(", ")
         );

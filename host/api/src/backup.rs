@@ -158,9 +158,9 @@ pub struct StoreFile {
 pub struct FetchFile {
     /// Full name of the provider.
     pub provider: String,
-    /// Start time of the migration, from its record.
+    /// Start time of the move, from its record.
     pub at: String,
-    /// The pass of the migration.
+    /// The pass of the move.
     pub pass: u64,
     /// Whether to install the fetched file as the new store. Otherwise the host keeps the file, so that the next fetch
     /// transfers only the changes.

@@ -428,20 +428,20 @@ pub fn operations() -> Vec<Operation> {
             .answers::<Changed>("All secrets are sealed to the newest root key."),
         post(
             "/v1/moves",
-            "Starts migrating the data of key-value, sql and blob-store providers to the backends or addresses that a manifest \
+            "Starts moving the data of key-value, sql and blob-store providers to the backends or addresses that a manifest \
              names for them",
         )
         .takes::<BeginMoves>()
-        .answers::<Moves>("The active migrations; `GET /v1/providers` shows their progress."),
+        .answers::<Moves>("The active moves; `GET /v1/providers` shows their progress."),
         post(
             "/v1/providers/move",
             "Moves the data of a provider whose backend stores it on one host to another host",
         )
         .takes::<MoveToHost>()
-        .answers::<Moves>("The migration; none if the host has the data already, or if nothing is copied."),
-        delete("/v1/moves", "Cancels a migration: the provider keeps its current backend")
+        .answers::<Moves>("The move; none if the host has the data already, or if nothing is copied."),
+        delete("/v1/moves", "Cancels a move: the provider keeps its current backend")
             .takes::<CancelMove>()
-            .answers::<CancelledMove>("The migration is cancelled."),
+            .answers::<CancelledMove>("The move is cancelled."),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Providers and migrations of their data.
+//! Providers and moves of their data.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub struct Provider {
     pub since: Option<u64>,
     /// Why the backend is down; null if it is not.
     pub reason: Option<String>,
-    /// The migration of the provider's data; null if there is none.
+    /// The move of the provider's data; null if there is none.
     #[serde(rename = "move")]
     #[schemars(transform = one_of)]
     pub moving: Option<Move>,
@@ -107,7 +107,7 @@ pub struct ProviderQuery {
     pub hosts: bool,
 }
 
-/// The migration of a provider's data to another backend. Only the controller that runs it reports progress.
+/// The move of a provider's data to another backend. Only the controller that runs it reports progress.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Move {
     /// The current step.
@@ -119,9 +119,9 @@ pub struct Move {
     pub to_host: Option<String>,
     /// How many times copying has started.
     pub pass: u64,
-    /// Why the migration failed; null if it has not failed.
+    /// Why the move failed; null if it has not failed.
     pub reason: Option<String>,
-    /// The reason that the migration is waiting; null if it is not waiting.
+    /// The reason that the move is waiting; null if it is not waiting.
     pub waiting: Option<String>,
     /// Number of keys, rows or objects compared.
     pub keys: Option<u64>,
@@ -129,9 +129,9 @@ pub struct Move {
     pub changed: Option<u64>,
     /// Number of bytes written.
     pub bytes: Option<u64>,
-    /// The sender that started the migration.
+    /// The sender that started the move.
     pub by: String,
-    /// When the migration was started, as in RFC 3339.
+    /// When the move was started, as in RFC 3339.
     pub at: String,
 }
 
@@ -144,7 +144,7 @@ pub struct Providers {
     pub providers: Vec<Provider>,
 }
 
-/// Starts migrations.
+/// Starts moves.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BeginMoves {
@@ -162,7 +162,7 @@ pub struct BeginMoves {
     /// Copy the tables of a Postgres schema even though other parts of the database stay behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leave_behind: bool,
-    /// The deploy that will follow the migration. If that deploy would be rejected, no migration starts.
+    /// The deploy that will follow the move. If that deploy would be rejected, no move starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deploy: Option<PlannedDeploy>,
     /// A name that the client chooses for itself. It is recorded after the authenticated sender.
@@ -207,15 +207,15 @@ pub struct MoveToHost {
     pub by: Option<String>,
 }
 
-/// Active migrations.
+/// Active moves.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Moves {
-    /// The active migrations of the manifest's providers.
+    /// The active moves of the manifest's providers.
     pub moves: Vec<BegunMove>,
     /// Full names of the providers whose new settings name the store that they already use. Nothing is copied for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchanged: Vec<String>,
-    /// Notes about how the new stores were prepared before the migrations began, and warnings about their hosts.
+    /// Notes about how the new stores were prepared before the moves began, and warnings about their hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The index of the commit that has moved a provider without its data. `GET /v1/applied` waits until hosts serve it.
@@ -223,20 +223,20 @@ pub struct Moves {
     pub index: Option<u64>,
 }
 
-/// An active migration.
+/// An active move.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BegunMove {
-    /// Full name of the provider whose data is migrated.
+    /// Full name of the provider whose data is moved.
     pub provider: String,
     /// Name of the new backend.
     pub to: String,
     /// Name of the host that gets the data, if the new backend stores it on one host of a lattice; else null.
     pub to_host: Option<String>,
-    /// The provider's revision, which increases when the migration is complete.
+    /// The provider's revision, which increases when the move is complete.
     pub revision: u64,
 }
 
-/// Cancels a migration.
+/// Cancels a move.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CancelMove {
@@ -246,9 +246,9 @@ pub struct CancelMove {
     pub by: Option<String>,
 }
 
-/// A cancelled migration.
+/// A cancelled move.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CancelledMove {
-    /// Full name of the provider whose migration was cancelled.
+    /// Full name of the provider whose move was cancelled.
     pub provider: String,
 }

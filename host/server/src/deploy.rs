@@ -255,7 +255,7 @@ impl Deployer {
         } else {
             Some(timeout(LOCK_WAIT, lock.read()).await.map_err(|_| {
                 DeployError::refused(
-                    "a migration of this app's data is being prepared: try again when the migration has started",
+                    "a move of this app's data is being prepared: try again when the move has started",
                 )
             })?)
         };
@@ -644,7 +644,7 @@ impl Deployer {
             {
                 faults.push(provider.backend.span, || {
                     FaultKind::Found(format!(
-                        "the data of {name} is being migrated to {}: wait for the migration to finish \
+                        "the data of {name} is being moved to {}: wait for the move to finish \
                          (see `weft get providers`), or cancel it with `weft provider cancel {name}`",
                         migration.to.backend
                     ))
@@ -683,7 +683,7 @@ fn refuse_after_switch(checked: &Desired, current: &CurrentApp) -> Result<(), De
             (&migration.from.backend, &migration.from.config) != (&now.backend, &now.config)
         }) {
             return Err(DeployError::refused(format!(
-                "the data of {} was migrated to {} during this deploy: deploy a manifest that specifies the new \
+                "the data of {} was moved to {} during this deploy: deploy a manifest that specifies the new \
                  backend",
                 now.name, now.backend
             )));

@@ -66,11 +66,11 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// How many pauses may time out before the migration fails. The limit is low, because each pause delays statements.
 const TIMED_OUT_PAUSES_MAX: u32 = 3;
 /// The reason that is reported when comparing the tables has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const TOO_LARGE: &str = "the migration must compare all rows while SQL statements are paused, and there are too many \
+const TOO_LARGE: &str = "the move must compare all rows while SQL statements are paused, and there are too many \
     rows to finish within the pause: stop writes, copy the rows with the databases' own tools, then deploy \
     without --copy";
 /// The reason that is reported when copying a file to another host has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const FILE_TOO_LARGE: &str = "the migration must compare the database file while SQL statements are paused, and the \
+const FILE_TOO_LARGE: &str = "the move must compare the database file while SQL statements are paused, and the \
     file is too large to finish within the pause: stop writes, run `weft provider backup`, and then `weft provider \
     restore` with --to HOST and --force";
 
@@ -123,7 +123,7 @@ impl Migrations {
             let report = reports.entry(provider.clone()).or_default();
             if report.waiting != reason {
                 if let Some(reason) = &reason {
-                    tracing::info!(provider = provider.as_str(), reason, "data migration is waiting");
+                    tracing::info!(provider = provider.as_str(), reason, "data move is waiting");
                 }
                 report.waiting = reason;
             }
@@ -399,7 +399,7 @@ impl Migrator {
             Action::End => {
                 self.control.commit(write.delete(&migration_key)).await?;
                 let moved = seen.provider.as_ref() == Some(&record.to);
-                tracing::info!(provider = name.as_str(), moved, "data migration finished");
+                tracing::info!(provider = name.as_str(), moved, "data move finished");
                 return Ok(false);
             }
             Action::Put(mut put) => {
@@ -458,7 +458,7 @@ impl Migrator {
                 .map(|host| format!(" on {host}"))
                 .unwrap_or_default();
             let message = format!(
-                "migration of {} to {}{host} ({})",
+                "move of {} to {}{host} ({})",
                 name.name(),
                 put.to.backend,
                 put.step
@@ -468,7 +468,7 @@ impl Migrator {
         self.control
             .commit(write.put(&migration_key, encode(&put)))
             .await?;
-        tracing::info!(provider = name.as_str(), step = %put.step, pass = put.pass, reason = put.reason, "data migration reached its next step");
+        tracing::info!(provider = name.as_str(), step = %put.step, pass = put.pass, reason = put.reason, "data move reached its next step");
         if begins {
             *pass = Pass {
                 started_at: record.at.clone(),
@@ -509,19 +509,19 @@ impl Migrator {
             match other.step {
                 Step::Failed => {
                     let why = other.reason.as_deref().unwrap_or_default();
-                    return Action::Put(record.failed(&format!(
-                        "the migration of {name} in the same deploy failed: {why}"
-                    )));
+                    return Action::Put(
+                        record.failed(&format!("the move of {name} in the same deploy failed: {why}")),
+                    );
                 }
                 Step::Checking => {
                     awaited = Some(format!(
-                        "{name}, which migrates in the same deploy, is being \
+                        "{name}, which moves in the same deploy, is being \
                     checked"
                     ))
                 }
                 Step::Copying if pauses && !was_copied() => {
                     awaited = Some(format!(
-                        "{name}, which migrates in the \
+                        "{name}, which moves in the \
                     same deploy, is being copied"
                     ))
                 }

@@ -246,11 +246,11 @@ function* ofProviders(find, providers, conditions) {
     }
     const obstacle = moving?.reason ?? moving?.waiting;
     if (moving && obstacle) {
-      const remedy = `The migration continues automatically. To stop it, run \`weft provider cancel ${short(name)}\`.`;
+      const remedy = `The move continues automatically. To stop it, run \`weft provider cancel ${short(name)}\`.`;
       yield {
         kind: "waiting",
         page,
-        title: `Migration of ${short(name)} is waiting`,
+        title: `Move of ${short(name)} is waiting`,
         reason: obstacle,
         since: seconds(moving.at),
         remedy,

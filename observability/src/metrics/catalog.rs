@@ -170,9 +170,9 @@ catalog! {
         PROVIDER_REFUSED: Counter, count("{call}"), "weft.provider.refused", [WEFT_PROVIDER],
             "Calls that failed at once because the circuit was open.";
         PROVIDER_HELD: Gauge, count("{provider}"), "weft.provider.held", [WEFT_PROVIDER],
-            "1 while writes wait for the switch of a migration: some milliseconds, at most 10 s.";
+            "1 while writes wait for the switch of a move: some milliseconds, at most 10 s.";
         MOVE_KEYS: Gauge, count("{key}"), "weft.move.keys", [],
-            "Keys, rows and objects that the migrations in progress have read. On the controller only.";
+            "Keys, rows and objects that the moves in progress have read. On the controller only.";
         PROVIDER_PROCESS_UP: Gauge, count("{process}"), "weft.provider.process.up", [WEFT_PROVIDER],
             "1 while the process of an external provider is running and healthy. Reported by the hosts that start the process. At \
              most 1,024 providers have series.";

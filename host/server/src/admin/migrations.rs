@@ -72,7 +72,7 @@ pub(super) async fn begin(
             by,
             provider = one.provider.as_str(),
             to = one.to,
-            "data migration started"
+            "data move started"
         );
     }
     Ok(Json(begun))
@@ -130,7 +130,7 @@ pub(super) async fn cancel(
     let name = scope.complete("provider", &request.provider, desired.providers.keys())?;
     let cancelled = admin.services.migrator.cancel(&name, &by).await;
     cancelled.map_err(|error| problem(&error))?;
-    tracing::info!(by, provider = name.as_str(), "data migration cancelled");
+    tracing::info!(by, provider = name.as_str(), "data move cancelled");
     Ok(Json(CancelledMove {
         provider: name.to_string(),
     }))

@@ -47,7 +47,7 @@ pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Resul
         .filter(|(name, _)| name.app_name() == *app);
     match of_app.find(|(_, migration)| migration.step < Step::Switched) {
         Some((name, _)) => Err(DeployError::refused(format!(
-            "the data of {name} is being migrated: wait for the migration to finish before a rollout, or deploy with \
+            "the data of {name} is being moved: wait for the move to finish before a rollout, or deploy with \
              --immediate"
         ))),
         None => Ok(()),

@@ -43,12 +43,12 @@ pub(crate) enum BeginError {
     External(ProviderName),
     /// Each migration would delete the other provider's data as stale.
     #[error(
-        "{0} and {1} would use the same database, so migrating one provider would delete the other's data; give each \
+        "{0} and {1} would use the same database, so moving one provider would delete the other's data; give each \
          provider a database of its own"
     )]
     SharedDatabase(ProviderName, String),
     /// The stores showed that the copy, or the deploy after it, would fail.
-    #[error("{0} was not migrated: {1}")]
+    #[error("{0} was not moved: {1}")]
     Refused(ProviderName, String),
     /// The end of a rollout writes the providers of its manifest, which would undo a migration.
     #[error(
@@ -61,7 +61,7 @@ pub(crate) enum BeginError {
     Deploy(#[from] DeployError),
     /// It is being migrated to another backend.
     #[error(
-        "the data of {0} is being migrated to {1} already: wait for the migration to finish, or cancel it with `weft \
+        "the data of {0} is being moved to {1} already: wait for the move to finish, or cancel it with `weft \
          provider cancel`"
     )]
     Running(ProviderName, String),
@@ -95,7 +95,7 @@ pub(crate) enum BeginError {
     )]
     HomeUnreachable(ProviderName, HostName, HostName),
     /// There is nothing to cancel.
-    #[error("the data of {0} is not being migrated, or its migration can't be cancelled any more")]
+    #[error("the data of {0} is not being moved, or its move can't be cancelled any more")]
     NotRunning(ProviderName),
     /// The control store can't be read.
     #[error(transparent)]
@@ -224,7 +224,7 @@ impl Migrator {
         // Two apps must not both find the same database unused.
         let alone = tokio::time::timeout(BEGIN_WAIT, self.migrations.beginning.lock()).await;
         let _alone = alone
-            .map_err(|_| DeployError::refused("the migration of another app is being prepared: try again"))?;
+            .map_err(|_| DeployError::refused("the move of another app is being prepared: try again"))?;
         let (desired, mut notes) = (&*self.deployer.desired().await?, Vec::new());
         for (at, wanted) in changed.iter().enumerate() {
             self.check_not_shared(wanted, &changed[..at], desired, options.replace)
@@ -562,7 +562,7 @@ impl Migrator {
         let write = Transaction::by(by)
             .expect(&migration_key, Expected::Modified(entry.modified))
             .put(&migration_key, encode(&failed));
-        let message = format!("migration of {} (cancelled)", name.name());
+        let message = format!("move of {} (cancelled)", name.name());
         let write = with_event(write, "provider", Some(&name.app_name()), &message);
         self.control.commit(write).await?;
         Ok(())

@@ -270,7 +270,7 @@ fn included(record: &MigrationRecord) -> Included<'_> {
 
 pub(super) fn tables_of(database: &Arc<dyn Sql>) -> Result<&dyn SqlTables, String> {
     let tables = database.tables();
-    tables.ok_or_else(|| "data can't be migrated to or from a database that can't list its tables".to_owned())
+    tables.ok_or_else(|| "data can't be moved to or from a database that can't list its tables".to_owned())
 }
 
 fn both_tables<'d>(

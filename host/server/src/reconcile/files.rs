@@ -51,7 +51,7 @@ pub(crate) struct Replacement {
 pub(crate) fn refuse_during_migration(desired: &Desired, name: &ProviderName) -> Result<(), String> {
     if is_migrating(desired, name) {
         return Err(format!(
-            "the data of {name} is being migrated: wait for the migration to finish, or cancel it with `weft provider \
+            "the data of {name} is being moved: wait for the move to finish, or cancel it with `weft provider \
              cancel {name}`"
         ));
     }

@@ -24,10 +24,10 @@ use crate::desired::Desired;
 use crate::secret::opened::redacted;
 
 /// The reason if data can't be migrated.
-const UNSUPPORTED: &str = "only the data of key-value, SQL and blob stores can be migrated, and only to a backend of the same capability";
+const UNSUPPORTED: &str = "only the data of key-value, SQL and blob stores can be moved, and only to a backend of the same capability";
 
-const OVERFLOW: &str = "too many writes occurred during the copy for the migration to track them";
-const TOO_MUCH: &str = "too much was written during the copy: the migration cannot copy the remaining changes within \
+const OVERFLOW: &str = "too many writes occurred during the copy for the move to track them";
+const TOO_MUCH: &str = "too much was written during the copy: the move cannot copy the remaining changes within \
     the write pause";
 
 /// Whether the change from `open` to `record` is the switch of a migration, which is handled differently from an

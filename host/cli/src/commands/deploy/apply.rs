@@ -20,7 +20,7 @@ use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                serve it at /, or at /hello if another app uses /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also migrate data to the backends in the file\n\n\
+    after_help = "Examples:\n  weft deploy app.yaml\n  weft deploy hello.wasm                serve it at /, or at /hello if another app uses /\n  weft deploy app.yaml --dry-run        show what would change\n  weft deploy app.yaml --overlay staging.yaml --set actors.front.config.mode=test\n  weft deploy app.yaml --copy           also move data to the backends in the file\n\n\
         The command first uploads any components that the host is missing. Deploying an unchanged manifest\n\
         does nothing, and keeps links that were changed with `weft link`. Deploying a changed manifest\n\
         resets those links.\n\n\

@@ -771,7 +771,7 @@ mod tests {
         assert_eq!(shown(Value::Null), "-");
         assert_eq!(
             shown(migration("copying", None)),
-            "migrates to postgres: copying, 3 rows, waiting: h2"
+            "moves to postgres: copying, 3 rows, waiting: h2"
         );
         assert_eq!(
             shown(migration("failed", Some("it is full"))),

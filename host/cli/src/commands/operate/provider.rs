@@ -51,11 +51,11 @@ enum Command {
         after_help = "Examples:\n  weft provider restore carts --from carts.tar\n  weft provider restore carts --backup 20260301T120000Z\n\nIf the host with the data is lost permanently:\n  weft provider restore carts --from carts.tar --to eu-2"
     )]
     Restore(backup::Restore),
-    /// Cancel a running migration or move of a provider's data.
+    /// Cancel a running move of a provider's data.
     ///
     /// The provider stays on its old backend or its old host.
     #[command(
-        after_help = "Examples:\n  weft provider cancel carts\n\n`weft get providers` shows migrations and their progress."
+        after_help = "Examples:\n  weft provider cancel carts\n\n`weft get providers` shows moves and their progress."
     )]
     Cancel(Cancel),
     /// Move the data of a provider to another host.
@@ -115,7 +115,7 @@ pub(crate) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
     match output {
         Output::Json => print_json(&cancelled.json),
         Output::Text => print(&format!(
-            "cancelled the migration: the data of {} stays where it is",
+            "cancelled the move: the data of {} stays where it is",
             cancelled.read()?.provider
         )),
     }
@@ -242,7 +242,7 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
     loop {
         let Providers { providers, .. } = client.get(&path)?;
         let Some(provider) = providers.first() else {
-            let text = format!("{name} was not migrated, because it was deleted during the migration");
+            let text = format!("{name} was not moved, because it was deleted during the move");
             return Err(Failure::text(Exit::Failed, text));
         };
         match &provider.moving {
@@ -251,11 +251,11 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
                 let is_there = begun.to_host.is_none() || provider.host == begun.to_host;
                 if provider.backend != begun.to || !is_there {
                     let text = format!(
-                        "{name} was not migrated, because it was changed during the migration: see `weft logs`"
+                        "{name} was not moved, because it was changed during the move: see `weft logs`"
                     );
                     return Err(Failure::text(Exit::Failed, text));
                 }
-                print_stderr(&format!("weft: {name} is migrated"));
+                print_stderr(&format!("weft: {name} has moved"));
                 return Ok(());
             }
             None => {}
@@ -263,7 +263,7 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
                 let reason = moving.reason.as_deref().unwrap_or_default();
                 return Err(Failure::text(
                     Exit::Input,
-                    format!("{name} was not migrated: {reason}"),
+                    format!("{name} was not moved: {reason}"),
                 ));
             }
             Some(moving) => {
@@ -278,7 +278,7 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
     }
 }
 
-/// The progress of a provider's migration in one line, such as `migrates to redis: copying, 12 keys`, or `migrates to redb on
+/// The progress of a provider's move in one line, such as `moves to redis: copying, 12 keys`, or `moves to redb on
 /// eu-2: copying`.
 pub(crate) fn progress(capability: Capability, moving: &Move) -> String {
     let unit = match capability {
@@ -295,7 +295,7 @@ pub(crate) fn progress(capability: Capability, moving: &Move) -> String {
     let waiting = waiting.map(|waiting| format!(", waiting: {waiting}"));
     let host = moving.to_host.as_ref().map(|host| format!(" on {host}"));
     format!(
-        "migrates to {}{}: {}{}{}",
+        "moves to {}{}: {}{}{}",
         moving.to,
         host.unwrap_or_default(),
         moving.step,

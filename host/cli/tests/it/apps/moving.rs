@@ -166,7 +166,7 @@ async fn killed_at(step: &str) {
             let is_there = || {
                 let log = weft.log();
                 let mut lines = log.lines();
-                lines.any(|line| line.contains("data migration reached its next step") && line.contains(step))
+                lines.any(|line| line.contains("data move reached its next step") && line.contains(step))
             };
             eventually(&format!("the move is {step}"), async || is_there()).await;
             weft.signal("-KILL");
@@ -256,11 +256,11 @@ async fn a_migration_waits_while_its_server_is_down_and_can_be_cancelled() {
         assert!(acknowledged.write(&weft, 0, 0).await);
         let refused = weft.try_cli(&["deploy", &file]).await;
         let why = String::from_utf8(refused.stderr).unwrap();
-        assert!(why.contains("is being migrated"), "{why}");
+        assert!(why.contains("is being moved"), "{why}");
         let cancelled = weft.cli(&["provider", "cancel", "values"]).await;
         assert_eq!(
             cancelled,
-            "cancelled the migration: the data of default/store/values stays where it is\n"
+            "cancelled the move: the data of default/store/values stays where it is\n"
         );
     };
     let (deployed, ()) = tokio::join!(deploy, gone);

@@ -195,7 +195,7 @@ async fn killed_at(step: &str) {
             let is_there = || {
                 let log = weft.log();
                 let mut lines = log.lines();
-                lines.any(|line| line.contains("data migration reached its next step") && line.contains(step))
+                lines.any(|line| line.contains("data move reached its next step") && line.contains(step))
             };
             eventually(&format!("the move is {step}"), async || is_there()).await;
             weft.signal("-KILL");

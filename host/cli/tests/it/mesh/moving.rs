@@ -299,7 +299,7 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
     let said = |text: &str| {
         let log = first.log();
         let mut lines = log.lines();
-        lines.any(|line| line.contains("data migration reached its next step") && line.contains(text))
+        lines.any(|line| line.contains("data move reached its next step") && line.contains(text))
     };
     // A frozen server would also miss the pings of the late host, which would then have no connection when it resumes.
     let block_writes = || assert_eq!(two.cli(&["client", "pause", "60000", "write"]).trim(), "OK");
@@ -339,8 +339,8 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         assert!(waits.is_err(), "it was not held: {}", waits.unwrap().text());
         late.signal("-STOP");
         allow_writes();
-        eventually("data migration finished", async || {
-            first.log().contains("data migration finished")
+        eventually("data move finished", async || {
+            first.log().contains("data move finished")
         })
         .await;
         late.signal("-CONT");

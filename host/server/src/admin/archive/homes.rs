@@ -54,7 +54,7 @@ pub(super) fn adapt(
 ) -> Result<(Vec<Entry>, Vec<String>), String> {
     if let Some((name, _)) = now.migrations.iter().find(|(_, migration)| migration.is_active()) {
         return Err(format!(
-            "the data of {name} is being migrated, so nothing was changed: wait for the migration to finish, or cancel \
+            "the data of {name} is being moved, so nothing was changed: wait for the move to finish, or cancel \
              it with `weft provider cancel {name}`"
         ));
     }
@@ -65,7 +65,7 @@ pub(super) fn adapt(
             // Resuming the migration would overwrite a store that may have been in use since the export.
             Some(Key::Migration(name)) => {
                 notes.push(format!(
-                    "the data migration of {name} that is recorded in the archive is not resumed"
+                    "the move of {name} that is recorded in the archive is not resumed"
                 ));
                 continue;
             }
