@@ -11,6 +11,7 @@ pub mod allow;
 pub mod backup;
 pub mod call;
 pub mod capability;
+pub mod credentials;
 pub mod deploy;
 pub mod diff;
 pub mod encoding;

@@ -30,7 +30,7 @@ use crate::placement::Placement;
 use crate::record::{ActorRecord, CommandRecord, ProviderRecord};
 use crate::rollout::Strategy;
 use crate::scope::AppPattern;
-use crate::secret::{self, SecretSource};
+use crate::secret::SecretSource;
 use crate::trigger::route::RouteRecord;
 use crate::trigger::route::options::Files;
 use crate::trigger::{DeclaredTrigger, Trigger, TriggerKind};
@@ -299,7 +299,7 @@ impl Manifest {
         }
         for provider in self.providers.values_mut() {
             for (option, value) in &mut provider.config {
-                *value = secret::shown(option, value);
+                *value = crate::credentials::shown(option, value);
             }
             provider.command = provider.command.take().map(CommandRecord::without_secrets);
         }

@@ -1,7 +1,6 @@
 //! References to secrets: the sources of values, and strings that contain references.
 //!
-//! This module defines their syntax, inserts values into strings, and removes passwords from output. It must not know
-//! where values are stored.
+//! This module defines their syntax, and inserts values into strings. It must not know where values are stored.
 
 use std::fmt;
 use std::str::FromStr;
@@ -224,90 +223,6 @@ fn escape(value: &str, out: &mut String) {
     }
 }
 
-/// Options of backends whose whole value is a secret.
-const SECRET_OPTIONS: &[&str] = &[
-    "accessKey",
-    "nkey",
-    "secretAccessKey",
-    "sentinelPassword",
-    "sessionToken",
-    "token",
-];
-
-/// The value of a backend's option for output: secrets are replaced by `***`, references to them are shown.
-pub fn shown(option: &str, text: &str) -> String {
-    if SECRET_OPTIONS.contains(&option) && !text.starts_with("${") {
-        return "***".to_owned();
-    }
-    without_password(text)
-}
-
-/// Hides the passwords of URLs in `text`, and anything that cannot be distinguished from a password.
-fn without_password(text: &str) -> String {
-    let text = if text.contains("://") {
-        text.to_owned()
-    } else {
-        without_setting(text).unwrap_or_else(|| text.to_owned())
-    };
-    let words = text.split_inclusive(char::is_whitespace).map(|word| {
-        let address = word.trim_end();
-        without_query(&without_user(address)) + &word[address.len()..]
-    });
-    words.collect()
-}
-
-/// Hides the value of `password` in a string of `KEY=VALUE` pairs. Spaces may occur around `=` and inside quotes.
-fn without_setting(text: &str) -> Option<String> {
-    const KEY: &str = "password";
-    let (before, rest) = text.split_at(text.find(KEY)? + KEY.len());
-    let value = rest.trim_start().strip_prefix('=')?.trim_start();
-    // The end of a quoted value depends on the escapes in it, so all of the rest is replaced.
-    let end = if value.starts_with('\'') {
-        value.len()
-    } else {
-        value.find(char::is_whitespace).unwrap_or(value.len())
-    };
-    Some(format!("{before}=***{}", &value[end..]))
-}
-
-fn without_user(address: &str) -> String {
-    let is_reference = |text: &str| text.starts_with("${") && text.ends_with('}');
-    let start = address.find("://").map_or(0, |at| at + "://".len());
-    let (scheme, rest) = address.split_at(start);
-    // User and password end at the last `@` before the path.
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let Some(at) = rest[..end].rfind('@').or_else(|| rest.rfind('@')) else {
-        return address.to_owned();
-    };
-    let (login, rest) = rest.split_at(at);
-    match login.split_once(':') {
-        // A reference is shown because it does not reveal the password.
-        _ if is_reference(login) && login.matches("${").count() == 1 => address.to_owned(),
-        Some((_, password)) if password.is_empty() || is_reference(password) => address.to_owned(),
-        Some((user, _)) => format!("{scheme}{user}:***{rest}"),
-        // NATS reads a user without a password as a token.
-        None if matches!(scheme, "" | "nats://" | "tls://") => format!("{scheme}***{rest}"),
-        None => address.to_owned(),
-    }
-}
-
-fn without_query(address: &str) -> String {
-    let parts = address
-        .split_inclusive(['?', '&'])
-        .map(|part| match part.split_once('=') {
-            Some((key, value)) if key.ends_with("pass") || key.ends_with("password") => {
-                let more = if value.ends_with('&') { "&" } else { "" };
-                if value.starts_with("${") {
-                    part.to_owned()
-                } else {
-                    format!("{key}=***{more}")
-                }
-            }
-            _ => part.to_owned(),
-        });
-    parts.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -374,49 +289,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn access_keys_are_masked_and_secret_references_are_shown() {
-        assert_eq!(shown("secretAccessKey", "wJalr"), "***");
-        assert_eq!(shown("secretAccessKey", "${secret:s3}"), "${secret:s3}");
-        assert_eq!(shown("accessKeyId", "AKIA"), "AKIA");
-        assert_eq!(shown("url", "redis://:pw@h"), "redis://:***@h");
-    }
-
-    #[test]
-    fn passwords_in_urls_are_masked_and_secret_references_are_shown() {
-        for (text, shown) in [
-            ("redis://:pw@h:1/0", "redis://:***@h:1/0"),
-            ("postgres://u:p@w@h/db?x=a:b@c", "postgres://u:***@h/db?x=a:b@c"),
-            ("redis://u:pw@a redis://b", "redis://u:***@a redis://b"),
-            ("redis://u:${secret:p}@a", "redis://u:${secret:p}@a"),
-            ("redis://u:pw/d@a", "redis://u:***@a"),
-            ("redis://h:6379", "redis://h:6379"),
-            ("server", "server"),
-            ("host=db password=pw user=u", "host=db password=*** user=u"),
-            ("host=db password = pw", "host=db password=***"),
-            ("password='a b' host=db", "password=***"),
-            ("nats://token@h:4222", "nats://***@h:4222"),
-            ("nats://${secret:t}@h:4222", "nats://${secret:t}@h:4222"),
-            ("user:pw@h:4222", "user:***@h:4222"),
-            ("postgres://user@h/db", "postgres://user@h/db"),
-            (
-                "postgres://h/db?user=u&password=pw&x=y",
-                "postgres://h/db?user=u&password=***&x=y",
-            ),
-            (
-                "redis://u:a@h1\tredis://u:b@h2",
-                "redis://u:***@h1\tredis://u:***@h2",
-            ),
-        ] {
-            assert_eq!(without_password(text), shown);
-        }
-    }
-
     proptest! {
         #[test]
         fn no_text_makes_it_panic(text in "[$\\{\\}a-z:/@ ]{0,30}|\\PC{0,30}") {
             let _ = text.parse::<Template>();
-            without_password(&text);
         }
 
         #[test]

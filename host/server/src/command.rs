@@ -29,6 +29,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use weft_compose::credentials::nats_server;
 use weft_compose::record::{CommandRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName};
 use weft_lattice::transport::nats::Auth;
@@ -443,12 +444,7 @@ impl ProviderProcesses {
             .iter()
             .filter_map(|key| Some(((*key).to_owned(), std::env::var(key).ok()?)));
         let mut environment: BTreeMap<_, _> = passed_on.collect();
-        let servers: Vec<_> = self
-            .lattice
-            .servers
-            .iter()
-            .map(|url| without_credentials(url))
-            .collect();
+        let servers: Vec<_> = self.lattice.servers.iter().map(|url| nats_server(url)).collect();
         let mut set = |key: &str, value: String| environment.insert(key.to_owned(), value);
         set("WEFT_NATS", servers.join(","));
         set("WEFT_LATTICE", self.lattice.lattice.clone());
@@ -480,30 +476,11 @@ fn credentials_file(name: &ProviderName, folder: &Path) -> PathBuf {
     ))
 }
 
-/// The address of a server, without this host's credentials.
-fn without_credentials(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("nats", url));
-    let host = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
-    format!("{scheme}://{host}")
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::time::sleep;
 
     use super::*;
-
-    #[test]
-    fn provider_process_gets_the_nats_url_without_the_hosts_credentials() {
-        for (url, expected) in [
-            ("nats://host:4222", "nats://host:4222"),
-            ("nats://user:p%40ss@host:4222", "nats://host:4222"),
-            ("tls://token@host", "tls://host"),
-            ("host:4222", "nats://host:4222"),
-        ] {
-            assert_eq!(without_credentials(url), expected);
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn five_exits_within_a_minute_are_a_crash_loop() {

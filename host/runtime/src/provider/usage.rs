@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use weft_compose::credentials::first_server;
 use weft_compose::record::ProviderRecord;
 use weft_observability::trace::{Location, Peer};
 
@@ -47,53 +48,13 @@ pub fn peer_of(record: &ProviderRecord) -> Peer {
     let url = ["url", "endpoint"].iter().find_map(|key| record.config.get(*key));
     let location = match &record.host {
         Some(host) => Some(Location::Host(host.as_str().into())),
-        None => url.and_then(|url| server_of(url)),
+        None => url
+            .and_then(|url| first_server(url))
+            .map(|(address, port)| Location::Server(address.into(), port)),
     };
     Peer {
         provider: record.name.as_str().into(),
         backend: record.backend.as_str().into(),
         location: location.unwrap_or(Location::Unknown),
-    }
-}
-
-/// The server of the first URL in `urls`. Returns `None` if the result might contain a part of a password or a secret.
-fn server_of(urls: &str) -> Option<Location> {
-    let (_, rest) = urls.split_whitespace().next()?.split_once("://")?;
-    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    let server = authority.rsplit('@').next()?.split(',').next()?;
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
-    if path.contains('@') || server.is_empty() || !server.bytes().all(is_plain) {
-        return None;
-    }
-    Some(match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
-        Some((address, port)) => Location::Server(address.into(), Some(port.parse().ok()?)),
-        None => Location::Server(server.into(), None),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_address_of_a_server_contains_no_part_of_a_password() {
-        for (url, expected) in [
-            ("redis://10.0.0.5:6379", Some(("10.0.0.5", Some(6379)))),
-            ("rediss://me:p@ss@cache/2 rediss://other", Some(("cache", None))),
-            (
-                "postgres://me:${secret:db}@db-1:5432,db-2/shop?sslmode=require",
-                Some(("db-1", Some(5432))),
-            ),
-            ("nats://[::1]:4222", Some(("[::1]", Some(4222)))),
-            ("https://[::1]", Some(("[::1]", None))),
-            ("redis://me:12/34@cache", None),
-            ("postgres://db?password=a@b", None),
-            ("redis://${secret:address}", None),
-            ("${secret:url}", None),
-            ("host=db password=secret", None),
-        ] {
-            let expected = expected.map(|(address, port)| Location::Server(address.into(), port));
-            assert_eq!(server_of(url), expected, "{url}");
-        }
     }
 }
