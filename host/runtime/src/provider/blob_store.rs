@@ -35,7 +35,7 @@ pub enum Written {
 
 /// The error text for a cursor from before a migration.
 const LISTING_OUTDATED: &str =
-    "the blob store was migrated since this listing began: list again from the beginning";
+    "the blob store was moved since this listing began: list again from the beginning";
 
 /// The store behind a [`Gate`].
 pub(super) struct Guarded {
@@ -415,7 +415,7 @@ mod tests {
         assert!(gate.pause_writes().await);
         for refused in [begun.commit(&object).await, put(&store, "o", "1").await] {
             assert!(
-                matches!(&refused, Err(BlobError::Unavailable(why)) if why.contains("migrated")),
+                matches!(&refused, Err(BlobError::Unavailable(why)) if why.contains("moved")),
                 "{refused:?}"
             );
         }

@@ -31,7 +31,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 const TRACKED_KEYS_MAX: usize = 200_000;
 /// The error text of a write that was paused for too long.
 pub(crate) const WRITES_PAUSED: &str =
-    "the provider's data is being migrated, and the write waited too long; nothing was written";
+    "the provider's data is being moved, and the write waited too long; nothing was written";
 
 /// The keys that were written since they were last taken.
 #[derive(Debug)]

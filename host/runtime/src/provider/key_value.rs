@@ -305,7 +305,7 @@ mod tests {
         assert!(gate.pause_writes().await);
         let refused = store.set(&bucket, "k", "v".into()).await.unwrap_err();
         assert!(
-            matches!(&refused, KeyValueError::Unavailable(why) if why.contains("migrated")),
+            matches!(&refused, KeyValueError::Unavailable(why) if why.contains("moved")),
             "{refused}"
         );
         gate.end_migration();
