@@ -17,6 +17,8 @@ use anyhow::{Context as _, bail};
 const TAIL_LINES: usize = 30;
 /// How often a long step prints a line if there is no terminal for the spinner, as in a log file.
 const STILL_WORKING: Duration = Duration::from_secs(15);
+/// A step that keeps printing may take this many times its limit.
+const PROGRESS_FACTOR: u32 = 8;
 /// The polling interval is the elapsed time divided by this number, so that benchmarks can time a program to within 1
 /// %.
 const POLL_DIVISOR: u32 = 100;
@@ -24,10 +26,19 @@ const POLL_MIN: Duration = Duration::from_micros(100);
 /// One turn of the spinner.
 const POLL_MAX: Duration = Duration::from_millis(100);
 
-/// Runs one step, and prints how long it took.
+/// Runs one step, and prints how long it took. The `limit` counts from the program's last output, because a build on a busy
+/// machine may take long, but keeps printing.
 pub(crate) fn run(what: &str, limit: Duration, command: &mut Command) -> anyhow::Result<()> {
     let log = Log::create()?;
-    match step(what, limit, command, &log)? {
+    let (mut printed, mut printed_at) = (0, Duration::ZERO);
+    let is_over = |elapsed: Duration| {
+        let len = log.file.metadata().map_or(printed, |file| file.len());
+        if len != printed {
+            (printed, printed_at) = (len, elapsed);
+        }
+        elapsed > printed_at + limit || elapsed > limit * PROGRESS_FACTOR
+    };
+    match step(what, is_over, command, &log)? {
         Ok(()) => Ok(()),
         Err(end) => bail!("{what}: {end}. {}", log.kept_tail()),
     }
@@ -36,7 +47,7 @@ pub(crate) fn run(what: &str, limit: Duration, command: &mut Command) -> anyhow:
 /// Runs one step that may fail because there is an alternative; its error is a short one.
 pub(crate) fn attempt(what: &str, limit: Duration, command: &mut Command) -> anyhow::Result<()> {
     let log = Log::create()?;
-    match step(what, limit, command, &log)? {
+    match step(what, |elapsed| elapsed > limit, command, &log)? {
         Ok(()) => Ok(()),
         Err(end) => bail!(
             "{end}: {}",
@@ -46,12 +57,17 @@ pub(crate) fn attempt(what: &str, limit: Duration, command: &mut Command) -> any
 }
 
 /// The inner error says how the program ended; the outer one, why it could not be run.
-fn step(what: &str, limit: Duration, command: &mut Command, log: &Log) -> anyhow::Result<Result<(), String>> {
+fn step(
+    what: &str,
+    is_over: impl FnMut(Duration) -> bool,
+    command: &mut Command,
+    log: &Log,
+) -> anyhow::Result<Result<(), String>> {
     eprintln!("{what}");
     let start = Instant::now();
     let mut progress = Progress::start(start);
     let child = spawn(command, log.stdio()?, log.stdio()?)?;
-    let status = wait(child, limit, || progress.tick());
+    let status = wait(child, is_over, || progress.tick());
     progress.clear();
     Ok(match status? {
         Some(status) if status.success() => {
@@ -59,7 +75,11 @@ fn step(what: &str, limit: Duration, command: &mut Command, log: &Log) -> anyhow
             Ok(())
         }
         Some(status) => Err(format!("{} ended with {status}", name(command))),
-        None => Err(format!("{} was stopped after {}", name(command), seconds(limit))),
+        None => Err(format!(
+            "{} was stopped after {}",
+            name(command),
+            seconds(start.elapsed())
+        )),
     })
 }
 
@@ -67,7 +87,7 @@ fn step(what: &str, limit: Duration, command: &mut Command, log: &Log) -> anyhow
 pub(crate) fn read(limit: Duration, command: &mut Command) -> anyhow::Result<String> {
     let (stdout, stderr) = (Log::create()?, Log::create()?);
     let child = spawn(command, stdout.stdio()?, stderr.stdio()?)?;
-    match wait(child, limit, || ())? {
+    match wait(child, |elapsed| elapsed > limit, || ())? {
         Some(status) if status.success() => Ok(stdout.text()),
         Some(status) => bail!("{} ended with {status}:\n{}", name(command), tail(&stderr.text())),
         None => bail!("{} was stopped after {}", name(command), seconds(limit)),
@@ -79,7 +99,7 @@ pub(crate) fn foreground(limit: Duration, command: &mut Command) -> anyhow::Resu
     let child = command
         .spawn()
         .with_context(|| format!("failed to start {}", name(command)))?;
-    match wait(child, limit, || ())? {
+    match wait(child, |elapsed| elapsed > limit, || ())? {
         Some(status) => Ok(status),
         None => bail!("{} was stopped after {}", name(command), seconds(limit)),
     }
@@ -118,15 +138,19 @@ fn spawn(command: &mut Command, stdout: Stdio, stderr: Stdio) -> anyhow::Result<
     child.with_context(|| format!("failed to start {}", name(command)))
 }
 
-/// Waits for the child to exit. Returns `None` if the limit ran out, after killing it.
-fn wait(mut child: Child, limit: Duration, mut tick: impl FnMut()) -> anyhow::Result<Option<ExitStatus>> {
+/// Waits for the child to exit. Kills it and returns `None` once its time `is_over`.
+fn wait(
+    mut child: Child,
+    mut is_over: impl FnMut(Duration) -> bool,
+    mut tick: impl FnMut(),
+) -> anyhow::Result<Option<ExitStatus>> {
     let start = Instant::now();
     let mut ticked = start;
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
-        if start.elapsed() > limit {
+        if is_over(start.elapsed()) {
             child.kill()?;
             child.wait()?;
             return Ok(None);
@@ -240,6 +264,20 @@ mod tests {
     #[test]
     fn a_program_that_hangs_is_stopped() {
         let error = read(Duration::from_millis(50), Command::new("sleep").arg("20")).unwrap_err();
+        assert!(error.to_string().contains("stopped"), "{error}");
+    }
+
+    #[test]
+    fn step_is_stopped_only_if_it_stops_printing() {
+        let step = |script: &str| {
+            run(
+                "a step",
+                Duration::from_secs(3),
+                Command::new("sh").args(["-c", script]),
+            )
+        };
+        step("for n in 1 2 3 4 5 6 7 8; do echo $n; sleep 0.5; done").unwrap();
+        let error = step("echo once; exec sleep 60").unwrap_err();
         assert!(error.to_string().contains("stopped"), "{error}");
     }
 
