@@ -8,6 +8,8 @@ on:
 permissions:
   contents: read
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
   build:
     # The binaries need a C library as new as that of this system, so it is an old one.
     runs-on: ubuntu-22.04
@@ -62,7 +64,7 @@ jobs:
       - run: cargo xtask check --macos
   publish:
     if: github.ref_type == 'tag'
-    needs: [build, macos]
+    needs: [ci, build, macos]
     runs-on: ubuntu-22.04
     timeout-minutes: 15
     permissions:

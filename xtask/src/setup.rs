@@ -7,9 +7,9 @@ pub(crate) mod compilers;
 pub(crate) mod console;
 mod debian;
 pub(crate) mod js;
-pub(crate) mod mdbook;
 pub(crate) mod nats;
 mod servers;
+pub(crate) mod tool;
 pub(crate) mod venv;
 pub(crate) mod wasm;
 mod wheel;
@@ -76,7 +76,7 @@ pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What
             What::Compilers => eprintln!("ready: {}", compilers::ensure(project, &cache)?.display()),
             What::Bench => bench(&cache)?,
             What::Console => console(project, &cache)?,
-            What::Mdbook => eprintln!("ready: {}", mdbook::ensure(&cache)?.display()),
+            What::Mdbook => eprintln!("ready: {}", tool::MDBOOK.ensure(&cache)?.display()),
             What::Nats => nats(&cache)?,
             What::Provider => environment(project, &cache, &venv::PROVIDER)?,
             What::Websockets => environment(project, &cache, &venv::WEBSOCKETS)?,

@@ -173,24 +173,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     ];
     checks.extend(python_checks(project)?);
     checks.push(go_format(project)?);
-    match sh::which("cargo-deny") {
-        // Without advisories: they come from a server, and a new one would fail a commit that changed nothing.
-        Some(_) => checks.push(check_of(
-            project,
-            &[
-                "deny",
-                "check",
-                "--hide-inclusion-graph",
-                "bans",
-                "licenses",
-                "sources",
-            ],
-            &[],
-        )),
-        None => eprintln!(
-            "skipped: cargo deny check, because cargo-deny is missing (cargo install --locked cargo-deny)"
-        ),
-    }
+    checks.push(dependency_check(project)?);
     let mut failed = Vec::new();
     for mut check in checks {
         let name = described(&check);
@@ -208,6 +191,15 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// Checks the licences, the bans and the sources of dependencies. Advisories are left to the nightly workflow, because they
+/// come from a server, and a new one would fail a commit that has changed nothing.
+fn dependency_check(project: &Project) -> anyhow::Result<Command> {
+    let mut deny = Command::new(setup::tool::CARGO_DENY.ensure(&Cache::open()?)?);
+    deny.current_dir(project.root());
+    deny.args(["--log-level", "error", "check", "bans", "licenses", "sources"]);
+    Ok(deny)
 }
 
 fn check_of(project: &Project, first: &[&str], last: &[&str]) -> Command {

@@ -32,8 +32,15 @@ const RELEASED: [&str; 21] = [
     "docs/operations.md#weftstorefull",
     "docs/operations.md#weftsyncslow",
 ];
-/// The folders with files that the project does not write, or must not change.
-const SKIPPED: [&str; 5] = ["node_modules", "target", "build", "released", "vendor"];
+/// The files and folders that are not part of the repository, or must not change.
+const SKIPPED: [&str; 6] = [
+    "node_modules",
+    "target",
+    "build",
+    "released",
+    "vendor",
+    "api-types.d.ts",
+];
 
 struct Repository {
     root: PathBuf,

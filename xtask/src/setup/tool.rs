@@ -1,4 +1,4 @@
-//! Installs mdBook, which builds the site of the manual.
+//! Installs tools that are published both on conda-forge and as crates.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,25 +7,48 @@ use std::time::Duration;
 use crate::cache::Cache;
 use crate::sh;
 
-const VERSION: &str = "0.5.2";
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The path of the `mdbook` program. It comes from conda-forge if the machine has micromamba, and is compiled otherwise.
-pub(crate) fn ensure(cache: &Cache) -> anyhow::Result<PathBuf> {
-    let folder = cache.entry(&format!("tools/mdbook-{VERSION}"), |folder| {
-        let root = folder.join("root");
-        if sh::which("micromamba").is_some() {
-            let mut micromamba = Command::new("micromamba");
-            micromamba.args(["create", "--yes", "--channel", "conda-forge", "--prefix"]);
-            micromamba.arg(root).arg(format!("mdbook={VERSION}"));
-            return sh::run("Getting mdBook from conda-forge", LIMIT, &mut micromamba);
-        }
-        let mut cargo = Command::new("cargo");
-        crate::actors::clear_cargo_env(&mut cargo);
-        cargo.args(["install", "mdbook", "--version", VERSION, "--locked", "--debug"]);
-        // Outside of the project, so that its cargo configuration does not apply.
-        cargo.arg("--root").arg(root).current_dir(folder);
-        sh::run(&format!("Compiling mdBook {VERSION}, once"), LIMIT, &mut cargo)
-    })?;
-    Ok(folder.join("root/bin/mdbook"))
+/// A program whose package and crate have its name.
+pub(crate) struct Tool {
+    name: &'static str,
+    version: &'static str,
+}
+
+/// Builds the site of the manual.
+pub(crate) const MDBOOK: Tool = Tool {
+    name: "mdbook",
+    version: "0.5.2",
+};
+/// Checks the licences and the sources of dependencies.
+pub(crate) const CARGO_DENY: Tool = Tool {
+    name: "cargo-deny",
+    version: "0.19.0",
+};
+
+impl Tool {
+    /// The path of the program. It comes from conda-forge if the machine has micromamba, and is compiled otherwise.
+    pub(crate) fn ensure(&self, cache: &Cache) -> anyhow::Result<PathBuf> {
+        let Self { name, version } = self;
+        let folder = cache.entry(&format!("tools/{name}-{version}"), |folder| {
+            let root = folder.join("root");
+            if sh::which("micromamba").is_some() {
+                let mut micromamba = Command::new("micromamba");
+                micromamba.args(["create", "--yes", "--channel", "conda-forge", "--prefix"]);
+                micromamba.arg(root).arg(format!("{name}={version}"));
+                return sh::run(
+                    &format!("Getting {name} from conda-forge"),
+                    LIMIT,
+                    &mut micromamba,
+                );
+            }
+            let mut cargo = Command::new("cargo");
+            crate::actors::clear_cargo_env(&mut cargo);
+            cargo.args(["install", name, "--version", version, "--locked", "--debug"]);
+            // Outside of the project, so that its cargo configuration does not apply.
+            cargo.arg("--root").arg(root).current_dir(folder);
+            sh::run(&format!("Compiling {name} {version}, once"), LIMIT, &mut cargo)
+        })?;
+        Ok(folder.join("root/bin").join(name))
+    }
 }

@@ -1,0 +1,31 @@
+# Runs the long tests, and checks the dependencies for new advisories.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  long-tests:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [soak, faults]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/tools
+      - uses: sigstore/cosign-installer@v3
+      - run: cargo xtask ${{ matrix.command }}
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-deny@0.19.0
+      - run: rustup toolchain install
+      - run: cargo deny check
