@@ -1,7 +1,5 @@
 //! Diagnostics: problems in the environment of a lattice that can lead to failures.
 
-use std::collections::BTreeMap;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -59,7 +59,7 @@ pub use deployed::{
     Actor, ActorLink, Actors, App, Apps, Link, Links, Route, Subscription, Subscriptions, Target, Watch,
     Watches,
 };
-pub use diagnostics::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts};
+pub use diagnostics::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts, UsableQueue};
 pub use document::document;
 pub use event::{DataAccess, DataKind, Event, EventQuery, Events};
 pub use fault::{DeleteFault, InjectedFault, InjectedFaults, PutFault};

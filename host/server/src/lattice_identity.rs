@@ -50,8 +50,9 @@ impl LatticeIdentity {
 
     /// The ids that this lattice may have had before an upgrade, or before its control store was replaced on its own hosts.
     pub(crate) fn earlier_ids(&self) -> Vec<String> {
-        let replaced = self.control.origin().replaced;
-        let ids = replaced
+        let origin = self.control.origin();
+        let ids = origin
+            .replaced
             .iter()
             .flat_map(|(store, _)| [self.salt(), None].map(|salt| self.id_of(store, salt)));
         let ids = ids.chain(self.id_before_upgrade());

@@ -28,6 +28,9 @@ use weft_servers::{eventually, when};
 /// How long a test waits for anything before it fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// How many bytes from the end of a host's log a failed test prints.
+const PRINTED_LOG_LEN_MAX: usize = 64 << 10;
+
 /// The guests that `cargo xtask actors` builds. A guest that no test runs is an unused constant, which does not
 /// compile.
 pub(crate) mod guests {
@@ -412,7 +415,13 @@ impl Drop for Weft {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            eprintln!("--- the log of {}\n{}", self.ready["host"], self.log());
+            let log = self.log();
+            let start = log.floor_char_boundary(log.len().saturating_sub(PRINTED_LOG_LEN_MAX));
+            eprintln!(
+                "--- the log of {}, from byte {start}\n{}",
+                self.ready["host"],
+                &log[start..]
+            );
         }
     }
 }

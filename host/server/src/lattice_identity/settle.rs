@@ -54,7 +54,7 @@ impl LatticeIdentity {
 
     /// Whether this host has applied the records of a controller whose folder is not a copy.
     fn follows_an_original(&self) -> bool {
-        let (Some(mesh), store) = (&self.mesh, self.control.origin().store) else {
+        let (Some(mesh), origin) = (&self.mesh, self.control.origin()) else {
             return false;
         };
         let applied = self.progress.borrow().applied.0;
@@ -64,7 +64,7 @@ impl LatticeIdentity {
                 && member.host.name != mesh.name.as_str()
                 && details.is_member
                 && !details.is_copy
-                && details.store.as_ref() == Some(&store)
+                && details.store.as_ref() == Some(&origin.store)
                 && details.applied <= applied
         })
     }
