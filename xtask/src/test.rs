@@ -15,6 +15,9 @@ const LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
 /// If this variable is set, clippy compiles the workspace's crates for `check` and `test`. Both then share one build, which
 /// saves a run without cached crates the separate pass over all dependencies. `.ci/run` sets it.
 const LINT_BUILD: &str = "WEFT_LINT_BUILD";
+const TEST_THREADS: &str = "NEXTEST_TEST_THREADS";
+/// Many tests wait for a deadline or a restart. With more tests than this, the processors are so busy that some time out.
+const TESTS_PER_PROCESSOR: usize = 2;
 const MACOS: &str = "aarch64-apple-darwin";
 
 /// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the
@@ -44,6 +47,13 @@ pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode
     };
     // A smaller selection of packages would have other features, and compile the dependencies again.
     cargo.arg("--workspace");
+    if std::env::var_os(TEST_THREADS).is_none() {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        cargo.env(
+            TEST_THREADS,
+            (TESTS_PER_PROCESSOR * processors.max(2)).to_string(),
+        );
+    }
     if is_lint_build() {
         compile_with_clippy(&mut cargo);
     }
