@@ -170,14 +170,24 @@ impl Host {
     pub(crate) fn wait_until<T>(
         &self,
         what: &str,
+        attempt: impl FnMut() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.wait_at_most(WAIT_LIMIT, what, attempt)
+    }
+
+    /// Like [`Host::wait_until`], with another time limit.
+    pub(crate) fn wait_at_most<T>(
+        &self,
+        limit: Duration,
+        what: &str,
         mut attempt: impl FnMut() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let started = Instant::now();
         loop {
             match attempt() {
                 Ok(result) => return Ok(result),
-                Err(error) if started.elapsed() > WAIT_LIMIT => {
-                    let (name, seconds) = (&self.name, WAIT_LIMIT.as_secs());
+                Err(error) if started.elapsed() > limit => {
+                    let (name, seconds) = (&self.name, limit.as_secs());
                     let log = self.process.last_lines();
                     bail!("{name}: timed out after {seconds} s waiting until {what}: {error:#}. {log}");
                 }

@@ -213,7 +213,8 @@ fn missed_budgets(local: Requests, placed: Requests, gap: Duration) -> impl Iter
 /// deploy. That deploy must not be older than the last one that was acknowledged.
 fn wait_until_healed(testbed: &Testbed, operator: &Operator, results: &mut Results) -> anyhow::Result<()> {
     let entry = testbed.observer()?;
-    entry.wait_until("all hosts have healed and agree", || {
+    // A controller reports a failed write to its disk for a minute.
+    entry.wait_at_most(Duration::from_secs(90), "all hosts have healed and agree", || {
         results.salvage(testbed)?;
         let mut seen = BTreeSet::new();
         for name in testbed.names() {
