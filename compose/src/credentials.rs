@@ -3,7 +3,7 @@
 //! Each backend has its own parser, and users also write addresses that no backend accepts. This module therefore shows
 //! only what it recognizes as harmless, and hides the rest of anything that may be a login.
 
-/// What stands in the place of a credential.
+/// The replacement for a credential.
 const HIDDEN: &str = "***";
 /// Options of backends whose whole value is a secret, apart from those with `password` in their names.
 const SECRET_OPTIONS: [&str; 5] = ["accessKey", "nkey", "secretAccessKey", "sessionToken", "token"];

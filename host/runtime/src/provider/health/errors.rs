@@ -1,4 +1,4 @@
-//! What the errors of each capability say about the health of their backend, and what guests may see of them.
+//! Derives the health of a backend from its errors, and removes the details that guests must not see.
 
 use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError, error_chain};
 use weft_sqlite::DISK_FULL;
