@@ -106,8 +106,8 @@ pub struct StoredBackup {
     pub name: String,
     /// Size of the backup in bytes.
     pub bytes: u64,
-    /// Id of the lattice that wrote the backup; null if Weft 0.3 wrote it. A lattice gets a new id when its records are
-    /// imported, restored or recovered.
+    /// Number that stands for the lattice that wrote the backup; null if Weft 0.3 wrote it. A lattice changes that number
+    /// when its records are imported, restored or recovered, and after the machines of all its controllers have restarted.
     #[serde(default)]
     pub origin: Option<String>,
     /// Whether this lattice wrote the backup under its present id. It deletes no other backups.

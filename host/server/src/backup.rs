@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::{RwLock, mpsc, oneshot};
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
 use weft_api::{StoreFile, StoreFiles, StoredBackup, Transfer, TransferStep};
 use weft_capabilities::BlobStore;
 use weft_compose::capability::has_files;
@@ -46,8 +47,7 @@ pub use self::transfer::PART_LEN;
 use self::transfer::{Job, PipeWriter, Transfers};
 use crate::copy::keys::Scope;
 use crate::desired::Desired;
-use crate::ingress::host_lattice::HostLattice as _;
-use crate::lattice_identity::LatticeIdentity;
+use crate::lattice_identity::{LatticeIdentity, Origins};
 use crate::locks::Locks;
 use crate::progress::NewestBackups;
 use crate::reconcile::Replacement;
@@ -57,6 +57,8 @@ use crate::shutdown::Shutdown;
 const STAGED: &str = "data";
 /// How long a restore waits until the leader has recorded the new epoch. A leader that runs Weft 0.3 never does.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
+/// How long a backup waits for this host to learn the origins of its lattice.
+const ORIGINS_WAIT: Duration = Duration::from_secs(5);
 
 /// The transfers of this host. Clones share them.
 #[derive(Clone)]
@@ -102,7 +104,7 @@ impl Backups {
         let this = backups.clone();
         let sweep = async move {
             loop {
-                tokio::time::sleep(transfer::SWEEP_INTERVAL).await;
+                sleep(transfer::SWEEP_INTERVAL).await;
                 this.0.transfers.cancel_idle();
                 this.forget_ended_moves();
             }
@@ -169,11 +171,24 @@ impl Backups {
         }
     }
 
-    fn lattice_id(&self) -> io::Result<String> {
-        self.0
-            .lattice
-            .id()
-            .ok_or_else(|| refused("this host does not know the id of its lattice yet: try again"))
+    /// The origins of this lattice's backups, for reading them.
+    fn known_origins(&self) -> io::Result<Origins> {
+        let origins = self.0.lattice.origins();
+        origins.ok_or_else(|| refused("this host does not know the id of its lattice yet: try again"))
+    }
+
+    /// The origins of this lattice's backups, once it is certain that no twin writes the present series.
+    async fn settled_origins(&self) -> io::Result<Origins> {
+        let deadline = Instant::now() + ORIGINS_WAIT;
+        while self.0.lattice.may_be_copy() {
+            if Instant::now() >= deadline {
+                return Err(refused(
+                    "this host has not reached the leader since its machine was restarted or its data folder was copied: try again",
+                ));
+            }
+            sleep(ORIGINS_WAIT / 50).await;
+        }
+        self.known_origins()
     }
 
     /// When the schedule of a provider's backups began for its present store.
@@ -201,7 +216,7 @@ impl Backups {
     /// If the provider has no blob store for backups, or that store fails.
     pub(crate) async fn list(&self, record: &ProviderRecord) -> io::Result<Vec<StoredBackup>> {
         let (store, _) = self.blob_store(record)?;
-        stored::list(&*store, &record.name, &self.lattice_id()?).await
+        stored::list(&*store, &record.name, &self.known_origins()?).await
     }
 
     /// Lists the files of providers on this host.
@@ -311,15 +326,16 @@ impl Backups {
         self.0
             .transfers
             .start(name, TransferStep::Copying, |job| async move {
+                let own = this.settled_origins().await?;
                 let (at, (pipe, parts)) = (Timestamp::now(), job.pipe());
-                let name = BackupName::new(at, &this.lattice_id()?);
+                let name = BackupName::new(at, &own.present);
                 let name = name.ok_or_else(|| refused("the clock of this host is wrong"))?;
                 let upload = stored::Upload::begin(&*store, &job.provider, name).await?;
                 // The pipe also ends when the archive fails, so the upload is committed only after both have succeeded.
                 let (upload, ()) =
                     tokio::try_join!(upload.write_all(parts), this.write_archive(&job, at, pipe))?;
                 let since = this.scheduled_since(&job.provider);
-                upload.commit(&*store, keep, since.unwrap_or(at)).await
+                upload.commit(&*store, &own, keep, since.unwrap_or(at)).await
             })
     }
 
@@ -389,7 +405,7 @@ impl Backups {
     /// The scheduled backup that an operator means by `backup`.
     async fn find(&self, store: &dyn BlobStore, name: &ProviderName, backup: &str) -> io::Result<BackupName> {
         let all = stored::names(store, name).await?;
-        let found = names::find(&all, backup, &self.lattice_id()?, self.scheduled_since(name));
+        let found = names::find(&all, backup, &self.known_origins()?, self.scheduled_since(name));
         found.cloned().ok_or_else(|| {
             refused(format!(
                 "{name} has no backup `{backup}`: `weft provider backups {name}` lists its backups"

@@ -4,6 +4,9 @@
 //! which is new after each import, restore or recovery of that store. A lattice from an archive therefore never passes
 //! for the original. A copy of a controller's data folder has the same control store, so the id also depends on a random
 //! salt, which a copied lattice renews ([`settle`]).
+//!
+//! A *twin* runs in a block-level snapshot of the data folders, and has the same id. Workers tell a twin by the mount ids of its
+//! hosts ([`crate::provenance`]), and each twin writes its own series of backups.
 
 mod settle;
 
@@ -40,36 +43,75 @@ pub(crate) struct LatticeIdentity {
 }
 
 impl LatticeIdentity {
-    fn record(&self) -> Option<Arc<LatticeRecord>> {
-        self.progress.borrow().desired.lattice.get(key::LATTICE).cloned()
+    fn record(&self) -> Arc<LatticeRecord> {
+        let record = self.progress.borrow().desired.lattice.get(key::LATTICE).cloned();
+        record.unwrap_or_default()
     }
 
     fn salt(&self) -> Option<u32> {
-        self.record().map(|record| record.salt)
+        self.record().salt
     }
 
-    /// The ids that this lattice may have had before an upgrade, or before its control store was replaced on its own hosts.
-    pub(crate) fn earlier_ids(&self) -> Vec<String> {
-        let origin = self.control.origin();
+    /// Whether this host's data folder may be a copy, and the host has not learned yet which lattice it belongs to.
+    pub(crate) fn may_be_copy(&self) -> bool {
+        self.provenance.may_be_copy()
+    }
+
+    /// The origins of this lattice's backups, once this host knows them.
+    pub(crate) fn origins(&self) -> Option<Origins> {
+        let id = self.id()?;
+        let record = self.record();
+        let ended = record.ended_series.iter();
+        Some(Origins {
+            present: series_origin(&id, record.series),
+            ended: ended
+                .map(|ended| (series_origin(&id, ended.series), ended.at))
+                .collect(),
+        })
+    }
+
+    /// The origins that this lattice's backups may have had before an upgrade, or before its control store was replaced on
+    /// its own hosts.
+    pub(crate) fn earlier_origins(&self) -> Vec<String> {
+        let (origin, record) = (self.control.origin(), self.record());
         let ids = origin
             .replaced
             .iter()
             .flat_map(|(store, _)| [self.salt(), None].map(|salt| self.id_of(store, salt)));
-        let ids = ids.chain(self.id_before_upgrade());
-        ids.filter(|id| !self.is_copy_of(id)).collect()
+        let ids = ids
+            .chain(self.id_before_upgrade())
+            .filter(|id| !self.is_copy_of(id));
+        let ended = record.ended_series.iter().map(|ended| ended.series);
+        let series: Vec<_> = ended.chain([record.series]).collect();
+        ids.flat_map(|id| series.iter().map(move |series| series_origin(&id, *series)))
+            .collect()
     }
 
-    /// An id has nine digits, so that it fits into the name of a backup as the fraction of a second.
     fn id_of(&self, store: &str, salt: Option<u32>) -> String {
         let salt = salt.map(|salt| format!(" {salt}")).unwrap_or_default();
-        let digest = Digest::of(format!("{store} {}{salt}", self.name()).as_bytes());
-        let number = digest
-            .to_bytes()
-            .into_iter()
-            .take(8)
-            .fold(0, |number, byte| number << 8 | u64::from(byte));
-        (number % 900_000_000 + 100_000_000).to_string()
+        nine_digits(&format!("{store} {}{salt}", self.name()))
     }
+}
+
+/// The numbers in the names of a lattice's own backups.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Origins {
+    /// The origin of new backups.
+    pub present: String,
+    /// The origin of each ended series, and when the series ended, in seconds since 1970.
+    pub ended: Vec<(String, u64)>,
+}
+
+/// The origin of the backups in a series of the lattice `id`.
+fn series_origin(id: &str, series: Option<u32>) -> String {
+    series.map_or_else(|| id.to_owned(), |series| nine_digits(&format!("{id} {series}")))
+}
+
+/// A digest of nine digits, which fits into the name of a backup as the fraction of a second.
+fn nine_digits(text: &str) -> String {
+    let bytes = Digest::of(text.as_bytes()).to_bytes();
+    let number = u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_default());
+    (number % 900_000_000 + 100_000_000).to_string()
 }
 
 impl HostLattice for LatticeIdentity {
@@ -82,13 +124,24 @@ impl HostLattice for LatticeIdentity {
     }
 
     fn id_before_upgrade(&self) -> Option<String> {
-        let is_upgraded = self.record().is_some_and(|record| record.original.is_none());
+        let record = self.record();
+        let is_upgraded = record.salt.is_some() && record.original.is_none();
         is_upgraded.then(|| self.id_of(&self.control.origin().store, None))
     }
 
     fn is_copy_of(&self, id: &str) -> bool {
-        self.record()
-            .is_some_and(|record| record.original.as_deref() == Some(id))
+        self.record().original.as_deref() == Some(id)
+    }
+
+    fn mount_id(&self) -> String {
+        self.provenance.mount_id().to_owned()
+    }
+
+    fn other_mount_ids(&self) -> Vec<String> {
+        self.mesh
+            .as_ref()
+            .map(|mesh| mesh.mount_ids())
+            .unwrap_or_default()
     }
 
     fn name(&self) -> String {

@@ -89,6 +89,8 @@ use crate::desired::Desired;
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 /// How long a silent host is suspect before its own region reports it gone.
 const LOST_AFTER: Duration = Duration::from_secs(3);
+/// The number of former members whose mount ids a host remembers. A forgotten id can delay a queue by a few seconds.
+const FORMER_MOUNT_IDS_MAX: usize = 256;
 /// How often a new host checks whether others have reported.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -149,6 +151,22 @@ struct Roster {
     /// Whether no other host was in the lattice when this one joined.
     was_first: AtomicBool,
     losses: Mutex<Losses>,
+    /// The mount ids of present and former members.
+    mount_ids: Mutex<BTreeSet<String>>,
+}
+
+impl Roster {
+    fn remember_mount_ids(&self, members: &[Member]) {
+        let mut known = self.mount_ids.lock();
+        if known.len() > members.len() + FORMER_MOUNT_IDS_MAX {
+            known.clear();
+        }
+        for id in members.iter().map(|member| &member.details.mount_id) {
+            if !id.is_empty() && !known.contains(id) {
+                known.insert(id.clone());
+            }
+        }
+    }
 }
 
 /// The requests that this host receives from clients that are not hosts.
@@ -269,6 +287,11 @@ impl Mesh {
     /// All hosts that are not gone, including this one once it has joined.
     pub fn members(&self) -> Arc<Vec<Member>> {
         self.roster.members.load_full()
+    }
+
+    /// The mount ids of the hosts that this host has seen in the lattice.
+    pub(crate) fn mount_ids(&self) -> Vec<String> {
+        self.roster.mount_ids.lock().iter().cloned().collect()
     }
 
     /// The serving hosts, by name. Returns `None` while this host is isolated or has just joined, because a host that

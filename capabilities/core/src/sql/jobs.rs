@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 pub use self::inspect::{Counts, JobState, Listed, Selection, Signature};
-pub use self::owners::{Claimant, OWNER_SILENCE_MAX, Owners, Ownership, REPORT_INTERVAL};
+pub use self::owners::{Claimant, HOST_SILENCE_MAX, OWNER_SILENCE_MAX, Owners, Ownership, REPORT_INTERVAL};
 pub use self::table::{Exposure, JobsTable, is_table_of_jobs};
 use super::tables::Dialect;
 use super::{Rows, Sql, SqlError, SqlValue};

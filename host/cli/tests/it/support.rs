@@ -674,3 +674,12 @@ pub(crate) fn copy_of_folder(folder: &Path) -> Arc<TempDir> {
     assert!(copied.unwrap().success(), "{}", folder.display());
     Arc::new(copy)
 }
+
+/// Copies a stopped host's data folder as a block-level snapshot would, in which files keep their inodes and creation times.
+pub(crate) fn snapshot_of_folder(folder: &Path) -> Arc<TempDir> {
+    let copy = copy_of_folder(folder);
+    let host_id = copy.path().join("host-id");
+    std::fs::remove_file(&host_id).unwrap();
+    std::fs::hard_link(folder.join("host-id"), host_id).unwrap();
+    copy
+}

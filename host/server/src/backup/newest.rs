@@ -75,20 +75,19 @@ impl Backups {
 
     /// `None` if the blob store can't be listed.
     async fn newest_of(&self, name: &ProviderName) -> Option<NewestBackup> {
-        let ((record, _), own) = (self.record(name).ok()?, self.lattice_id().ok()?);
+        let ((record, _), own) = (self.record(name).ok()?, self.known_origins().ok()?);
         let (store, _) = self.blob_store(&record).ok()?;
         let all = stored::names(&*store, name).await.ok()?;
-        let mut ids = self.0.lattice.earlier_ids();
-        ids.push(own.clone());
-        Some(names::newest(&all, &ids).map_or(NewestBackup::Nothing, |newest| {
-            NewestBackup::Found {
+        let earlier = self.0.lattice.earlier_origins();
+        Some(
+            names::newest(&all, &own, &earlier).map_or(NewestBackup::Nothing, |newest| NewestBackup::Found {
                 name: newest.shown(&own),
                 at: newest.at.as_second().unsigned_abs(),
                 later: all
                     .last()
                     .filter(|last| last.at > newest.at)
                     .map(ToString::to_string),
-            }
-        }))
+            }),
+        )
     }
 }

@@ -17,6 +17,7 @@ use weft_compose::ProviderName;
 
 use super::names::{self, BackupName};
 use super::refused;
+use crate::lattice_identity::Origins;
 
 const EXTENSION: &str = ".tar";
 /// Backups whose sizes are looked up at once.
@@ -70,11 +71,11 @@ pub(super) async fn names(store: &dyn BlobStore, provider: &ProviderName) -> io:
     Ok(names)
 }
 
-/// Lists the backups of `provider`, the oldest first, as the lattice with the id `own` shows them.
+/// Lists the backups of `provider`, the oldest first, as the lattice with the origins `own` shows them.
 pub(super) async fn list(
     store: &dyn BlobStore,
     provider: &ProviderName,
-    own: &str,
+    own: &Origins,
 ) -> io::Result<Vec<StoredBackup>> {
     let container = &container(provider)?;
     let backups = stream::iter(names(store, provider).await?).map(|name| async move {
@@ -160,7 +161,13 @@ impl Upload {
 
     /// Completes the backup, reads it back, and only then deletes this lattice's oldest backups until `keep` are left.
     /// `since` is when the schedule began for this store.
-    pub(super) async fn commit(self, store: &dyn BlobStore, keep: u32, since: Timestamp) -> io::Result<()> {
+    pub(super) async fn commit(
+        self,
+        store: &dyn BlobStore,
+        own: &Origins,
+        keep: u32,
+        since: Timestamp,
+    ) -> io::Result<()> {
         self.writer.commit(&self.object).await.map_err(failed)?;
         if let Err(error) = read_back(store, &self.object, self.sum).await {
             // If this fails too, a restore rejects the object by its checksum.
@@ -168,7 +175,7 @@ impl Upload {
             return Err(error);
         }
         let container = self.object.container();
-        let others = names::surplus(names(store, &self.provider).await?, &self.name, keep, since);
+        let others = names::surplus(names(store, &self.provider).await?, &self.name, own, keep, since);
         for names in others.chunks(PAGE_LEN_MAX) {
             let objects = names.iter().map(|name| object(container, name));
             store
@@ -209,9 +216,13 @@ mod tests {
         let (store, provider) = (MemoryBlobStore::default(), "default/shop/db".parse().unwrap());
         let days_ago = |days: i64| Timestamp::now() - SignedDuration::from_hours(days * 24);
         let name_at = |at| BackupName::new(at, "123456789").unwrap();
+        let own = Origins {
+            present: "123456789".to_owned(),
+            ended: Vec::new(),
+        };
         let back_up = async |at, since| {
             let upload = Upload::begin(&store, &provider, name_at(at)).await.unwrap();
-            upload.commit(&store, 1, since).await.unwrap();
+            upload.commit(&store, &own, 1, since).await.unwrap();
             names(&store, &provider).await.unwrap()
         };
         let (good, empty, newest) = (days_ago(20), days_ago(2), days_ago(1));

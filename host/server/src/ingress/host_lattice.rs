@@ -14,6 +14,12 @@ pub(crate) trait HostLattice: Send + Sync {
     /// Whether this lattice runs in a copy of the data folders of the lattice with the id `id`.
     fn is_copy_of(&self, id: &str) -> bool;
 
+    /// The mount id of this host's data folder, which differs from the mount id of any snapshot of that folder.
+    fn mount_id(&self) -> String;
+
+    /// The mount ids of the hosts that this host has seen in its lattice.
+    fn other_mount_ids(&self) -> Vec<String>;
+
     /// The name of the lattice.
     fn name(&self) -> String;
 

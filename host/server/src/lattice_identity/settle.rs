@@ -3,19 +3,23 @@
 //! A host whose folder is a copy belongs to the lattice of any controller whose folder is not one. If there is no such
 //! controller, the leader commits a new salt, and its folder then counts as an original. A copy of a folder of Weft 0.3
 //! can't be recognized, so the first leader in such a folder commits a salt too.
+//!
+//! A remounted folder is usually the original after a reboot, so its lattice keeps the id. It could also be in a snapshot, so
+//! the leader begins a new series of backups.
 
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use weft_capabilities::error_chain;
-use weft_compose::encoding::{VERSION, encode};
+use weft_compose::encoding::encode;
 use weft_compose::key;
 use weft_compose::lattice::LatticeRecord;
 use weft_lattice::control::{CommitError, Transaction};
 
 use super::LatticeIdentity;
 use crate::events::{BY_LATTICE, with_event};
+use crate::mesh::seconds_now;
 use crate::provenance::Provenance;
 
 /// How often a host checks the leadership and the other hosts.
@@ -24,25 +28,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 impl LatticeIdentity {
     /// Returns once this host's data folder counts as an original.
     pub(crate) async fn settle(mut self) {
-        let is_copy = match self.provenance.get() {
-            Provenance::Original => return,
-            provenance => provenance == Provenance::Copied,
-        };
+        let provenance = self.provenance.get();
+        if provenance == Provenance::Original {
+            return;
+        }
         drop(self.progress.wait_for(|progress| progress.rounds > 0).await);
         loop {
-            let is_settled = if is_copy {
-                self.follows_an_original()
+            let is_settled = if provenance == Provenance::Unknown {
+                self.salt().is_some()
             } else {
-                self.record().is_some()
+                self.follows_an_original()
             };
             if is_settled {
                 break;
             }
             if self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads()) {
-                match self.renew_salt(is_copy).await {
+                match self.renew(provenance).await {
                     Ok(()) => break,
                     Err(error) => {
-                        tracing::debug!(error = error_chain(&error), "failed to give the lattice a new id")
+                        tracing::debug!(
+                            error = error_chain(&error),
+                            "failed to renew the record of the lattice"
+                        )
                     }
                 }
             }
@@ -69,12 +76,17 @@ impl LatticeIdentity {
         })
     }
 
-    /// Commits a new salt, and waits until this host uses it.
-    async fn renew_salt(&mut self, is_copy: bool) -> Result<(), CommitError> {
-        let record = LatticeRecord {
-            v: VERSION,
-            salt: rand::random(),
-            original: is_copy.then(|| self.id_of(&self.control.origin().store, self.salt())),
+    /// Commits a new salt or a new series of backups, and waits until this host uses it.
+    async fn renew(&mut self, provenance: Provenance) -> Result<(), CommitError> {
+        let is_copy = provenance == Provenance::Copied;
+        let record = if provenance == Provenance::Remounted {
+            LatticeRecord::clone(&self.record()).with_new_series(rand::random(), seconds_now())
+        } else {
+            LatticeRecord {
+                salt: Some(rand::random()),
+                original: is_copy.then(|| self.id_of(&self.control.origin().store, self.salt())),
+                ..LatticeRecord::default()
+            }
         };
         let mut write = Transaction::by(BY_LATTICE).put(key::LATTICE, encode(&record));
         if is_copy {

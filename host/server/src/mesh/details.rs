@@ -89,9 +89,12 @@ pub struct Details {
     /// The identities of the stores that it serves, until the control store records them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrecorded_stores: Vec<UnrecordedStore>,
-    /// Whether its data folder is a copy, and it does not know the id of its lattice yet.
+    /// Whether its data folder may be a copy, and it has not learned yet which lattice it belongs to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
+    /// The mount id of its data folder. Versions up to 0.3 do not report it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub mount_id: String,
     /// The controller's store, if this host refuses its records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuses: Option<String>,

@@ -35,7 +35,7 @@ use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServic
 use super::{DuplicateHost, LatticeSettings, Member, Mesh, copies, locality_of};
 use crate::desired::Desired;
 use crate::progress::Progress;
-use crate::provenance::{FolderProvenance, Provenance};
+use crate::provenance::FolderProvenance;
 use crate::utilization::Utilization;
 
 /// First wait before a retry; it doubles up to [`RETRY_MAX`].
@@ -419,7 +419,7 @@ impl Mesh {
 
     fn details(&self, links: &JoinContext) -> Details {
         // This is read first, because a host must not report an original folder with the index of earlier records.
-        let is_copy = links.provenance.get() == Provenance::Copied;
+        let is_copy = links.provenance.may_be_copy();
         let progress = links.progress.borrow();
         let position = self.records().position();
         let controllers = self.controllers().status();
@@ -447,6 +447,7 @@ impl Mesh {
                 .map(|status| status.home)
                 .filter(|home| !home.is_empty()),
             is_copy,
+            mount_id: links.provenance.mount_id().to_owned(),
             level: LEVEL,
             utilization: Some(links.utilization.percent()),
             unrecorded_files: self
@@ -610,6 +611,7 @@ impl Participant {
             *self.mesh.roster.controller.lock() = group;
         }
         self.mesh.roster.losses.lock().update(&before, &members);
+        self.mesh.roster.remember_mount_ids(&members);
         self.mesh.roster.members.store(Arc::new(members));
         let name_conflict = self.mesh.name_conflict(&self.joined);
         if let Some(fault) = name_conflict.as_ref().filter(|_| !self.has_name_conflict) {

@@ -3,6 +3,9 @@
 //! A queue has at most one *owner*: the lattice whose workers last reported in a table beside the table of jobs. Another
 //! lattice takes the queue over only after the owner has been silent for [`OWNER_SILENCE_MAX`]. A SQLite database belongs
 //! to one lattice, and has no such table.
+//!
+//! A *twin* runs in a snapshot of the owner's disks, and has the same id. Each report therefore names the mount id of its
+//! host. A worker joins the owner only if it knows the host that reported last, or if that host has ended.
 
 use std::time::Duration;
 
@@ -13,6 +16,8 @@ use crate::sql::{SqlError, SqlValue};
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the workers of a lattice may be silent before another lattice takes their queue over.
 pub const OWNER_SILENCE_MAX: Duration = Duration::from_mins(5);
+/// How long a host must be silent to count as ended.
+pub const HOST_SILENCE_MAX: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// The outcome of the search for the table of owners.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,8 +41,14 @@ pub struct Claimant {
     /// An id that the lattice had until its control store was replaced, or else the same as `id`.
     pub previous_id: String,
     /// The id that the lattice had during its upgrade. A copy of its data folder may still use that id, so the queue is taken
-    /// from it only after three reports were missed.
+    /// from it only after [`HOST_SILENCE_MAX`].
     pub id_before_upgrade: Option<String>,
+    /// The mount id of the worker's host.
+    pub mount_id: String,
+    /// The mount ids of the other hosts that are known to belong to the lattice.
+    pub other_mount_ids: Vec<String>,
+    /// Whether an unknown host has kept reporting under the lattice's id, and so counts as another lattice.
+    pub has_twin: bool,
     /// The name of the lattice, for people.
     pub name: String,
     /// Whether the lattice becomes the owner. One that does not only runs jobs while the queue has no live owner.
@@ -53,6 +64,9 @@ pub enum Ownership {
     TakenFrom(String),
     /// The owner that is described is alive.
     Other(String),
+    /// An unknown host has just reported under the claimant's id. That host belongs to a twin, or it has ended, or the
+    /// claimant has not heard of it yet.
+    UnknownHost,
 }
 
 impl Jobs<'_> {
@@ -77,31 +91,33 @@ impl Jobs<'_> {
             id,
             name,
             previous_id,
+            mount_id,
             ..
         } = claimant;
         let update = |condition: &str| {
             format!(
-                "UPDATE {table} SET lattice_id = $3, lattice_name = $4, seen_at = {now} \
+                "UPDATE {table} SET lattice_id = $3, lattice_name = $4, mount_id = $5, seen_at = {now} \
                  WHERE app = $1 AND actor = $2 AND {condition} RETURNING 1"
             )
         };
         if claimant.is_lasting {
+            let has_ended = format!("seen_at <= {now} - {}", HOST_SILENCE_MAX.as_millis());
+            let is_gone = if claimant.has_twin { "FALSE" } else { &has_ended };
+            let is_own = format!("lattice_id IN ($3, $6) AND (strpos($7, mount_id) > 0 OR {is_gone})");
+            let known = format!("{mount_id} {}", claimant.other_mount_ids.join(" "));
             let insert = format!(
-                "INSERT INTO {table} VALUES ($1, $2, $3, $4, {now}) ON CONFLICT DO NOTHING RETURNING 1"
+                "INSERT INTO {table} VALUES ($1, $2, $3, $4, {now}, $5) ON CONFLICT DO NOTHING RETURNING 1"
             );
-            if run(update("lattice_id IN ($3, $5)"), &[id, name, previous_id])
+            if run(update(&is_own), &[id, name, mount_id, previous_id, &known])
                 .await?
                 .is_some()
-                || run(insert, &[id, name]).await?.is_some()
+                || run(insert, &[id, name, mount_id]).await?.is_some()
             {
                 return Ok(Ownership::Own);
             }
             if let Some(earlier) = &claimant.id_before_upgrade {
-                let has_ended = format!(
-                    "lattice_id = $5 AND seen_at <= {now} - {}",
-                    3 * REPORT_INTERVAL.as_millis()
-                );
-                if run(update(&has_ended), &[id, name, earlier]).await?.is_some() {
+                let takeover = update(&format!("lattice_id = $6 AND {has_ended}"));
+                if run(takeover, &[id, name, mount_id, earlier]).await?.is_some() {
                     return Ok(Ownership::Own);
                 }
             }
@@ -113,11 +129,14 @@ impl Jobs<'_> {
             return Ok(Ownership::Own);
         };
         let (owner_id, owner_name, was_silent) = (row.text(), row.text(), row.truth());
-        if owner_id == *id || was_silent && !claimant.is_lasting {
+        if was_silent && !claimant.is_lasting {
             return Ok(Ownership::Own);
         }
+        if !was_silent && [id, previous_id].contains(&&owner_id) {
+            return Ok(Ownership::UnknownHost);
+        }
         let owner = format!("the lattice `{owner_name}` with the id {owner_id}");
-        let is_taken = was_silent && run(update(&is_silent), &[id, name]).await?.is_some();
+        let is_taken = was_silent && run(update(&is_silent), &[id, name, mount_id]).await?.is_some();
         Ok(if is_taken {
             Ownership::TakenFrom(owner)
         } else {

@@ -9,7 +9,7 @@ use weft_servers::{Postgres, eventually, when};
 use super::again;
 use super::jobs::{column, enqueue, postgres, ran, start, until_counts};
 use super::link_options::Work;
-use crate::support::{Weft, assert_has, copy_of_folder};
+use crate::support::{Weft, assert_has, copy_of_folder, snapshot_of_folder};
 
 /// A Postgres server with a connection of its superuser.
 pub(super) struct Database {
@@ -290,6 +290,47 @@ async fn copy_of_a_data_folder_runs_no_job_of_the_original() {
         .await;
         until_no_condition(&original).await;
     }
+}
+
+#[tokio::test]
+async fn snapshot_of_a_disk_runs_no_job_of_the_original_until_that_has_been_silent_for_five_minutes() {
+    let database = Database::start();
+    let data = start(on(&database.backend())).await.stop();
+    let snapshot = snapshot_of_folder(data.path());
+    let original = again(data);
+    enqueue(&original, "name=early").await;
+    until_counts(&original, [0; 4]).await;
+    let reporter = "SELECT lattice_id || ' ' || mount_id FROM weft_jobs_owners";
+    let of_original = database.text(reporter).await;
+
+    let twin = again(snapshot);
+    twin.cli_until(&["get", "conditions"], "a lattice with the same id")
+        .await;
+    assert_eq!(database.text(reporter).await, of_original);
+    original.stop();
+    enqueue(&twin, "name=late").await;
+    database
+        .run(&["UPDATE weft_jobs_owners SET seen_at = seen_at - 300000"])
+        .await;
+    until_counts(&twin, [0; 4]).await;
+    twin.cli_until(&["events"], "took over the").await;
+}
+
+#[tokio::test]
+async fn host_continues_with_its_queue_after_a_reboot() {
+    let database = Database::start();
+    let host = start(on(&database.backend())).await;
+    enqueue(&host, "name=early").await;
+    until_counts(&host, [0; 4]).await;
+    let remounted = snapshot_of_folder(host.stop().path());
+    database
+        .run(&["UPDATE weft_jobs_owners SET seen_at = seen_at - 12000"])
+        .await;
+
+    let host = again(remounted);
+    enqueue(&host, "name=late").await;
+    until_counts(&host, [0; 4]).await;
+    assert!(!host.cli(&["events"]).await.contains("took over the"));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use super::backups::ok;
 use super::controllers::fresh;
 use super::{Lattice, component};
 use crate::support::guests::KV;
-use crate::support::{AppFile, Weft, assert_has, copy_of_folder};
+use crate::support::{AppFile, Weft, assert_has, copy_of_folder, snapshot_of_folder};
 
 const EACH_SECOND: &str = "* * * * * *";
 const RARELY: &str = "0 0 1 1 *";
@@ -114,6 +114,33 @@ async fn controller_in_a_copied_data_folder_deletes_none_of_the_originals_backup
     let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy.stop());
     until_more_backups(&copy, 3).await;
     assert_eq!(names(&copy, false), inherited);
+}
+
+#[tokio::test]
+async fn controller_in_a_snapshot_of_a_disk_and_its_original_delete_none_of_each_others_backups() {
+    let (server, mut production) = (S3::start(), Lattice::of(1).await);
+    production.deploy(&saved(EACH_SECOND, "", &bucket(&server))).await;
+    until_more_backups(&production.hosts[0], 3).await;
+    let data = production.hosts.remove(0).stop();
+
+    let nats = Nats::start("");
+    let twin = Weft::host(
+        &nats.url(),
+        "h1",
+        &["--controller"],
+        snapshot_of_folder(data.path()),
+    );
+    until_more_backups(&twin, 4).await;
+    // The backups from before the snapshot are the twin's own too, as they are after a reboot.
+    assert!(names(&twin, true).len() >= 4);
+    assert!(names(&twin, false).is_empty());
+    twin.stop();
+
+    let original = Weft::host(&production.nats.url(), "h1", &["--controller"], data);
+    let of_twin = names(&original, false);
+    assert!(of_twin.len() >= 2);
+    until_more_backups(&original, 4).await;
+    assert_eq!(names(&original, false), of_twin);
 }
 
 #[tokio::test]

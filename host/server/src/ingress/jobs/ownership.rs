@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weft_capabilities::SqlError;
-use weft_capabilities::sql::jobs::{Claimant, Jobs, JobsTable, Owners, Ownership, REPORT_INTERVAL};
+use weft_capabilities::sql::jobs::{
+    Claimant, HOST_SILENCE_MAX, Jobs, JobsTable, Owners, Ownership, REPORT_INTERVAL,
+};
 use weft_capabilities::sql::tables::Dialect;
 use weft_runtime::clock::seconds_now;
 use weft_runtime::link::queue::QueueState;
@@ -14,6 +16,10 @@ use crate::ingress::host_lattice::HostLattice;
 
 /// How long a worker waits for the leader to record an event. It tries again with its next report.
 const EVENT_WAIT: Duration = Duration::from_secs(2);
+/// Allows for the time that the database takes to answer.
+const TWIN_MARGIN: Duration = Duration::from_secs(2);
+/// The owner in the condition of a queue that a twin runs.
+const TWIN: &str = "a lattice with the same id (a snapshot of this lattice, its original, or hosts that this host can't reach)";
 
 /// A worker's knowledge of who owns its queue.
 #[derive(Default)]
@@ -24,6 +30,8 @@ pub(super) struct Owner {
     claimant: Option<Claimant>,
     reported_at: Option<Instant>,
     is_own: bool,
+    /// Since when the last report in the table has come from an unknown host with this lattice's id.
+    unknown_host_since: Option<Instant>,
     /// The event of a takeover, until it is recorded.
     event: Option<String>,
 }
@@ -61,6 +69,9 @@ impl Owner {
                 id: previous_id.clone(),
                 previous_id,
                 id_before_upgrade: None,
+                mount_id: lattice.mount_id(),
+                other_mount_ids: Vec::new(),
+                has_twin: false,
                 name: lattice.name(),
                 is_lasting: lattice.is_lasting(),
             });
@@ -80,9 +91,23 @@ impl Owner {
             };
             self.reported_at = None;
         }
-        if is_due(self.reported_at) {
+        // An unknown host is soon known or silent, so the worker asks in each round until then.
+        if is_due(self.reported_at) || self.unknown_host_since.is_some() && !claimant.has_twin {
             claimant.id_before_upgrade = lattice.id_before_upgrade();
+            claimant.other_mount_ids = lattice.other_mount_ids();
+            let asked_at = Instant::now();
             let ownership = jobs.report_alive(claimant).await?;
+            let is_unknown = ownership == Ownership::UnknownHost;
+            self.unknown_host_since = is_unknown.then(|| self.unknown_host_since.unwrap_or(asked_at));
+            // The host was not silent at `asked_at`, so it has reported since this worker first saw it.
+            claimant.has_twin = self
+                .unknown_host_since
+                .is_some_and(|since| asked_at - since > HOST_SILENCE_MAX + TWIN_MARGIN);
+            let ownership = if claimant.has_twin {
+                Ownership::Other(TWIN.to_owned())
+            } else {
+                ownership
+            };
             self.note(ownership, queue);
             if let Some(event) = &self.event
                 && tokio::time::timeout(EVENT_WAIT, lattice.record_event(&queue.app, event)).await == Ok(true)
@@ -96,8 +121,9 @@ impl Owner {
     fn note(&mut self, ownership: Ownership, queue: &QueueState) {
         let (mut other_owner, name) = (queue.other_owner.lock(), &queue.name);
         let since = other_owner.take().map(|(_, since)| since);
+        self.is_own = matches!(ownership, Ownership::Own | Ownership::TakenFrom(_));
         match ownership {
-            Ownership::Own => {}
+            Ownership::Own | Ownership::UnknownHost => {}
             Ownership::TakenFrom(owner) => {
                 let event =
                     format!("took over the {name} from {owner}, whose workers were silent for five minutes");
@@ -111,7 +137,7 @@ impl Owner {
                 *other_owner = Some((owner, since.unwrap_or_else(seconds_now)));
             }
         }
-        (self.is_own, self.reported_at) = (other_owner.is_none(), Some(Instant::now()));
+        self.reported_at = Some(Instant::now());
     }
 }
 

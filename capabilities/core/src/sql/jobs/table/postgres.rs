@@ -337,7 +337,7 @@ pub(super) async fn prepare_owners(database: &dyn Sql, jobs: &JobsTable) -> Resu
     }
     let definition = format!(
         "CREATE TABLE {table} (app TEXT NOT NULL, actor TEXT NOT NULL, lattice_id TEXT NOT NULL, \
-         lattice_name TEXT NOT NULL, seen_at BIGINT NOT NULL, PRIMARY KEY (app, actor))"
+         lattice_name TEXT NOT NULL, seen_at BIGINT NOT NULL, mount_id TEXT NOT NULL, PRIMARY KEY (app, actor))"
     );
     let mut transaction = database.begin(deadline()).await?;
     transaction.execute(&definition, Vec::new()).await?;
