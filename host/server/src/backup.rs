@@ -6,7 +6,7 @@
 //! at any earlier point leaves the store as it was.
 //!
 //! [`archive`] is the format of a backup, [`stored`] keeps scheduled backups in a blob store, [`moving`] fetches a file for
-//! `weft provider move`, and [`peers`] runs transfers on other hosts. The leader's schedule is in `leader/backups.rs`.
+//! `weft provider move`, and [`peers`] runs transfers on other hosts. The leader runs the [`schedule`].
 
 pub mod archive;
 mod blocks;
@@ -14,6 +14,7 @@ mod moving;
 mod names;
 mod newest;
 mod peers;
+mod schedule;
 mod staging;
 mod stored;
 mod transfer;

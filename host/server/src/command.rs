@@ -45,6 +45,8 @@ use crate::mesh::{LatticeSettings, Mesh, seconds_now};
 use crate::progress::Condition;
 use crate::secret::Vault;
 
+/// The target of log lines about the processes of providers begins with this string.
+pub(crate) const LOG_TARGET: &str = module_path!();
 /// After a process has run this long, its restart backoff is reset and its condition is cleared.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// A process that ends this often within [`STABLE_AFTER`] is in a crash loop.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::future::join;
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -169,7 +170,12 @@ impl Host {
         let Some(control) = &self.control else {
             return;
         };
-        let duties = self.services.leader.clone().run(self.shutdown.drain.clone());
+        let (services, stop) = (self.services.clone(), self.shutdown.drain.clone());
+        let duties = async move {
+            let backups = services.backups.follow_schedules(&services.leader);
+            stop.run_until_cancelled(join(services.leader.run(), backups))
+                .await;
+        };
         self.shutdown
             .spawn_essential("the task that performs the leader's duties", duties);
         let mut status = control.status();

@@ -4,7 +4,6 @@
 //! its durable state in the control store, and each write is conditional on the values that it read. Another controller
 //! can therefore take over at any moment.
 
-mod backups;
 mod evidence;
 mod faults;
 mod hosts;
@@ -19,7 +18,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use weft_capabilities::error_chain;
 
 use self::schedules::RunCounts;
@@ -31,7 +29,7 @@ use crate::mesh::Mesh;
 use crate::progress::Progress;
 
 /// How often a duty polls for changes that send no notification: leadership, other hosts, and the clock.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often old events are deleted, at most.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of requests or commits that one duty makes concurrently. Concurrent commits share one disk sync.
@@ -47,33 +45,29 @@ pub(crate) struct Leader {
     pub(crate) mesh: Option<Arc<Mesh>>,
     pub(crate) invoker: Invoker,
     pub(crate) runs: Arc<RunCounts>,
-    pub(crate) backups: crate::backup::Backups,
 }
 
 impl Leader {
-    /// Runs all duties until `stop`.
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        let duties = async {
-            tokio::join!(
-                self.place_actors(),
-                self.drive_rollouts(),
-                self.tick_schedules(),
-                self.make_backups(),
-                self.record_stores(),
-                self.record_outages(),
-                self.end_faults(),
-                self.trim_events()
-            )
-        };
-        stop.run_until_cancelled(duties).await;
+    /// Runs all duties. Never returns.
+    pub(crate) async fn run(&self) {
+        tokio::join!(
+            self.place_actors(),
+            self.drive_rollouts(),
+            self.tick_schedules(),
+            self.record_stores(),
+            self.record_outages(),
+            self.end_faults(),
+            self.trim_events()
+        );
     }
 
-    fn leads(&self) -> bool {
+    /// Whether this host is the leader, or has no lattice.
+    pub(crate) fn leads(&self) -> bool {
         self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads())
     }
 
     /// The desired state that this host has applied, once `has_work` finds something in it.
-    async fn wait_for(&self, has_work: impl Fn(&Desired) -> bool) -> Arc<Desired> {
+    pub(crate) async fn wait_for(&self, has_work: impl Fn(&Desired) -> bool) -> Arc<Desired> {
         let mut progress = self.progress.clone();
         let found = progress
             .wait_for(|progress| progress.rounds > 0 && has_work(&progress.desired))
@@ -98,7 +92,7 @@ impl Leader {
 }
 
 /// Logs the failure of an action that will be retried.
-fn logged<T>(act: &str, result: Result<T, impl std::error::Error>) -> Option<T> {
+pub(crate) fn logged<T>(act: &str, result: Result<T, impl std::error::Error>) -> Option<T> {
     result
         .inspect_err(|error| tracing::warn!(error = error_chain(error), "failed to {act}: retrying"))
         .ok()

@@ -67,6 +67,7 @@ use weft_runtime::snapshot::Snapshot;
 
 pub(crate) use self::files::{Replacement, refuse_during_migration};
 use self::placing::PlacementTracker;
+pub(crate) use self::recorders::RecordingStore;
 use self::rollouts::Rollouts;
 pub(crate) use self::scope::link_subject;
 pub(crate) use self::stores::StoreChecks;
@@ -77,7 +78,6 @@ use crate::ingress::invoker::Invoker;
 use crate::ingress::triggers::{Context, Triggers};
 use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
 use crate::progress::{Condition, NewestBackups, Progress, Withheld};
-use crate::recording::Recordings;
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
@@ -147,7 +147,7 @@ pub(crate) struct Reconciler {
     commands: Option<Arc<ProviderProcesses>>,
     mesh: Option<Arc<Mesh>>,
     secrets: OpenSecrets,
-    recordings: Arc<Recordings>,
+    recordings: Arc<dyn RecordingStore>,
     /// When the reconciler started, in seconds since 1970.
     started: u64,
 }
@@ -189,7 +189,7 @@ pub(crate) struct Parts {
     /// Runs probes.
     pub invoker: Invoker,
     /// Stores and rehearses recordings.
-    pub recordings: Arc<Recordings>,
+    pub recordings: Arc<dyn RecordingStore>,
 }
 
 impl Reconciler {
@@ -429,7 +429,7 @@ impl Reconciler {
         self.close_unused(&desired).await;
         self.find_abandoned_files(&desired).await;
         let applied = self.progress.borrow().desired.clone();
-        self.recordings.forget_deleted(&applied, &desired).await;
+        self.recordings.clone().forget_deleted(&applied, &desired).await;
 
         let succeeded = found.is_empty();
         let index = desired.index;

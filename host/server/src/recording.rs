@@ -19,9 +19,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use weft_api::Rehearsal;
 use weft_compose::AppName;
+use weft_compose::deploy::rollout::Canary;
 use weft_observability::metrics::Readings;
 use weft_observability::metrics::catalog::{RECORDINGS, RECORDINGS_SIZE, REHEARSED};
 use weft_runtime::tape::format::Recording;
@@ -34,6 +37,7 @@ use self::replay::Replayer;
 use crate::data::DataDir;
 use crate::desired::Desired;
 use crate::progress::Condition;
+use crate::reconcile::RecordingStore;
 use crate::secret::Vault;
 
 /// The most bytes of tapes that wait for the disk. The limit also applies to the tapes that are held for other hosts.
@@ -120,6 +124,28 @@ impl Sink for Recordings {
     }
 }
 
+impl RecordingStore for Recordings {
+    fn condition(&self) -> Option<Condition> {
+        self.failure
+            .lock()
+            .clone()
+            .filter(|(_, at)| at.elapsed() < FAILURE_AGE_MAX)
+            .map(|(condition, _)| condition)
+    }
+
+    fn forget_deleted<'a>(self: Arc<Self>, before: &'a Desired, now: &'a Desired) -> BoxFuture<'a, ()> {
+        Box::pin(async move { self.delete_those_of_deleted_apps(before, now).await })
+    }
+
+    fn rehearse(
+        self: Arc<Self>,
+        canary: Arc<Canary>,
+        desired: Arc<Desired>,
+    ) -> BoxFuture<'static, Rehearsal> {
+        Box::pin(self.run_rehearsal(canary, desired))
+    }
+}
+
 impl Recordings {
     pub(crate) fn new(data: &DataDir, vault: Arc<Vault>, replayer: Replayer) -> Arc<Self> {
         Arc::new(Self {
@@ -156,15 +182,6 @@ impl Recordings {
         let since = since.unwrap_or_else(weft_runtime::clock::seconds_now);
         (Condition { app: None, subject: "recordings".to_owned(), reason, since, attempts: None }, Instant::now())
     });
-    }
-
-    /// Says that recordings are being lost.
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        self.failure
-            .lock()
-            .clone()
-            .filter(|(_, at)| at.elapsed() < FAILURE_AGE_MAX)
-            .map(|(condition, _)| condition)
     }
 
     /// The key that credentials are sealed to. Blocks.

@@ -6,9 +6,6 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use weft_compose::{ActorName, ScheduleName};
 
-use crate::desired::Desired;
-use crate::progress::Condition;
-
 /// Shared by the leader, the invoker and the reconciler's conditions.
 #[derive(Default)]
 pub(crate) struct ScheduleState {
@@ -50,24 +47,18 @@ impl ScheduleState {
         self.blocked.lock().clear();
     }
 
-    pub(crate) fn conditions(&self, desired: &Desired) -> Vec<Condition> {
+    /// The blocked schedules among those that are `deployed`, each with its tick in the future and the time at which
+    /// that was noticed.
+    pub(crate) fn blocked<'d>(
+        &self,
+        deployed: impl Iterator<Item = &'d ScheduleName>,
+    ) -> BTreeMap<ScheduleName, (Timestamp, u64)> {
         let mut blocked = self.blocked.lock();
         if !blocked.is_empty() {
-            let deployed: BTreeSet<_> = desired.schedules().map(|schedule| &schedule.name).collect();
+            let deployed: BTreeSet<_> = deployed.collect();
             blocked.retain(|name, _| deployed.contains(name));
         }
-        let conditions = blocked.iter().map(|(name, (until, since))| Condition {
-            app: Some(name.app_name()),
-            subject: format!("schedule {name}"),
-            reason: format!(
-                "the schedule last ran for {until}, which is in the future on this host, and it does not run again before \
-                 then: check this host's clock; if that is right, a clock was ahead earlier, and `weft schedule run \
-                 {name}` runs the schedule now and resumes it"
-            ),
-            since: *since,
-            attempts: None,
-        });
-        conditions.collect()
+        blocked.clone()
     }
 }
 

@@ -351,7 +351,7 @@ async fn rehearse_here(admin: &Admin, manifest: Manifest) -> Result<Rehearsal, P
         .services
         .recordings
         .clone()
-        .rehearse(Arc::new(canary), admin.services.deployer.progress().desired)
+        .run_rehearsal(Arc::new(canary), admin.services.deployer.progress().desired)
         .await)
 }
 

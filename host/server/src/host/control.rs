@@ -174,7 +174,6 @@ impl ControlPlane {
             mesh: mesh.clone(),
             invoker: guests.invoker.clone(),
             runs: Arc::default(),
-            backups: backups.clone(),
         };
         let migrator = Migrator {
             control: records.control(),

@@ -13,13 +13,12 @@ use weft_runtime::provider::health::HealthState;
 use weft_runtime::snapshot::Snapshot;
 
 use super::abandoned::Abandoned;
-use super::{link_subject, store_conditions};
+use super::{RecordingStore, link_subject, store_conditions};
 use crate::command::ProviderProcesses;
 use crate::desired::Desired;
 use crate::ingress::push::hub::Hub;
 use crate::mesh::{Confirmer, Mesh, seconds_now};
 use crate::progress::{Condition, ConditionSource, NewestBackups, Progress};
-use crate::recording::Recordings;
 use crate::schedule_state::ScheduleState;
 
 /// The parts of a host whose faults are conditions.
@@ -28,7 +27,7 @@ pub(super) struct LiveConditions {
     pub(super) mesh: Option<Weak<Mesh>>,
     pub(super) schedules: Arc<ScheduleState>,
     pub(super) push: Arc<Hub>,
-    pub(super) recordings: Arc<Recordings>,
+    pub(super) recordings: Arc<dyn RecordingStore>,
     pub(super) state: Arc<ArcSwap<Snapshot>>,
     /// When this host started, in seconds since 1970.
     pub(super) started: u64,
@@ -106,7 +105,7 @@ impl ConditionSource for LiveConditions {
                 attempts: None,
             });
         }
-        conditions.extend(self.schedules.conditions(&progress.desired));
+        conditions.extend(blocked_schedules(&self.schedules, &progress.desired));
         if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
             && let Some(Err(reason)) = mesh
                 .as_ref()
@@ -124,7 +123,13 @@ impl ConditionSource for LiveConditions {
         conditions.extend(backup_conditions(progress));
         conditions.extend(super::web::conditions(&self.state.load()));
         conditions.extend(failed_loads(&self.state.load()));
-        conditions.extend(self.push.conditions());
+        conditions.extend(self.push.failures().map(|failure| Condition {
+            subject: format!("push of {}", failure.app),
+            app: Some(failure.app),
+            reason: format!("push failed within the last minute: {}", failure.reason),
+            since: failure.since,
+            attempts: None,
+        }));
         conditions.extend(super::handling::conditions(&self.state.load()));
         conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
@@ -273,6 +278,22 @@ impl ConditionSource for LiveConditions {
         });
         conditions.chain(unmet).collect()
     }
+}
+
+/// Schedules whose last tick lies in the future.
+fn blocked_schedules(schedules: &ScheduleState, desired: &Desired) -> impl Iterator<Item = Condition> {
+    let blocked = schedules.blocked(desired.schedules().map(|schedule| &schedule.name));
+    blocked.into_iter().map(|(name, (until, since))| Condition {
+        app: Some(name.app_name()),
+        subject: format!("schedule {name}"),
+        reason: format!(
+            "the schedule last ran for {until}, which is in the future on this host, and it does not run again before \
+             then: check this host's clock; if that is right, a clock was ahead earlier, and `weft schedule run \
+             {name}` runs the schedule now and resumes it"
+        ),
+        since,
+        attempts: None,
+    })
 }
 
 /// Actors whose component could not be loaded for a call.

@@ -4,21 +4,37 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use weft_api::Rehearsal;
+use weft_compose::deploy::rollout::Canary;
 use weft_compose::recording::RecordPolicy;
 use weft_compose::{ActorRecord, AppName, LinkRecord, LinkTarget};
 use weft_runtime::link::Targets;
 use weft_runtime::snapshot::ActorState;
-use weft_runtime::tape::Recorder;
 use weft_runtime::tape::format::Setup;
+use weft_runtime::tape::{Recorder, Sink};
 use weft_secrets::Secret;
 
 use super::Reconciler;
 use super::scope::allowed_links;
 use crate::desired::Desired;
-use crate::recording::hidden::secret_name;
-use crate::secret::opened::{sources_of, sources_of_actor};
+use crate::progress::Condition;
+use crate::secret::opened::{secret_name, sources_of, sources_of_actor};
 
 type Secrets = Arc<[(String, Secret)]>;
+
+/// The part of a host that stores the finished tapes as recordings.
+pub(crate) trait RecordingStore: Sink {
+    /// Says that recordings are being lost.
+    fn condition(&self) -> Option<Condition>;
+
+    /// Deletes the recordings of the apps that `before` contains and `now` does not.
+    fn forget_deleted<'a>(self: Arc<Self>, before: &'a Desired, now: &'a Desired) -> BoxFuture<'a, ()>;
+
+    /// Replays recent recordings on `canary`. Nothing is written or sent.
+    fn rehearse(self: Arc<Self>, canary: Arc<Canary>, desired: Arc<Desired>)
+    -> BoxFuture<'static, Rehearsal>;
+}
 
 /// Creates the recorders of one snapshot.
 pub(super) struct Recorders<'a> {

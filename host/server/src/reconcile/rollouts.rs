@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::FutureExt as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use weft_compose::deploy::rollout::Canary;
@@ -295,7 +294,6 @@ impl Reconciler {
                     self.recordings
                         .clone()
                         .rehearse(running.canary.clone(), desired.clone())
-                        .boxed()
                 });
                 let probes = probe(invoker, running.canary.clone(), running.status.clone(), rehearsal);
                 AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(probes))

@@ -62,7 +62,7 @@ impl Recordings {
     }
 
     /// Deletes the recordings of the apps that were deleted between two states.
-    pub(crate) async fn forget_deleted(self: &Arc<Self>, before: &Desired, now: &Desired) {
+    pub(super) async fn delete_those_of_deleted_apps(self: &Arc<Self>, before: &Desired, now: &Desired) {
         let deleted: HashSet<_> = before
             .apps
             .keys()

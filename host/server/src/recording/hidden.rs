@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value as Json, json};
-use weft_compose::{AppName, SecretSource};
 use weft_runtime::tape::format::{Call, Credentials, HTTP, Invocation, Recording};
 use weft_runtime::tape::http::is_credential;
 use weft_runtime::tape::json::{bytes_of, json_of};
@@ -36,11 +35,6 @@ const SEARCHED_LEN_MIN: usize = 6;
 /// The most credentials that the whole recording is searched for.
 const SEARCHED_MAX: usize = 128;
 const PLACEHOLDER_LEN_MAX: usize = 8 << 10;
-
-/// The name of a secret in recordings.
-pub fn secret_name(app: &AppName, source: &SecretSource) -> String {
-    format!("{source} of {app}")
-}
 
 fn encoded(value: &[u8], encoding: &str) -> Vec<u8> {
     match (encoding, str::from_utf8(value)) {

@@ -18,6 +18,7 @@ use super::Recordings;
 use super::replay::{Loaded, Secrets, secrets_of};
 use super::verdict::Verdict;
 use crate::desired::Desired;
+use crate::reconcile::RecordingStore as _;
 use crate::secret::opened::name_of;
 
 /// The number of recordings for a manifest that does not set `rehearse`.
@@ -39,7 +40,11 @@ struct Revisions<'a> {
 
 impl Recordings {
     /// Replays recent recordings on `canary`. Nothing is written or sent.
-    pub(crate) async fn rehearse(self: Arc<Self>, canary: Arc<Canary>, desired: Arc<Desired>) -> Rehearsal {
+    pub(crate) async fn run_rehearsal(
+        self: Arc<Self>,
+        canary: Arc<Canary>,
+        desired: Arc<Desired>,
+    ) -> Rehearsal {
         let step = step!("rehearse", weft.app = canary.manifest.app.value.as_str());
         let rehearsal = self
             .replay_recent(&canary, desired)

@@ -20,9 +20,10 @@ use weft_runtime::tape::format::{Call, Credentials, FUNCTION, HTTP, Invocation, 
 use weft_secrets::Secret;
 
 pub use self::run::Loaded;
-use super::hidden::{self, Used, secret_name};
+use super::hidden::{self, Used};
 use super::verdict::{self, LACKS_CALLEE, Verdict};
 use crate::ingress::invoke::GuestTasks;
+use crate::secret::opened::secret_name;
 use crate::secret::opened::{sources_in, sources_of_actor};
 
 const DENIED: &str =

@@ -290,6 +290,11 @@ pub(crate) fn redacted(text: String, used: &SecretValues) -> String {
     values.into_iter().fold(text, |text, secret| secret.redact(&text))
 }
 
+/// The name of a secret in recordings.
+pub(crate) fn secret_name(app: &AppName, source: &SecretSource) -> String {
+    format!("{source} of {app}")
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -22,7 +22,6 @@ use weft_web::push::grip;
 use super::Failure;
 use super::channel::{Channel, Follower};
 use super::outbox::{Budget, Framing, Outbox, Reason};
-use crate::progress::Condition;
 
 /// The most different subjects that the connections of one app follow on one host.
 const SUBJECTS_MAX: usize = 100_000;
@@ -218,22 +217,30 @@ impl Hub {
         }
     }
 
-    /// A condition for each app that has had a failure in the last minute.
-    pub(crate) fn conditions(&self) -> impl Iterator<Item = Condition> {
+    /// The last failure of each app that has had one in the last minute.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = PushFailure> {
         self.all().into_iter().filter_map(|app| {
             let trouble = app.trouble.lock();
             let Trouble { reason, since, .. } = trouble
                 .as_ref()
                 .filter(|trouble| trouble.last + CONDITION_S > seconds_now())?;
-            Some(Condition {
-                app: Some(app.name.clone()),
-                subject: format!("push of {}", app.name),
-                reason: format!("push failed within the last minute: {reason}"),
+            Some(PushFailure {
+                app: app.name.clone(),
+                reason: reason.clone(),
                 since: *since,
-                attempts: None,
             })
         })
     }
+}
+
+/// A recent failure of an app's held connections.
+pub(crate) struct PushFailure {
+    /// The app.
+    pub app: AppName,
+    /// What failed.
+    pub reason: String,
+    /// When the failures began, in seconds since 1970.
+    pub since: u64,
 }
 
 impl App {

@@ -36,7 +36,7 @@ use crate::ingress::IngressLimits;
 use crate::ingress::body::RequestBody;
 use crate::ingress::invoke::{GuestTasks, answer};
 use crate::ingress::triggers::Notify;
-use crate::recording::hidden::secret_name;
+use crate::secret::opened::secret_name;
 use crate::secret::opened::{expanded, sources_of_actor};
 
 /// How long a replay waits for a component from another host.

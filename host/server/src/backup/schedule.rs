@@ -18,11 +18,11 @@ use weft_compose::text::one_line;
 use weft_compose::{ProviderName, key};
 use weft_lattice::control::{Expected, Transaction};
 
-use super::{Leader, POLL_INTERVAL, logged};
-use crate::backup::PeerJob;
+use super::{Backups, PeerJob};
 use crate::deploy::DeployError;
 use crate::desired::Desired;
 use crate::events::{BY_LATTICE, with_event};
+use crate::leader::{Leader, POLL_INTERVAL, logged};
 use crate::mesh::seconds_now;
 
 /// Backups that run at once in the lattice. Many are due at the same minute, and they share disks with the actors.
@@ -73,9 +73,9 @@ fn with_work(desired: &Desired, now: u64) -> Vec<ProviderName> {
         .collect()
 }
 
-impl Leader {
-    /// Makes the scheduled backups. Never returns.
-    pub(super) async fn make_backups(&self) {
+impl Backups {
+    /// Makes the scheduled backups while this host is the leader. Never returns.
+    pub(crate) async fn follow_schedules(&self, leader: &Leader) {
         let (mut running, mut names) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             if running.is_empty() {
@@ -86,12 +86,12 @@ impl Leader {
                             .values()
                             .any(|provider| provider.backup.is_some())
                 };
-                self.wait_for(has_work).await;
+                leader.wait_for(has_work).await;
             }
-            let desired = self.progress.borrow().desired.clone();
+            let desired = leader.progress.borrow().desired.clone();
             // A new leader may not know the other hosts yet, and would consider the homes unreachable.
-            if self.leads()
-                && self
+            if leader.leads()
+                && leader
                     .mesh
                     .as_ref()
                     .is_none_or(|mesh| mesh.serving_hosts().is_some())
@@ -103,7 +103,7 @@ impl Leader {
                             logged(
                                 "record the result of a \
                                 scheduled backup",
-                                self.back_up(&name, provider.as_deref()).await,
+                                self.do_scheduled_work(leader, &name, provider.as_deref()).await,
                             );
                             // This host's view of the records has the result by then.
                             sleep(POLL_INTERVAL).await;
@@ -120,12 +120,13 @@ impl Leader {
     }
 
     /// Creates or deletes the record of a provider's backups, or makes the backup that is due.
-    async fn back_up(
+    async fn do_scheduled_work(
         &self,
+        leader: &Leader,
         name: &ProviderName,
         provider: Option<&ProviderRecord>,
     ) -> Result<(), DeployError> {
-        let (control, key, began) = (self.deployer.control(), key::backup(name), seconds_now());
+        let (control, key, began) = (leader.deployer.control(), key::backup(name), seconds_now());
         let entry = control.get(&key).await?;
         let expected = entry
             .as_ref()
@@ -146,7 +147,7 @@ impl Leader {
         };
         if let Some(entry) = entry {
             record = decode(&key, &entry.value)?;
-            let desired = self.progress.borrow().desired.clone();
+            let desired = leader.progress.borrow().desired.clone();
             if !is_due(&desired, policy, &record, began) {
                 return Ok(());
             }
@@ -185,12 +186,8 @@ impl Leader {
 
     /// Asks a provider's home to make a backup, and returns the backup's size.
     async fn run_backup(&self, provider: &ProviderRecord) -> Result<u64, String> {
-        let (name, home) = (&provider.name, self.backups.other_home(provider));
-        let done = timeout(
-            TIME_MAX,
-            self.backups.run_on(home.as_ref(), name, PeerJob::Backup, drop),
-        )
-        .await;
+        let (name, home) = (&provider.name, self.other_home(provider));
+        let done = timeout(TIME_MAX, self.run_on(home.as_ref(), name, PeerJob::Backup, drop)).await;
         let done = done.map_err(|_| "the backup did not finish within an hour".to_owned());
         let bytes = done.and_then(|done| done.map(|done| done.bytes).map_err(|error| error_chain(&error)));
         match &bytes {
