@@ -31,25 +31,47 @@ pub(crate) const FILTER_VAR: &str = "WEFT_LOG";
 /// would log each export. Weft logs the state of its NATS connections itself. The spans of steps are traced, and are not part of log lines.
 const FILTER_BASE: &str = "info,hyper=off,hyper_util=off,h2=off,tower=off,tonic=off,rustls=warn,async_nats=warn,opentelemetry=off,weft::step=off";
 
+/// The targets of filters that stand for further crates. A later row takes precedence.
+const PARTS: [(&str, &[&str]); 4] = [
+    (
+        "weft_host",
+        &[
+            "weft_control_plane",
+            "weft_operations",
+            "weft_ingress",
+            "weft_runtime",
+            "weft_engine",
+            "weft_providers",
+            "weft_os",
+        ],
+    ),
+    ("weft_host::ingress", &["weft_ingress"]),
+    ("weft_runtime", &["weft_engine", "weft_providers", "weft_os"]),
+    ("weft_runtime::provider", &["weft_providers"]),
+];
+
 /// The base filter with the operator's directives on top.
 pub(crate) fn filter(directives: Option<&str>) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {
     match directives.map(str::trim) {
         None | Some("") => EnvFilter::builder().parse(FILTER_BASE),
         Some(directives) => {
-            let runtime = for_runtime(directives);
-            EnvFilter::builder().parse(format!("{FILTER_BASE},{runtime}{directives}"))
+            let copies = for_parts_of_host(directives);
+            EnvFilter::builder().parse(format!("{FILTER_BASE},{copies}{directives}"))
         }
     }
 }
 
-/// Copies each directive for `weft_host` to `weft_runtime`, so that an operator need not know which crate logs a line.
-/// Explicit directives for `weft_runtime` come later in the filter and take precedence.
-fn for_runtime(directives: &str) -> String {
-    let of_host = directives
-        .split(',')
-        .filter_map(|directive| directive.trim().strip_prefix("weft_host"));
-    let of_host = of_host.filter(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'));
-    of_host.map(|rest| format!("weft_runtime{rest},")).collect()
+/// Copies each directive for a target in [`PARTS`] to the crates that it stands for, so that an operator need not know which
+/// crate logs a line. Explicit directives for those crates come later in the filter and take precedence.
+fn for_parts_of_host(directives: &str) -> String {
+    let copies = PARTS.iter().flat_map(|(target, crates)| {
+        let rests = directives
+            .split(',')
+            .filter_map(move |directive| directive.trim().strip_prefix(target));
+        let rests = rests.filter(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'));
+        rests.flat_map(move |rest| crates.iter().map(move |name| format!("{name}{rest},")))
+    });
+    copies.collect()
 }
 
 /// The layer that writes the lines, without a filter.

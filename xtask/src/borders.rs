@@ -53,7 +53,19 @@ const BORDERS: &[(&str, &[&str])] = &[
         "observability",
         &["axum", "wasmparser", "wasmtime*", "wit-parser"],
     ),
-    ("host/runtime", &["axum", "clap", "weft", "weft-api", "weft-host"]),
+    ("host/os", &["wasmtime*", "weft-*"]),
+    (
+        "host/engine",
+        &["axum", "clap", "weft-capabilities", "weft-lattice"],
+    ),
+    ("host/providers", &["axum", "clap", "wasmtime*", "weft-api"]),
+    ("host/runtime", &["axum", "clap", "weft-api", "weft-ingress"]),
+    (
+        "host/ingress",
+        &["axum", "clap", "weft-control", "weft-control-plane"],
+    ),
+    ("host/control-plane", &["axum", "clap", "weft-operations"]),
+    ("host/operations", &["axum", "clap", "weft-host"]),
     (
         "host/web",
         &["axum", "clap", "wasmparser", "wasmtime*", "weft-lattice"],
@@ -63,6 +75,9 @@ const BORDERS: &[(&str, &[&str])] = &[
     ("host/cli", &[]),
     ("xtask", &[]),
 ];
+
+/// The most lines of Rust in a crate's `src`. A larger crate takes too long to compile after each change.
+const CRATE_LINES_MAX: usize = 30_000;
 
 /// Pairs of a crate and a dependency that only test features enable. The lock file lists these dependencies too.
 const ONLY_IN_TESTS: &[(&str, &str)] = &[("tonic", "axum")];
@@ -152,6 +167,24 @@ fn no_crate_depends_on_what_it_must_not_know() {
     for pattern in BORDERS.iter().flat_map(|(_, forbidden)| *forbidden) {
         let is_known = graph.keys().any(|name| matches(pattern, name));
         assert!(is_known, "{pattern} forbids nothing, because no crate matches it");
+    }
+}
+
+#[test]
+fn no_crate_outgrows_its_limit() {
+    let project = Project::find().unwrap();
+    let metadata = project.metadata(project.root()).unwrap();
+    for package in metadata["packages"].as_array().unwrap() {
+        let source = Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src");
+        let files = modules::files_in(&source).into_iter();
+        let lines: usize = files
+            .map(|file| fs::read_to_string(file).unwrap().lines().count())
+            .sum();
+        assert!(
+            lines <= CRATE_LINES_MAX,
+            "{} has {lines} lines: split it",
+            package["name"]
+        );
     }
 }
 

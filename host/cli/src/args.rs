@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use weft_compose::AllowPattern;
 use weft_compose::units::{parse_duration, parse_size};
-use weft_runtime::engine::Profile;
+use weft_engine::engine::Profile;
 
 /// Parses an address to listen on, such as `127.0.0.1:8080`, `0.0.0.0:80` or `[::]:80`.
 pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
@@ -58,7 +58,7 @@ pub(super) fn read_artifact_limit() -> Result<(), crate::failure::Failure> {
                 format!("{VARIABLE} is `{text}`, but it must be a size from 1MiB to 2GiB, such as 512MiB"),
             )
         })?;
-    weft_runtime::settings::set_artifact_len_max(len);
+    weft_engine::settings::set_artifact_len_max(len);
     Ok(())
 }
 

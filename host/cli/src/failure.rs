@@ -4,9 +4,9 @@ use std::error::Error;
 use std::path::Path;
 
 use weft_capabilities::error_chain;
-use weft_host::data::DataError;
+use weft_control_plane::data::DataError;
+use weft_engine::component::ComponentError;
 use weft_host::host::HostError;
-use weft_runtime::component::ComponentError;
 
 /// The exit codes of the process; scripts rely on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

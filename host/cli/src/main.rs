@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use weft_host::command::child;
-use weft_runtime::component::compile::{CHILD_REFUSES, run_child};
+use weft_control_plane::command::child;
+use weft_engine::component::compile::{CHILD_REFUSES, run_child};
 
 use self::args::ProfileArg;
 use self::commands::deploy::{artifacts, delete, link, plan, push, revision, rollout, secret};
@@ -223,11 +223,11 @@ enum Command {
 }
 
 #[global_allocator]
-static ALLOCATOR: weft_runtime::memory::Allocator = weft_runtime::memory::Allocator;
+static ALLOCATOR: weft_engine::memory::Allocator = weft_engine::memory::Allocator;
 
 fn main() -> ExitCode {
-    weft_host::build::set_commit(env!("WEFT_COMMIT"));
-    weft_runtime::platform::disable_huge_pages();
+    weft_control_plane::build::set_commit(env!("WEFT_COMMIT"));
+    weft_os::platform::disable_huge_pages();
     let Cli { output, command } = match parse() {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() && wants_json() => {

@@ -24,13 +24,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use weft_compose::{AppName, Limits};
+use weft_engine::memory::guests;
 use weft_observability::metrics::ShedReason;
 
 use self::queues::Answer;
 use self::share::{ActorSlots, Taken};
 use self::slots::AppSlots;
 pub use self::slots::PoolSlots;
-use crate::memory::guests;
 
 /// One actor's slots and queue.
 pub struct Admission {

@@ -30,20 +30,20 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::error_chain;
+use weft_engine::component::aot::authenticate;
+use weft_engine::component::description::Description;
+use weft_engine::component::{ComponentBytes, ComponentError};
+use weft_engine::digest::{Digest, hex};
+use weft_engine::engine::Engine;
+use weft_engine::system::SystemFacts;
 use weft_observability::metrics::Eviction;
 use weft_observability::trace::step::traced;
 use weft_observability::{HostMetrics, step};
+use weft_os::files::write_whole;
 
 use self::lazy::{LazyComponent, Loaded};
 pub use self::stored::{Artifact, BYTES_MAX, Pins};
-use crate::component::aot::authenticate;
-use crate::component::description::Description;
-use crate::component::{ComponentBytes, ComponentError};
-use crate::digest::{Digest, hex};
-use crate::engine::Engine;
-use crate::files::write_whole;
 use crate::loader::{LoadedComponent, Loader};
-use crate::system::SystemFacts;
 
 /// The most components that are loaded at once, if the kernel's limits allow it. Each component needs an open file and
 /// four of the memory mappings that the pool leaves free.
@@ -166,7 +166,7 @@ pub enum ArtifactError {
     #[error(
         "the artifact {digest} has {len} bytes, but this host accepts at most {}: restart this host with a higher \
          WEFT_MAX_ARTIFACT_SIZE",
-        crate::settings::artifact_len_max()
+        weft_engine::settings::artifact_len_max()
     )]
     TooLarge {
         /// The artifact.

@@ -30,9 +30,9 @@ use std::borrow::Cow;
 
 use wasmtime::component::{HasData, Linker, Resource, ResourceTable, types};
 use wasmtime_wasi::p2::bindings::io;
+use weft_engine::component::inspect::{LABELLED_SECRET, Provision, provision};
+use weft_engine::engine::Abi;
 
-use crate::component::inspect::{LABELLED_SECRET, Provision, provision};
-use crate::engine::Abi;
 use crate::store::InstanceState;
 
 /// A linker with the interfaces that many components of WASI 0.2 import. [`add_imported`] adds others.

@@ -25,6 +25,9 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance, Linker, Val, types};
+use weft_engine::component::imports::ActorImport;
+use weft_engine::component::inspect::is_replaceable;
+use weft_lattice::codec::{Type, Value};
 use weft_observability::metrics::CallPath;
 
 use self::observed::Observed;
@@ -33,8 +36,6 @@ use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
 use crate::callee::Callee;
-use crate::component::imports::ActorImport;
-use crate::component::inspect::is_replaceable;
 use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::{Invocation, Metered};
@@ -47,7 +48,6 @@ use crate::store::{InstanceState, current_call};
 use crate::tape::json::{Out, Put as _, With};
 use crate::value::wire::{LazySignature, Signature, WireError};
 use crate::value::{ValueError, val_of, value_of};
-use weft_lattice::codec::{Type, Value};
 
 /// A function among a component's imports, by position.
 #[derive(Debug, Clone, Copy)]
@@ -515,7 +515,7 @@ async fn within_deadline<S: Step>(
     let mut timer = None;
     // The imports of a WASI 0.3 component run on the stack that polls the component, so a chain of them shares one stack.
     let needs_stack = call.hops.is_multiple_of(HOPS_PER_STACK)
-        && caller.target().actor.component.description.abi == crate::engine::Abi::Async;
+        && caller.target().actor.component.description.abi == weft_engine::engine::Abi::Async;
     let ended = poll_fn(|cx| {
         // The callee's time is charged to its own account.
         caller.runner().cpu.end_poll();
@@ -542,7 +542,7 @@ async fn within_deadline<S: Step>(
 }
 
 /// Runs `call` from its admission to the end of its instance's work. `function` is the
-/// [position](crate::component::description::Description::position) of the called function among all that the target
+/// [position](weft_engine::component::description::Description::position) of the called function among all that the target
 /// exports.
 ///
 /// # Errors

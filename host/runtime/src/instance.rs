@@ -17,23 +17,23 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::FutureExt as _;
+use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
 use wasmtime::component::{Instance, Resource, TypedFunc};
 use wasmtime::{PoolConcurrencyLimitError, Store};
 use wasmtime_wasi_http::p2::bindings::Proxy;
 use wasmtime_wasi_http::p3;
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
+use weft_engine::memory::guests::{self, Share};
+use weft_engine::memory::restored::{RestoredSlot, drop_restored};
+use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
 use crate::artifact::lazy::ComponentGuard;
 use crate::invocation::Invocation;
 use crate::loader::LoadedComponent;
-use crate::memory::guests::{self, Share};
-use crate::memory::restored::{RestoredSlot, drop_restored};
 use crate::restore::Restorer;
 pub use crate::restore::faults::{InvocationThread, watch_threads};
-use crate::settings::Thresholds;
 use crate::store::{InstanceState, new_store};
-use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
 
 /// The function that handles HTTP requests in WASI 0.3.
 pub(crate) type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;

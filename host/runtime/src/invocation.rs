@@ -18,6 +18,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use weft_compose::ActorName;
+use weft_engine::engine::EPOCH_TICK;
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
@@ -30,7 +31,6 @@ pub use self::log::LogLine;
 use self::nested::{NestedCalls, NewCalls};
 use crate::actor_info::ActorInfo;
 use crate::callee::ActorIndex;
-use crate::engine::EPOCH_TICK;
 use crate::error::{CallError, ErrorKind};
 use crate::link::{Import, Links, SelectedLinks};
 use crate::snapshot::{ActorState, Snapshot};
@@ -488,7 +488,7 @@ impl CpuAccount {
     /// Records how long the thread has waited for a processor since the previous tick. Returns `false` at the first
     /// tick of a poll, because the wait is then only estimated.
     fn note_wait(&self, now: u64) -> bool {
-        let cpu = u64::try_from(crate::clock::thread_cpu_time().as_nanos()).unwrap_or_default();
+        let cpu = u64::try_from(weft_os::clock::thread_cpu_time().as_nanos()).unwrap_or_default();
         let (then, cpu_then) = (
             self.ticked_ns.swap(now, Ordering::Relaxed),
             self.ticked_cpu_ns.swap(cpu, Ordering::Relaxed),

@@ -1,12 +1,10 @@
 //! Runs actors on one machine.
 //!
 //! This crate contains everything between an incoming call and the guest. It must not know how calls arrive or what an
-//! operator configured: the host passes in a snapshot of the actors to serve. The modules form layers, which
+//! operator configured: the host passes in a snapshot of the actors to serve. It builds on [`weft_engine`] and
+//! [`weft_providers`]. The modules form layers, which
 //! `xtask/src/borders/modules.rs` checks. From the lowest to the highest:
 //!
-//! - [`platform`], [`system`], [`memory`], [`engine`]: the operating system, the memory of guests, and wasmtime.
-//! - [`component`]: reads, checks, describes and compiles components.
-//! - [`provider`], [`quota`]: open backends of capabilities, and how much of them each namespace may use.
 //! - [`tape`]: records an invocation, and plays it back.
 //! - [`link`], [`routes`], [`rollout`], [`group`]: the targets of imports and requests, and where actors run.
 //! - [`admission`], [`invocation`]: the slots of the pool, and one invocation from start to end.
@@ -24,23 +22,12 @@ pub mod artifact;
 pub mod bindings;
 pub mod call;
 pub mod callee;
-mod cgroup;
-pub mod clock;
-pub mod component;
-pub mod digest;
-pub mod engine;
 pub mod error;
-pub mod files;
 pub mod group;
 pub mod instance;
 pub mod invocation;
 pub mod link;
 pub mod loader;
-pub mod memory;
-pub mod platform;
-pub mod profiler;
-pub mod provider;
-pub mod quota;
 pub mod reclaim;
 pub mod record;
 mod restore;
@@ -48,12 +35,10 @@ pub mod rollout;
 pub mod routes;
 mod server_pools;
 pub mod service;
-pub mod settings;
 pub mod snapshot;
 pub mod spy;
 pub mod step;
 pub mod store;
-pub mod system;
 pub mod tape;
 pub mod trace_context;
 pub mod value;

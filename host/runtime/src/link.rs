@@ -22,7 +22,11 @@ use weft_compose::record::LinkRecord;
 use weft_compose::{
     ActorName, Capability, DEFAULT_LINK, InterfacePattern, LinkTarget, ProviderName, check_link_conflict,
 };
+use weft_engine::component::description::{Description, Interface};
 use weft_http::HttpClient;
+use weft_providers::custom::Custom;
+use weft_providers::quota::{Quota, Quotas};
+use weft_providers::{Backend, Provider};
 use weft_secrets::Secret;
 
 use self::fault::Fault;
@@ -31,10 +35,6 @@ pub use self::http::{HTTP_IMPORTS, HttpActor, HttpLink, HttpRoute};
 use self::queue::QueueLink;
 pub use self::selected::{Import, NameIndex, SelectedLinks};
 use crate::callee::{ActorIndex, Callee, RemoteIndex};
-use crate::component::description::{Description, Interface};
-use crate::provider::custom::Custom;
-use crate::provider::{Backend, Provider};
-use crate::quota::{Quota, Quotas};
 use crate::tape::Recorder;
 
 /// The prefix of configuration keys by which an actor reads its own links.

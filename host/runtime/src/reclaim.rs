@@ -18,12 +18,12 @@ use arc_swap::ArcSwap;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use weft_engine::engine::WARM_SLOTS_MAX;
+use weft_engine::memory::guests;
 
 use crate::artifact::Components;
-use crate::engine::WARM_SLOTS_MAX;
 use crate::instance::idle;
 use crate::loader::LoadedComponent;
-use crate::memory::guests;
 use crate::snapshot::Snapshot;
 
 /// How often instances that were idle for too long are dropped.

@@ -6,7 +6,7 @@
 //!
 //! # How it works
 //!
-//! Before a component is compiled, [`crate::component::rewrite`] adds an exported function that resets its globals.
+//! Before a component is compiled, [`weft_engine::component::rewrite`] adds an exported function that resets its globals.
 //! wasmtime has no public API for the memory or the handle tables of a component instance, but it exposes both to the
 //! code that lowers an argument (converts the argument to core WebAssembly values). The added function therefore takes
 //! an [`Argument`], whose `Lower` implementation does the host's share of the work.
@@ -55,18 +55,18 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
+use faults::InvocationThread;
+use image::{DirtyPages, Image};
+use parking_lot::Mutex;
 use wasmtime::Store;
 use wasmtime::component::__internal::wasmtime_environ::component::TypeResourceTableIndex;
 use wasmtime::component::__internal::{CanonicalAbiInfo, InstanceType, InterfaceType, LowerContext};
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lower, TypedFunc};
+use weft_engine::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE_LEN, PART_INFIX};
+use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
-use crate::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE_LEN, PART_INFIX};
-use crate::settings::Thresholds;
 use crate::store::{HANDLES_MAX, InstanceState, Reserve};
-use faults::InvocationThread;
-use image::{DirtyPages, Image};
-use parking_lot::Mutex;
 
 /// An instance is replaced when the host has written back this many times the most bytes that one invocation can change.
 /// Otherwise a page that one invocation has dirtied would be rewritten after every later invocation.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-
-use crate::digest::Digest;
+use weft_engine::digest::Digest;
 
 /// The most pools of one actor. The least recently used pool is evicted.
 const POOLS_MAX: usize = 8;

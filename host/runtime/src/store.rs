@@ -12,6 +12,9 @@ use wasmtime_wasi::filesystem::Descriptor;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable, Network};
 use wasmtime_wasi::{WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+use weft_engine::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
+use weft_engine::memory::guests::Share;
+use weft_engine::profiler;
 
 use crate::bindings::context::Wasi;
 use crate::bindings::function::HostBytes;
@@ -20,10 +23,7 @@ use crate::bindings::http_client::HttpHooks;
 use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
-use crate::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
 use crate::invocation::{CpuCheck, Invocation};
-use crate::memory::guests::Share;
-use crate::profiler;
 
 /// The host memory that the arguments of one host call may use: half of the guest's memory limit, clamped to this
 /// range. A key-value value can be 8 MiB and a batch 16 MiB. A byte list that is passed to another actor by reflection
@@ -185,7 +185,7 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
     context.data().call().clone()
 }
 
-/// The bytes that the [rewrite](crate::component::rewrite) added to the memories of a component.
+/// The bytes that the [rewrite](weft_engine::component::rewrite) added to the memories of a component.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reserve {
     /// The reserve of the only memory.
@@ -254,7 +254,7 @@ impl WasiHttpView for InstanceState {
 #[derive(Debug, Default)]
 pub struct MemoryAccount {
     used: u64,
-    /// Bytes that the [rewrite](crate::component::rewrite) added. They count once the memory grows beyond them.
+    /// Bytes that the [rewrite](weft_engine::component::rewrite) added. They count once the memory grows beyond them.
     reserve: u64,
     /// The size of the memory with the reserve, until that memory grows. Otherwise 0.
     reserved_memory_len: u64,

@@ -71,8 +71,16 @@ use axum::{Router, middleware};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
+use weft_control_plane::command::ProviderProcesses;
+use weft_control_plane::data::{DataDir, socket_address};
+use weft_control_plane::deploy::Deployer;
+use weft_control_plane::leader::Leader;
+use weft_control_plane::mesh::service::Api;
+use weft_control_plane::secret::Vault;
+use weft_control_plane::shutdown::Shutdown;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
+use weft_operations::migration::Migrator;
 use weft_runtime::admission::PoolSlots;
 
 use self::access::{Guard, authorize};
@@ -80,16 +88,8 @@ pub use self::other_hosts::with_query;
 use self::problem::Problem;
 use self::server::Listener;
 use self::uploads::Uploads;
-use crate::command::ProviderProcesses;
-use crate::data::{DataDir, socket_address};
-use crate::deploy::Deployer;
-use crate::leader::Leader;
 use crate::logs::LogBuffer;
-use crate::mesh::service::Api;
-use crate::migration::Migrator;
 use crate::monitoring::Monitoring;
-use crate::secret::Vault;
-use crate::shutdown::Shutdown;
 use crate::status::HostStatus;
 
 /// The OpenAPI document that `/v1/openapi.json` returns.
@@ -106,13 +106,13 @@ pub(crate) struct Services {
     /// Migrates providers' data.
     pub(crate) migrator: Migrator,
     /// Backs up and restores providers' files.
-    pub(crate) backups: crate::backup::Backups,
+    pub(crate) backups: weft_operations::backup::Backups,
     /// Reports on rollouts and runs schedules.
     pub(crate) leader: Leader,
     /// Has the key that secrets are sealed to.
     pub(crate) vault: Arc<Vault>,
     /// Stores and rehearses recordings.
-    pub(crate) recordings: Arc<crate::recording::Recordings>,
+    pub(crate) recordings: Arc<weft_operations::recording::Recordings>,
     /// Starts spans and retains the recent ones.
     pub(crate) tracer: Tracer,
     /// The host's periodic measurements.

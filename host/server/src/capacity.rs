@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use weft_api::RegionCapacity;
 use weft_compose::placement::Placement;
+use weft_control_plane::desired::Desired;
+use weft_control_plane::mesh::Member;
 
-use crate::desired::Desired;
-use crate::mesh::Member;
 use crate::status::HostStatus;
 
 /// The properties of a host that affect capacity.

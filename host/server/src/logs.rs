@@ -117,7 +117,10 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         self.0.push(LogRecord {
             actor,
             provider: fields.0.get("provider").and_then(Value::as_str).map(Arc::from),
-            is_about_process: event.metadata().target().starts_with(crate::command::LOG_TARGET),
+            is_about_process: event
+                .metadata()
+                .target()
+                .starts_with(weft_control_plane::command::LOG_TARGET),
             at,
             level: *event.metadata().level(),
             span,

@@ -15,19 +15,19 @@ use parking_lot::Mutex;
 use weft_api::{HostFacts, NatsFacts, UsableQueue};
 use weft_capabilities::Usage;
 use weft_compose::ProviderName;
+use weft_control_plane::data::DataDir;
+use weft_control_plane::deploy::Deployer;
+use weft_control_plane::events::Marks;
+use weft_control_plane::mesh::seconds_now;
+use weft_engine::system::{SystemFacts, may_swap};
+use weft_ingress::tls::Certificates;
 use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
 use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
-use weft_runtime::clock::{process_cpu_time, unix_seconds};
-use weft_runtime::provider::data_path;
+use weft_os::clock::{process_cpu_time, unix_seconds};
+use weft_providers::data_path;
 use weft_runtime::snapshot::Snapshot;
-use weft_runtime::system::{SystemFacts, may_swap};
 
-use crate::data::DataDir;
-use crate::deploy::Deployer;
-use crate::events::Marks;
-use crate::ingress::tls::Certificates;
-use crate::mesh::seconds_now;
 use crate::status::HostStatus;
 
 /// The interval at which new stores and events are picked up.

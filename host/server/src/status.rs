@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
+use weft_control_plane::mesh::Mesh;
+use weft_control_plane::utilization::Utilization;
+use weft_engine::engine::Engine;
+use weft_ingress::listener::Ingress;
 use weft_runtime::artifact::Components;
-use weft_runtime::engine::Engine;
-
-use crate::ingress::listener::Ingress;
-use crate::mesh::Mesh;
-use crate::utilization::Utilization;
 
 /// The state of this host that the monitor and the admin API report.
 pub struct HostStatus {
@@ -83,7 +82,7 @@ impl HostStatus {
         weft_api::Host {
             host: self.host_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: crate::build::commit(),
+            commit: weft_control_plane::build::commit(),
             state: state.to_owned(),
             pid: Some(std::process::id()),
             uptime_s: Some(self.started.elapsed().as_secs()),

@@ -16,7 +16,7 @@ use weft_compose::Capability;
 use weft_compose::LinkTarget;
 use weft_compose::encoding::VERSION;
 use weft_compose::record::ProviderRecord;
-use weft_runtime::provider::Provider;
+use weft_providers::Provider;
 
 use crate::rounds::{Pairs, round, us};
 use crate::weft::{Link, Providers, Target, Weft, provider_name};

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use tokio::runtime::Builder;
 use wasmtime::error::Context as _;
 use wasmtime::{Result, bail};
-use weft_runtime::memory;
+use weft_engine::memory;
 
 use crate::weft::Weft;
 
@@ -33,7 +33,7 @@ static ALLOCATOR: memory::Allocator = memory::Allocator;
 const USAGE: &str = "usage: weft-bench invocation|calls|capabilities|servers|objects WEFT GUEST_FOLDER DATA_FOLDER ROUNDS\n       weft-bench waiting WEFT GUEST_FOLDER DATA_FOLDER INSTANCES\n       weft-bench planner ROUNDS\n       weft-bench hold ADDRESS/PATH REQUESTS";
 
 fn main() -> Result<()> {
-    weft_runtime::platform::disable_huge_pages();
+    weft_os::platform::disable_huge_pages();
     let args: Vec<String> = std::env::args().skip(1).collect();
     let runtime = Builder::new_current_thread().enable_all().build()?;
     if let [part, url, requests] = &args[..]

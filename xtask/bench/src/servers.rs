@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio_postgres::{Client, Config, NoTls, Statement};
 use wasmtime::{Result, ensure};
 use weft_compose::Capability;
-use weft_runtime::clock::thread_cpu_time;
+use weft_os::clock::thread_cpu_time;
 use weft_servers::{Postgres, Redis};
 
 use crate::capabilities::{INTERFACE, link, nanos, open};

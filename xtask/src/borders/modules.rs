@@ -4,12 +4,20 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::Graph;
 use crate::project::Project;
 
-const CRATES: [&str; 4] = ["compose", "host/cli", "host/runtime", "host/server"];
+const CRATES: [&str; 7] = [
+    "compose",
+    "host/cli",
+    "host/control-plane",
+    "host/engine",
+    "host/operations",
+    "host/runtime",
+    "host/server",
+];
 
 /// A dependency that closes a cycle, but is allowed because the design requires it.
 struct Inherent {
@@ -40,24 +48,31 @@ const INHERENT: [Inherent; 3] = [
     },
 ];
 
+/// The files of Rust in `source` and its folders.
+pub(super) fn files_in(source: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(source).unwrap().map(|entry| entry.unwrap().path());
+    let files = paths.flat_map(|path| {
+        if path.is_dir() {
+            files_in(&path)
+        } else {
+            vec![path]
+        }
+    });
+    files
+        .filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
+        .collect()
+}
+
 /// Maps each top-level module of the crate in `source` to the modules that it depends on.
 fn graph_of(source: &Path) -> Graph {
     let mut graph = Graph::new();
-    let mut folders = vec![source.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                folders.push(path);
-                continue;
-            }
-            let module = path.strip_prefix(source).unwrap().with_extension("");
-            let module: Vec<_> = module.iter().map(|part| part.to_str().unwrap()).collect();
-            if !matches!(module[..], ["lib" | "main"] | [.., "tests"]) {
-                let mut used = names_from_root(&fs::read_to_string(&path).unwrap(), module.len());
-                used.remove(module[0]);
-                graph.entry(module[0].to_owned()).or_default().extend(used);
-            }
+    for path in files_in(source) {
+        let module = path.strip_prefix(source).unwrap().with_extension("");
+        let module: Vec<_> = module.iter().map(|part| part.to_str().unwrap()).collect();
+        if !matches!(module[..], ["lib" | "main"] | [.., "tests"]) {
+            let mut used = names_from_root(&fs::read_to_string(&path).unwrap(), module.len());
+            used.remove(module[0]);
+            graph.entry(module[0].to_owned()).or_default().extend(used);
         }
     }
     graph

@@ -9,10 +9,10 @@ use weft_compose::manifest::{ComponentRef, Manifest, decode_text, parse};
 use weft_compose::mount::{Mount, key_of_files};
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::{AllowPattern, AppName, FaultKind, Limits};
-use weft_host::config::Deployment;
-use weft_host::deploy::check::{self, OtherActor};
-use weft_host::deploy::{BY_COMPONENT, BY_MANIFEST};
-use weft_runtime::component::description::Description;
+use weft_control_plane::config::Deployment;
+use weft_control_plane::deploy::check::{self, OtherActor};
+use weft_control_plane::deploy::{BY_COMPONENT, BY_MANIFEST};
+use weft_engine::component::description::Description;
 
 use super::oci::Registries;
 use super::overrides::Overrides;

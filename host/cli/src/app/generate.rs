@@ -16,9 +16,9 @@ use weft_compose::{
     ActorName, AllowPattern, Capability, InterfacePattern, Limits, NameError, ProviderName, RouteRecord,
     Trigger,
 };
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::component::description::Description;
-use weft_runtime::component::inspect::inspect;
+use weft_engine::component::ComponentBytes;
+use weft_engine::component::description::Description;
+use weft_engine::component::inspect::inspect;
 
 use super::oci::Reference;
 

@@ -18,11 +18,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use weft_engine::component::ComponentBytes;
+use weft_engine::component::inspect::inspect;
+use weft_engine::digest::Digest;
+use weft_engine::settings::artifact_len_max;
 use weft_http::HttpError;
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::component::inspect::inspect;
-use weft_runtime::digest::Digest;
-use weft_runtime::settings::artifact_len_max;
 
 pub(crate) use self::credentials::Credentials;
 pub(crate) use self::reference::{Reference, ReferenceError};

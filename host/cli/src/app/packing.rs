@@ -10,10 +10,10 @@ use wasm_encoder::{ComponentSection as _, CustomSection};
 use weft_compose::fault::{Span, Spanned};
 use weft_compose::mount::Mount;
 use weft_compose::trigger::route::options::Files;
+use weft_engine::component::ComponentBytes;
+use weft_engine::digest::Digest;
+use weft_engine::settings::artifact_len_max;
 use weft_runtime::artifact::files::{FILES_MAX, PATH_LEN_MAX, SECTION, entries};
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::digest::Digest;
-use weft_runtime::settings::artifact_len_max;
 use weft_web::files::is_hidden;
 
 use super::oci::Registries;

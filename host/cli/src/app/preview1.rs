@@ -8,8 +8,8 @@ use wasi_preview1_component_adapter_provider::{
     WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER,
 };
 use wasmparser::{Parser, Payload};
-use weft_runtime::component::{ComponentBytes, ComponentError};
-use weft_runtime::digest::Digest;
+use weft_engine::component::{ComponentBytes, ComponentError};
+use weft_engine::digest::Digest;
 use wit_component::ComponentEncoder;
 
 /// Reads a component. A core module is converted if it is a command or if it embeds a description of its interfaces.

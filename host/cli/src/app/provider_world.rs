@@ -4,7 +4,7 @@ use std::path::Path;
 
 use weft_compose::exports::Exports;
 use weft_compose::manifest::Provider;
-use weft_runtime::component::wit::signature;
+use weft_engine::component::wit::signature;
 use wit_parser::{InterfaceId, Resolve, WorldItem};
 
 /// The interfaces that a provider serves and calls.

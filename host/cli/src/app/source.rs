@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use weft_api::Signature;
-use weft_runtime::component::{ComponentBytes, ComponentError};
-use weft_runtime::digest::Digest;
+use weft_engine::component::{ComponentBytes, ComponentError};
+use weft_engine::digest::Digest;
 
 use super::oci::credentials::canonical;
 use super::oci::reference::SCHEME;

@@ -25,12 +25,12 @@ use tokio::net::UnixStream;
 use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
 use weft_api::{Problem, Pushed};
+use weft_control_plane::data::{admin_socket, socket_address};
+use weft_control_plane::mesh::LatticeSettings;
+use weft_engine::settings::artifact_len_max;
 use weft_host::admin::currency::STALE;
 use weft_host::admin::problem::DETAIL;
-use weft_host::data::{admin_socket, socket_address};
-use weft_host::mesh::LatticeSettings;
 use weft_observability::trace::CommandSpan;
-use weft_runtime::settings::artifact_len_max;
 
 use super::lattice::LatticeConnection;
 use super::lattice_args::LatticeArgs;

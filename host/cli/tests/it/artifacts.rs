@@ -7,8 +7,8 @@ use std::process::Output;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::component::description::Description;
+use weft_engine::component::ComponentBytes;
+use weft_engine::component::description::Description;
 use weft_servers::{Registry, eventually};
 
 use crate::support::guests::{self, ECHO, FAULT, HELLO};

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 use weft_servers::{Certificate, Registry};
 
 use crate::artifacts::ME;

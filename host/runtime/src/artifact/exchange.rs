@@ -14,27 +14,15 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use sha2::{Digest as _, Sha256};
+use weft_engine::digest::Digest;
+use weft_engine::settings::artifact_len_max;
 use weft_lattice::artifact::{ArtifactDigest, FetchError, Part, SourceError, Store, Stored};
+use weft_os::files::sync_folder;
 
 use super::{ArtifactError, Components, FetchFailure};
-use crate::digest::Digest;
-use crate::files::sync_folder;
-use crate::settings::artifact_len_max;
 
 /// Bytes of a file that are hashed at once.
 const HASH_STEP: usize = 1 << 20;
-
-impl From<ArtifactDigest> for Digest {
-    fn from(digest: ArtifactDigest) -> Self {
-        Self::from_bytes(digest.0)
-    }
-}
-
-impl From<Digest> for ArtifactDigest {
-    fn from(digest: Digest) -> Self {
-        Self(digest.to_bytes())
-    }
-}
 
 /// Runs `work` on a thread that may block on the disk.
 fn on_disk<T: Send + 'static>(
@@ -57,7 +45,7 @@ pub(super) fn fetch_error(digest: Digest, source: FetchFailure) -> ArtifactError
 
 impl Store for Components {
     fn has(&self, digest: ArtifactDigest) -> bool {
-        Self::has(self, digest.into())
+        Self::has(self, Digest::from_bytes(digest.0))
     }
 
     fn read(
@@ -66,7 +54,7 @@ impl Store for Components {
         offset: u64,
         len: usize,
     ) -> BoxFuture<'static, io::Result<Option<Stored>>> {
-        let path = self.path(digest.into(), "wasm");
+        let path = self.path(Digest::from_bytes(digest.0), "wasm");
         on_disk(move || {
             let file = match File::open(path) {
                 Ok(file) => file,
@@ -85,14 +73,14 @@ impl Store for Components {
     fn begin(&self, digest: ArtifactDigest) -> BoxFuture<'static, io::Result<Box<dyn Part>>> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let whole = self.path(digest.into(), "wasm");
+        let whole = self.path(Digest::from_bytes(digest.0), "wasm");
         let path = whole.with_added_extension(format!("fetch-{number}.part"));
         let Some(components) = self.this.upgrade() else {
             return future::err(io::Error::other("the host is stopping")).boxed();
         };
         on_disk(move || {
             let file = Arc::new(File::create(&path)?);
-            let (digest, len) = (digest.into(), 0);
+            let (digest, len) = (Digest::from_bytes(digest.0), 0);
             Ok(Box::new(PartFile {
                 components,
                 digest,
@@ -105,12 +93,12 @@ impl Store for Components {
     }
 
     fn verify(&self, digest: ArtifactDigest) -> BoxFuture<'static, bool> {
-        let path = self.path(digest.into(), "wasm");
+        let path = self.path(Digest::from_bytes(digest.0), "wasm");
         let components = self.this.clone();
         let verified = on_disk(move || {
             let whole = hash(&path)? == digest.0;
             if !whole && let Some(components) = components.upgrade() {
-                components.remove(digest.into());
+                components.remove(Digest::from_bytes(digest.0));
             }
             Ok(whole)
         });
@@ -182,15 +170,15 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     use parking_lot::Mutex;
+    use weft_engine::component::aot::AotCache;
+    use weft_engine::component::compile::Compiler;
+    use weft_engine::engine::{Engine, Profile};
+    use weft_engine::system::SystemFacts;
     use weft_observability::HostMetrics;
 
     use super::super::{ArtifactError, Fetch, Residency};
     use super::*;
-    use crate::component::aot::AotCache;
-    use crate::component::compile::Compiler;
-    use crate::engine::{Engine, Profile};
     use crate::loader::Loader;
-    use crate::system::SystemFacts;
 
     fn open(folder: &Path) -> Arc<Components> {
         let metrics = HostMetrics::default();
@@ -208,7 +196,7 @@ mod tests {
 
     async fn put(components: &Components, bytes: &'static [u8], age_s: u64) -> Digest {
         let digest = Digest::of(bytes);
-        let mut part = components.begin(digest.into()).await.unwrap();
+        let mut part = components.begin(ArtifactDigest(digest.to_bytes())).await.unwrap();
         part.append(Bytes::from_static(b"other")).await.unwrap();
         part.restart().await.unwrap();
         for byte in bytes.chunks(2) {
@@ -230,14 +218,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let components = open(folder.path());
         let digest = put(&components, b"abcde", 0).await;
-        let part = Store::read(&*components, digest.into(), 2, 100)
+        let part = Store::read(&*components, ArtifactDigest(digest.to_bytes()), 2, 100)
             .await
             .unwrap()
             .unwrap();
         assert_eq!((part.size, &part.data[..]), (5, &b"cde"[..]));
-        let behind = Store::read(&*components, digest.into(), 9, 100).await;
+        let behind = Store::read(&*components, ArtifactDigest(digest.to_bytes()), 9, 100).await;
         assert!(behind.is_err() || behind.unwrap().unwrap().data.is_empty());
-        let unknown = Digest::of(b"unknown").into();
+        let unknown = ArtifactDigest(Digest::of(b"unknown").to_bytes());
         assert_eq!(Store::read(&*components, unknown, 0, 1).await.unwrap(), None);
 
         let mut part = components.begin(unknown).await.unwrap();
@@ -257,9 +245,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let components = open(folder.path());
         let digest = put(&components, b"whole", 0).await;
-        assert!(components.verify(digest.into()).await);
+        assert!(components.verify(ArtifactDigest(digest.to_bytes())).await);
         fs::write(components.path(digest, "wasm"), b"wholf").unwrap();
-        assert!(!components.verify(digest.into()).await && !components.has(digest));
+        assert!(!components.verify(ArtifactDigest(digest.to_bytes())).await && !components.has(digest));
     }
 
     #[tokio::test]

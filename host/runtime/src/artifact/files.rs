@@ -11,11 +11,11 @@ use std::{fs, io};
 use bytes::Bytes;
 use wasmparser::{Parser, Payload};
 use weft_compose::mount::is_normal;
+use weft_engine::digest::Digest;
 use weft_web::files::Site;
 
 use super::lazy::LazyComponent;
 use super::{ArtifactError, Components};
-use crate::digest::Digest;
 
 /// The prefix of a section's name. The rest of the name is the file's path.
 pub const SECTION: &str = "weft:file:";

@@ -12,11 +12,11 @@ use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use weft_capabilities::Backoff;
+use weft_engine::component::description::Description;
+use weft_engine::digest::Digest;
 
 use crate::artifact::Components;
 use crate::artifact::preinitialized::Preinitialized;
-use crate::component::description::Description;
-use crate::digest::Digest;
 use crate::error::{CallError, ErrorKind};
 use crate::loader::LoadedComponent;
 

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use weft_compose::ActorRecord;
+use weft_engine::component::preinitialize::actor::Inputs;
+use weft_engine::digest::Digest;
 
 use super::files::Files;
 use super::lazy::LazyComponent;
 use super::{ArtifactError, Components};
-use crate::component::preinitialize::actor::Inputs;
-use crate::digest::Digest;
 use crate::loader::LoadedComponent;
 
 /// Everything that is needed to initialize a component again, if its machine code is evicted from the cache.

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
+use weft_engine::digest::Digest;
+use weft_os::clock::unix_seconds;
+
 use super::files::UNPACKED;
 use super::{ArtifactError, Components};
-use crate::clock::unix_seconds;
-use crate::digest::Digest;
 
 /// The default size limit, in bytes, for components that no record refers to. A few thousand components fit.
 pub const BYTES_MAX: u64 = 4 << 30;

@@ -14,9 +14,9 @@ use weft_capabilities::blob_store::PAGE_LEN_MAX;
 use weft_capabilities::{BlobError, BlobStore, Container, Object};
 use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
+use weft_os::clock::unix_seconds;
 
 use super::operation::on_provider;
-use crate::clock::unix_seconds;
 use crate::invocation::Invocation;
 use crate::link::{Import, NameIndex};
 use crate::store::{InstanceState, current_call};

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use wasmtime_wasi::{FsPerms, HostMonotonicClock, WasiCtx, WasiCtxBuilder};
+use weft_engine::component::preinitialize::actor::WALL_TIME_MAX;
 
 use super::sockets::SocketPolicy;
 use super::stdio::Stdio;
-use crate::component::preinitialize::actor::WALL_TIME_MAX;
 use crate::invocation::Invocation;
 
 /// Random bytes that one call may request.

@@ -16,8 +16,8 @@ use wasmtime::component::{
     ResourceType, StreamProducer, StreamReader, StreamResult, Val, VecBuffer,
 };
 use wasmtime::{AsContextMut as _, StoreContextMut};
+use weft_engine::engine::Abi;
 
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 use crate::store::{InstanceState, current_call};
 

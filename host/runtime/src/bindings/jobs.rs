@@ -75,7 +75,7 @@ fn schedule(call: &Invocation, Options { delay_ms, at_ms, key }: Options) -> Res
         );
     }
     let (delay_ms, at_ms) = (delay_ms.unwrap_or_default(), at_ms.unwrap_or_default());
-    if delay_ms.max(at_ms.saturating_sub(crate::clock::seconds_now() * 1_000)) > DELAY_MS_MAX {
+    if delay_ms.max(at_ms.saturating_sub(weft_os::clock::seconds_now() * 1_000)) > DELAY_MS_MAX {
         return Err("a job can't be scheduled more than ten years ahead".to_owned());
     }
     Ok(Schedule {

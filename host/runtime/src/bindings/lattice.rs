@@ -5,8 +5,8 @@
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource, ResourceType};
 use weft_compose::{InterfacePattern, platform};
+use weft_engine::component::description::LINK_CHOICE;
 
-use crate::component::description::LINK_CHOICE;
 use crate::store::InstanceState;
 
 /// The version whose function can't return an error.

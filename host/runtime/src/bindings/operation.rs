@@ -8,11 +8,11 @@ use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
 use weft_observability::metrics::{Operation, OperationOutcome, Outcome, Value};
 use weft_observability::trace::{Kind, Name, Span, current};
+use weft_providers::usage::{Noted, noting};
 use weft_remote::called_by;
 
 use crate::invocation::Invocation;
 use crate::link::fault::Injectable;
-use crate::provider::usage::{Noted, noting};
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
 pub(super) async fn observed<T, E: Display>(

@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use tokio::sync::Semaphore;
+use weft_engine::engine::Abi;
+use weft_engine::memory::guests::Share;
 use weft_observability::metrics::Operation;
+use weft_os::clock::thread_cpu_time;
 
 use self::algorithm::{Algorithm, Cost};
 use self::stored::StoredHash;
 use super::function::{Context, Interface, Started, define, plain};
 use super::operation::observed;
-use crate::clock::thread_cpu_time;
-use crate::engine::Abi;
 use crate::invocation::Invocation;
-use crate::memory::guests::Share;
 
 /// The longest estimated time of one hash, because the hashes of other actors wait for it. Usual costs take a tenth of this.
 const TIME_MAX: Duration = Duration::from_secs(5);

@@ -5,12 +5,12 @@
 use std::convert::Infallible;
 
 use wasmtime::component::{ComponentType, Lift, Lower};
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 use weft_secrets::Secret;
 
 use super::function::{Interface, begin_async, define, handle, method, plain, resource};
 use super::operation::observed;
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 
 #[derive(Debug, ComponentType, Lift, Lower)]

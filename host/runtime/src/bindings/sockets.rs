@@ -14,12 +14,12 @@ use wasmtime_wasi::p2::{Network, Pollable, subscribe};
 use wasmtime_wasi::p3::bindings::sockets as p3;
 use wasmtime_wasi::sockets::SocketAddrUse;
 use weft_compose::text::excerpt;
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 
 use super::function::{Context, Started, define, handle, resource};
 use super::operation::observed;
 use crate::actor_info::ActorInfo;
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 use crate::link::{HttpLink, NameIndex};
 use crate::store::InstanceState;

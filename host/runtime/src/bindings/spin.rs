@@ -13,10 +13,10 @@ mod sqlite;
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wasmtime::component::{Type, Val};
 use weft_compose::text::excerpt;
+use weft_engine::component::inspect::is_variables;
+use weft_engine::engine::Abi;
 
 use super::function::{Interface, resource};
-use crate::component::inspect::is_variables;
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 use crate::link::Links;
 

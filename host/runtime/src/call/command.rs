@@ -4,8 +4,8 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use wasmtime_wasi::I32Exit;
 use weft_compose::ActorRecord;
+use weft_engine::component::description::Description;
 
-use crate::component::description::Description;
 use crate::record::Answer;
 use crate::step::Step;
 use crate::store::InstanceState;

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_observability::trace::{Span, service_name};
+use weft_providers::health::BackendError as _;
 use weft_remote::ExternalCall;
 
 use super::{ImportedFunction, SerializableStep, remote};
 use crate::error::{CallError, ErrorKind};
 use crate::invocation::Invocation;
 use crate::link::CustomLink;
-use crate::provider::health::BackendError as _;
 use crate::trace_context::wire_trace;
 use crate::value::ValueError;
 use crate::value::wire::{LazySignature, WireError};

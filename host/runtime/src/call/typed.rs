@@ -15,9 +15,11 @@ use weft_lattice::codec::{Type, Value};
 
 mod conversion;
 
+use conversion::CodecValues;
+use weft_engine::component::imports::Function;
+
 use super::{ImportedFunction, SerializableStep, call};
 use crate::bindings::function::{HeapLen, begin_async};
-use crate::component::imports::Function;
 use crate::record::Answer;
 use crate::spy::json_of_value;
 use crate::step::Step;
@@ -25,7 +27,6 @@ use crate::store::{InstanceState, current_call};
 use crate::tape::json::{Out, Put as _};
 use crate::value::ValueError;
 use crate::value::wire::{LazySignature, Signature, WireError};
-use conversion::CodecValues;
 
 /// A call whose values have a type that is known at compile time.
 struct Typed<P, R> {

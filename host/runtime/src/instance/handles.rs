@@ -8,8 +8,8 @@ use wasmtime_wasi::filesystem::WasiFilesystemView as _;
 use wasmtime_wasi::p2::bindings::cli::{stderr::Host as _, stdin::Host as _, stdout::Host as _};
 use wasmtime_wasi::p2::bindings::filesystem::preopens::Host as _;
 use wasmtime_wasi::p2::{DynOutputStream, subscribe};
+use weft_engine::component::preinitialize::handles::{Handle, KeptHandles};
 
-use crate::component::preinitialize::handles::{Handle, KeptHandles};
 use crate::store::InstanceState;
 
 /// Opens the resources for the current invocation, and passes them to the guest. The instance must have no handles, so

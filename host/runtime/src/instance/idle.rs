@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use weft_compose::Limits;
+use weft_engine::memory::restored::{self, RestoredSlot, own_shard};
 
 use super::LiveInstance;
 use crate::invocation::Invocation;
-use crate::memory::restored::{self, RestoredSlot, own_shard};
 
 /// The percentage of the pool that reusable instances can occupy, so that idle instances leave room for running ones.
 const REUSABLE_SHARE_PERCENT: u32 = 10;

@@ -8,8 +8,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-
-use crate::clock::seconds_now;
+use weft_os::clock::seconds_now;
 
 /// The number of consecutive failures that opens a circuit. If a fifth of all calls fail at random, ten in a row occur once
 /// in ten million calls.

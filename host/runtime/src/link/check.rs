@@ -4,8 +4,7 @@
 
 use weft_compose::InterfacePattern;
 use weft_compose::exports::Exports;
-
-use crate::component::description::{Description, Interface};
+use weft_engine::component::description::{Description, Interface};
 
 /// Returns the [positions](Description::position) of the functions of `target` that match the functions of `import`, in
 /// the order of the import.

@@ -15,8 +15,8 @@ use weft_compose::injection::{FaultRecord, InjectedFailure};
 use weft_compose::platform::{Need, need};
 use weft_compose::rollout::Percent;
 use weft_observability::metrics::ShedReason;
+use weft_os::clock::seconds_now;
 
-use crate::clock::seconds_now;
 use crate::error::{CallError, ErrorKind};
 
 /// The cause of every injected failure, in logs and traces.

@@ -12,9 +12,8 @@ use weft_capabilities::sql::jobs::{Counts, Exposure, Jobs, JobsTable};
 use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::{Sql, SqlError, SqlTables};
 use weft_compose::{ActorName, AppName, InterfacePattern, LinkOptions, ProviderName};
-
-use crate::clock::seconds_now;
-use crate::provider::{Gate, Provider};
+use weft_os::clock::seconds_now;
+use weft_providers::{Gate, Provider};
 
 /// How long a caller waits while another caller on this host prepares the table.
 const PREPARE_WAIT: Duration = Duration::from_secs(5);

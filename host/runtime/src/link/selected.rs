@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use weft_compose::InterfacePattern;
 use weft_compose::platform::{self, Need, need};
+use weft_engine::component::description::Description;
 
 use super::LinkTable;
-use crate::component::description::Description;
 
 /// The index of a linkable import. The interfaces in [`platform::INTERFACES`] come first, then imports from actors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use serde_json::json;
 use weft_capabilities::{MemoryBlobStore, MemoryKeyValue, MemoryMessaging, Sql};
 use weft_compose::platform::{Need, need};
 use weft_compose::{Capability, DEFAULT_LINK, LinkRecord, LinkTarget, ProviderName};
+use weft_engine::component::description::Description;
 use weft_http::HttpClient;
+use weft_providers::{Backend, MEMORY, Provider};
 
 use super::{LINK_KEYS, LinkTable, Targets};
 use crate::callee::RemoteIndex;
-use crate::component::description::Description;
-use crate::provider::{Backend, MEMORY, Provider};
 use crate::tape::Recorder;
 use crate::tape::format::Setup;
 use crate::tape::stores::{NoDatabase, Taped};

@@ -17,7 +17,7 @@ use std::pin::Pin;
 use std::sync::LazyLock;
 use std::thread::ThreadId;
 
-use crate::platform;
+use weft_os::platform;
 
 /// Returns the ID of the current thread. It must not be inlined: the compiler assumes that the address of a
 /// thread-local is constant within a function, but the caller's fiber may resume on another thread.

@@ -16,11 +16,11 @@ use std::ops::Range;
 use std::sync::OnceLock;
 
 use rustix::param::page_size;
+use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
+use weft_os::platform::{Region, revert_to_mapping, scan_private_pages};
 
 use super::faults::{Faults, InvocationThread};
-use crate::platform::{Region, revert_to_mapping, scan_private_pages};
-use crate::settings::Thresholds;
 
 /// The most address ranges that one system call returns.
 const RANGES_PER_SCAN: usize = 32;

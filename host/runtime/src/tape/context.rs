@@ -6,10 +6,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use sha2::{Digest as _, Sha256};
 use wasmtime_wasi::{HostMonotonicClock, HostWallClock, WasiCtxBuilder};
+use weft_engine::digest::hex;
 use weft_observability::metrics::nanos;
 
 use super::Tape;
-use crate::digest::hex;
 
 const WALL: usize = 0;
 const MONOTONIC: usize = 1;

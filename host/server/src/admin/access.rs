@@ -15,8 +15,8 @@ use tokio::net::unix::UCred;
 use weft_compose::encoding::decode;
 use weft_compose::key;
 use weft_compose::token::{self, Expiry, Role, TokenRecord};
+use weft_engine::digest::Digest;
 use weft_lattice::control::ControlStore;
-use weft_runtime::digest::Digest;
 
 use super::problem::Problem;
 use super::rights::Rights;

@@ -26,22 +26,22 @@ use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
 use weft_compose::{HostName, SecretRecord};
 use weft_control::Store;
+use weft_control_plane::deploy::DeployError;
+use weft_control_plane::desired::{Desired, read_all};
+use weft_control_plane::mesh::{Details, FetchFromHosts, Member, Mesh};
+use weft_control_plane::secret::Vault;
+use weft_engine::digest::{Digest, DigestError};
 use weft_lattice::artifact::{ArtifactDigest, Store as ArtifactStore, Stored};
 use weft_lattice::control::{
     ControlStore as _, Entry, Index, KEY_LEN_MAX, RANGE_LEN_MAX, ReadError, TakeOver, VALUE_LEN_MAX,
 };
 use weft_lattice::envelope::Standing;
 use weft_runtime::artifact::Fetch as _;
-use weft_runtime::digest::{Digest, DigestError};
 use weft_secrets::SealError;
 
 use super::access::Sender;
 use super::problem::{Checked, Problem};
 use super::{Admin, body};
-use crate::deploy::DeployError;
-use crate::desired::{Desired, read_all};
-use crate::mesh::{Details, FetchFromHosts, Member, Mesh};
-use crate::secret::Vault;
 
 /// Maximum size of an archive's records, in bytes. This allows more than 1,000 bytes for each of 100,000 records.
 pub const RECORDS_LEN_MAX: u64 = 128 << 20;
@@ -155,7 +155,7 @@ pub(super) async fn component(
         .map_err(|error: DigestError| Problem::new(StatusCode::BAD_REQUEST, "digest", error.to_string()))?;
     let (components, artifact) = (
         admin.services.deployer.components().clone(),
-        ArtifactDigest::from(digest),
+        ArtifactDigest(digest.to_bytes()),
     );
     // `verify` deletes a damaged component, which is then fetched like a missing one.
     if !ArtifactStore::verify(&*components, artifact).await {

@@ -21,14 +21,14 @@ use weft_capabilities::error_chain;
 use weft_compose::HostName;
 use weft_compose::capability::has_files;
 use weft_compose::record::ProviderRecord;
+use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_control_plane::mesh::{KNOWS_BACKUPS, reach_soon};
+use weft_operations::backup::{PART_LEN, no_files};
 
 use super::access::Sender;
 use super::lattice::{FORWARDED, forward_to_host};
 use super::problem::{Checked, JsonBody, Problem};
 use super::{Admin, body, names, rights};
-use crate::backup::{PART_LEN, no_files};
-use crate::mesh::service::HOST_TARGET;
-use crate::mesh::{KNOWS_BACKUPS, reach_soon};
 
 /// The beginnings of these routes' paths. They are not forwarded to the leader.
 pub(super) const PATHS: [&str; 4] = ["/v1/backups", "/v1/restores", "/v1/transfer", "/v1/files"];

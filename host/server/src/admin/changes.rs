@@ -1,6 +1,6 @@
 //! Requests that change what is deployed.
 //!
-//! The handlers complete short names, identify the sender, and log the outcome. [`crate::deploy`] validates and writes
+//! The handlers complete short names, identify the sender, and log the outcome. [`weft_control_plane::deploy`] validates and writes
 //! the change.
 
 use std::path::PathBuf;
@@ -15,9 +15,11 @@ use weft_api::{Changed, DeleteLink, Deploy, LinkTo, PutLink};
 use weft_compose::manifest::parse;
 use weft_compose::platform::{Need, need};
 use weft_compose::{ActorName, AppName, InterfacePattern, LinkTarget, ProviderName, check_provider};
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::digest::Digest;
-use weft_runtime::settings::artifact_len_max;
+use weft_control_plane::deploy::{DeployOptions, Deployed};
+use weft_control_plane::desired::Desired;
+use weft_engine::component::ComponentBytes;
+use weft_engine::digest::Digest;
+use weft_engine::settings::artifact_len_max;
 
 use super::access::Sender;
 use super::confinement::Artifacts;
@@ -25,8 +27,6 @@ use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
 use super::uploads::{self, Piece};
 use super::{Admin, body};
-use crate::deploy::{DeployOptions, Deployed};
-use crate::desired::Desired;
 
 /// Maximum number of concurrent pushes. Each push holds a component in memory and starts a compiler process.
 pub(super) const PUSHES_MAX: usize = 2;
@@ -460,7 +460,7 @@ fn provider_named(
 }
 
 pub(super) fn parse_digest(text: &str) -> Result<Digest, Problem> {
-    text.parse().map_err(|error: weft_runtime::digest::DigestError| {
+    text.parse().map_err(|error: weft_engine::digest::DigestError| {
         Problem::new(StatusCode::BAD_REQUEST, "digest", error.to_string())
     })
 }

@@ -16,16 +16,16 @@ use weft_compose::manifest::ComponentRef;
 use weft_compose::mount::key_of_files;
 use weft_compose::policy::Kind;
 use weft_compose::{ActorName, AppName, FaultKind, LinkTarget, Manifest, SecretName, SecretRecord};
-use weft_runtime::digest::Digest;
+use weft_control_plane::deploy::DeployError;
+use weft_control_plane::desired::Desired;
+use weft_control_plane::locks::Locks;
+use weft_control_plane::policy::{Check, signature, totals};
+use weft_control_plane::secret::opened::{name_of, sources_of};
+use weft_engine::digest::Digest;
 
 use super::Admin;
 use super::problem::Problem;
 use super::scope::{Scope, denied};
-use crate::deploy::DeployError;
-use crate::desired::Desired;
-use crate::locks::Locks;
-use crate::policy::{Check, signature, totals};
-use crate::secret::opened::{name_of, sources_of};
 
 /// The number of uploads that are remembered. A deploy follows its uploads within minutes.
 const UPLOADS_MAX: usize = 4_096;
@@ -308,9 +308,9 @@ impl Admin {
             providers
                 .iter()
                 .for_each(|provider| check.provider(provider, &|name| secrets.get(name).cloned()));
-            let reach = providers
-                .iter()
-                .map(|provider| crate::policy::reach_of(provider, &|name| secrets.get(name).cloned()));
+            let reach = providers.iter().map(|provider| {
+                weft_control_plane::policy::reach_of(provider, &|name| secrets.get(name).cloned())
+            });
             Ok::<_, Problem>((reach.collect::<Vec<_>>(), check))
         });
         if let (Ok((before, _)), Ok((after, check))) = (&before, &mut after)

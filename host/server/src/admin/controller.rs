@@ -5,12 +5,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use weft_api::{Reset, Restore, TakenOver};
 use weft_capabilities::error_chain;
+use weft_control_plane::mesh::{Mesh, TakeOverError};
 
 use super::Admin;
 use super::access::Sender;
 use super::archive::homes;
 use super::problem::{JsonBody, Problem};
-use crate::mesh::{Mesh, TakeOverError};
 
 type Answer = Result<Json<TakenOver>, Problem>;
 

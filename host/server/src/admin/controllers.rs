@@ -8,12 +8,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use weft_api::{Controller, ControllerName, Controllers, ReplaceController};
 use weft_control::{Member, NodeId, Role, Status};
+use weft_control_plane::mesh::{Mesh, silence};
 use weft_lattice::envelope::Standing;
 
 use super::Admin;
 use super::access::Sender;
 use super::problem::{JsonBody, Problem};
-use crate::mesh::{Mesh, silence};
 
 type Answer = Result<Json<Controllers>, Problem>;
 
@@ -206,7 +206,7 @@ async fn change(admin: &Admin, sender: &Sender, removed: &[NodeId], added: &[Nod
     let status = store.status().borrow().clone();
     let names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
     let message = format!("the controllers are {}", names.join(", "));
-    crate::events::record(store, sender.as_str(), "controller", None, &message).await;
+    weft_control_plane::events::record(store, sender.as_str(), "controller", None, &message).await;
     Ok(Json(describe(admin, mesh, &status)))
 }
 

@@ -14,10 +14,10 @@ use http::{HeaderValue, Method, StatusCode};
 use tokio::time::{Instant, sleep};
 use weft_api::{Applied, AppliedQuery, Rollouts};
 use weft_compose::HostName;
+use weft_control_plane::mesh::Mesh;
 
 use super::Admin;
 use super::problem::{Checked, Problem};
-use crate::mesh::Mesh;
 
 /// The header that says why the answer may be out of date.
 pub const STALE: &str = "weft-stale";

@@ -6,12 +6,12 @@ use axum::http::StatusCode;
 use weft_api::{Event, EventQuery, Events};
 use weft_compose::encoding::decode;
 use weft_compose::journal::{EVENTS, EventRecord};
+use weft_control_plane::deploy::DeployError;
+use weft_control_plane::events;
 
 use super::Admin;
 use super::problem::{Checked, Problem};
 use super::scope::Scope;
-use crate::deploy::DeployError;
-use crate::events;
 
 /// How long to wait for a majority of the controllers to confirm the latest event. After that, this host lists the
 /// events in its local copy.

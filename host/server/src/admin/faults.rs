@@ -10,13 +10,13 @@ use weft_compose::encoding::VERSION;
 use weft_compose::injection::{DELAY_MAX, DURATION_MAX, FaultRecord};
 use weft_compose::rollout::Percent;
 use weft_compose::{ActorName, InterfacePattern};
+use weft_control_plane::mesh::seconds_now;
 
 use super::Admin;
 use super::access::Sender;
 use super::changes::finish;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
-use crate::mesh::seconds_now;
 
 pub(super) async fn list(
     State(admin): State<Admin>,

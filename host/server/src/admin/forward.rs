@@ -17,6 +17,10 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep};
 use weft_api::Changed;
+use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId, with_id};
+use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_control_plane::mesh::{Mesh, api_call, reach_soon};
+use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_runtime::group::HostGroup;
 
@@ -25,10 +29,6 @@ use super::lattice::{CONTROLLER, FORWARDED, FORWARDS_MAX, forward_to, unanswered
 use super::problem::Problem;
 use super::scope::Scope;
 use super::{Admin, body};
-use crate::deploy::repeat::{REQUEST_ID, RequestId, with_id};
-use crate::lattice_http::send;
-use crate::mesh::service::HOST_TARGET;
-use crate::mesh::{Mesh, api_call, reach_soon};
 
 /// How long a change is retried after the leader stops responding. This covers several elections.
 const REPEAT_MAX: Duration = Duration::from_secs(15);

@@ -16,6 +16,9 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use wasmtime_wasi_http::Error;
+use weft_control_plane::mesh::service::{Api, HOST_TARGET};
+use weft_control_plane::mesh::{Mesh, api_call};
+use weft_ingress::lattice_http::{HostBody, send};
 use weft_lattice::envelope::Failure;
 use weft_lattice::rpc::Call;
 use weft_runtime::group::GroupClient;
@@ -23,9 +26,6 @@ use weft_runtime::group::GroupClient;
 use super::access::Sender;
 use super::problem::Problem;
 use super::{Admin, forward};
-use crate::lattice_http::{HostBody, send};
-use crate::mesh::service::{Api, HOST_TARGET};
-use crate::mesh::{Mesh, api_call};
 
 /// The length of this header's value counts how often a request was forwarded. The count stops loops during an
 /// election, when two controllers may each believe that the other is the leader.

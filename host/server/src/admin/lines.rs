@@ -15,12 +15,12 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use weft_compose::HostName;
+use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_control_plane::mesh::{Member, Mesh, NAMESPACE};
 
 use super::access::Sender;
 use super::scope::Scope;
 use super::{Admin, lattice};
-use crate::mesh::service::HOST_TARGET;
-use crate::mesh::{Member, Mesh, NAMESPACE};
 
 /// How long another host may take to start its response.
 const HOST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,6 +11,7 @@ use futures::stream::{self, StreamExt as _};
 use tokio::sync::broadcast::error::RecvError;
 use weft_api::LogQuery;
 use weft_compose::{ActorName, HostName, ProviderName};
+use weft_control_plane::mesh::Mesh;
 
 use super::access::Sender;
 use super::lines::{Lines, Remote, line, respond, warning, with_keep_alive};
@@ -19,7 +20,6 @@ use super::scope::Scope;
 use super::traces::IdPattern;
 use super::{Admin, with_query};
 use crate::logs::LogRecord;
-use crate::mesh::Mesh;
 
 /// Returns log lines as JSON objects, one per line.
 pub(super) async fn read(

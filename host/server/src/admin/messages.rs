@@ -13,6 +13,7 @@ use weft_api::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessag
 use weft_capabilities::messaging::DeadLetter;
 use weft_capabilities::{Listen, Messaging, error_chain};
 use weft_compose::{ActorName, ProviderName, SubscriptionRecord, Trigger};
+use weft_control_plane::events;
 use weft_runtime::bindings::messaging::parent_of;
 use weft_runtime::error::ErrorKind;
 use weft_runtime::link::scope_of;
@@ -24,7 +25,6 @@ use super::payloads::Redactor;
 use super::problem::{Checked, JsonBody, Problem, up_to};
 use super::rights::Rights;
 use super::scope::Scope;
-use crate::events;
 
 /// Maximum number of messages per request, because each message requires requests to the provider.
 const MESSAGES_MAX: usize = 1_000;

@@ -9,7 +9,9 @@ use weft_api::{BeginMoves, CancelMove, CancelledMove, MoveToHost, Moves};
 use weft_capabilities::error_chain;
 use weft_compose::HostName;
 use weft_compose::manifest::parse;
+use weft_control_plane::deploy::DeployOptions;
 use weft_lattice::control::CommitError;
+use weft_operations::migration::{BeginError, MigrationOptions};
 
 use super::Admin;
 use super::access::Sender;
@@ -17,8 +19,6 @@ use super::changes::parse_digest;
 use super::confinement::Artifacts;
 use super::problem::{JsonBody, Problem};
 use super::scope::Scope;
-use crate::deploy::DeployOptions;
-use crate::migration::{BeginError, MigrationOptions};
 
 /// Starts to migrate the data of those providers that have another backend in the manifest.
 pub(super) async fn begin(

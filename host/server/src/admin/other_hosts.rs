@@ -9,12 +9,12 @@ use futures::StreamExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_control_plane::mesh::{Mesh, NAMESPACE};
 
 use super::access::Sender;
 use super::scope::Scope;
 use super::{Admin, lattice};
-use crate::mesh::service::HOST_TARGET;
-use crate::mesh::{Mesh, NAMESPACE};
 
 /// Hosts that are asked at once, each with a response in memory.
 const HOSTS_AT_ONCE: usize = 16;

@@ -10,6 +10,7 @@ use weft_api::{ByName, ChangePolicy, Changed, DeletePolicy, Policies, Policy};
 use weft_compose::name::is_label;
 use weft_compose::policy::{Kind, Limit, PolicyRecord};
 use weft_compose::text::excerpt;
+use weft_control_plane::deploy::Deployed;
 
 use super::Admin;
 use super::access::Sender;
@@ -17,7 +18,6 @@ use super::changes::finish;
 use super::problem::JsonBody;
 use super::problem::{Checked, Problem};
 use super::scope::Scope;
-use crate::deploy::Deployed;
 
 type Answer<T> = Result<Json<T>, Problem>;
 
@@ -46,7 +46,7 @@ pub(super) async fn list(
             limits,
             by,
             ..
-        } = crate::policy::of(&desired, namespace).into_owned();
+        } = weft_control_plane::policy::of(&desired, namespace).into_owned();
         let rules = rules.into_iter().filter(|(_, rules)| !rules.is_empty());
         Policy {
             namespace,

@@ -12,12 +12,12 @@ use serde_json::json;
 use weft_capabilities::error_chain;
 use weft_compose::fault::Fault;
 use weft_compose::{FaultKind, Faults};
+use weft_control_plane::deploy::DeployError;
 use weft_lattice::control::{CommitError, ReadError};
 use weft_runtime::artifact::ArtifactError;
 use weft_secrets::SealError;
 
 use super::body;
-use crate::deploy::DeployError;
 
 /// Longest parse error that is returned, in bytes: it may repeat the whole input.
 const READ_ERROR_MAX: usize = 1 << 10;

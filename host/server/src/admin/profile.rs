@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use weft_api::{Profile, ProfileQuery};
-use weft_runtime::profiler::{PROFILERS_MAX, Profiler};
+use weft_engine::profiler::{PROFILERS_MAX, Profiler};
 
 use super::access::Sender;
 use super::problem::{Checked, Problem};

@@ -17,7 +17,9 @@ use weft_api::{
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::manifest::parse;
 use weft_compose::{AppName, HostName, Manifest};
+use weft_control_plane::mesh::KNOWS_RECORDING;
 use weft_observability::trace::InvocationId;
+use weft_operations::recording::is_outdated;
 use weft_runtime::tape::format::VERSION;
 
 use super::access::Sender;
@@ -26,8 +28,6 @@ use super::rights::{Rights, report};
 use super::scope::{Scope, denied};
 use super::traces::IdPattern;
 use super::{Admin, archive, changes, other_hosts, with_query};
-use crate::mesh::KNOWS_RECORDING;
-use crate::recording::is_outdated;
 
 const LISTED_MAX: usize = 5_000;
 /// The limits on the recordings of one request that are read together.

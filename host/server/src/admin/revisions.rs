@@ -7,6 +7,8 @@ use axum::extract::{Query, State};
 use weft_api as api;
 use weft_api::{ByName, ManifestQuery, RollBack};
 use weft_compose::{AppName, Manifest};
+use weft_control_plane::deploy::{DeployError, DeployOptions};
+use weft_control_plane::desired::Desired;
 
 use super::Admin;
 use super::access::Sender;
@@ -14,8 +16,6 @@ use super::changes::finish;
 use super::confinement::Artifacts;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
-use crate::deploy::{DeployError, DeployOptions};
-use crate::desired::Desired;
 
 pub(super) async fn list(
     State(admin): State<Admin>,
@@ -101,7 +101,11 @@ pub(super) async fn roll_back(
             .confine_manifest(&scope, (&retained.manifest, ""), artifacts)
             .await?;
         keep_shared_providers(&deployer.progress().desired, &retained.manifest)?;
-        by = format!("{by}{}{}", crate::events::ROLLBACK, retained.revision);
+        by = format!(
+            "{by}{}{}",
+            weft_control_plane::events::ROLLBACK,
+            retained.revision
+        );
         let options = DeployOptions {
             dry_run: request.dry_run,
             immediate: true,

@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 use weft_api::{DataAccess, DataKind};
 use weft_compose::ActorName;
 use weft_compose::token::{Role, TokenRecord};
+use weft_control_plane::deploy::DeployError;
+use weft_control_plane::events::with_event;
+use weft_control_plane::mesh::NAMESPACE;
+use weft_control_plane::mesh::service::HOST_TARGET;
 use weft_lattice::control::Transaction;
 
 use super::access::Sender;
 use super::problem::{JsonBody, Problem};
 use super::scope::denied;
 use super::{Admin, lattice};
-use crate::deploy::DeployError;
-use crate::events::with_event;
-use crate::mesh::NAMESPACE;
-use crate::mesh::service::HOST_TARGET;
 
 /// The sender's permissions for app data. They come from the token. A sender without a token gets all of them, unless
 /// it is restricted to a namespace, in which case it gets none.
@@ -107,7 +107,7 @@ pub(super) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) 
         return commit(admin, sender, access).await;
     };
     let recorded = async {
-        let reach = crate::mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
+        let reach = weft_control_plane::mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
         let request = Request::post("/v1/events/access").header("host", "localhost");
         let request = request.body(json!(access).to_string().into()).ok()?;
         let caller = format!("{} at {}", sender.as_str(), mesh.name);

@@ -7,12 +7,12 @@ use jiff::Timestamp;
 use weft_api::{ByName, RunSchedule, Schedule, ScheduleRun, Schedules};
 use weft_compose::ScheduleRecord;
 use weft_compose::journal::RunRecord;
+use weft_control_plane::desired::Desired;
 
 use super::Admin;
 use super::access::Sender;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
-use crate::desired::Desired;
 
 /// How long to wait for the result of a run. It is shorter than the timeout of a forwarded request.
 const RESULT_WAIT: std::time::Duration = std::time::Duration::from_secs(150);

@@ -13,13 +13,13 @@ use axum::response::{IntoResponse as _, Response};
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::token::Role;
 use weft_compose::{LinkTarget, Manifest};
+use weft_control_plane::deploy::Deployed;
+use weft_control_plane::mesh::NAMESPACE;
+use weft_control_plane::progress::{Condition, Progress};
 
 use super::problem::Problem;
 use super::rights::Rights;
 use super::{Admin, names};
-use crate::deploy::Deployed;
-use crate::mesh::NAMESPACE;
-use crate::progress::{Condition, Progress};
 
 /// The header that names the only app that may be changed.
 const APP: &str = "weft-app";

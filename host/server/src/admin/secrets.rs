@@ -9,14 +9,14 @@ use jiff::Timestamp;
 use weft_api::{ByName, Changed, DeleteSecret, PutSecret, SealKey, Secret, Secrets};
 use weft_compose::encoding::VERSION;
 use weft_compose::{SecretName, SecretRecord, SecretSource};
+use weft_control_plane::desired::Desired;
+use weft_control_plane::secret::opened::{sources_of, sources_of_actor, sources_of_command};
 
 use super::Admin;
 use super::access::Sender;
 use super::changes::finish;
 use super::problem::{Checked, JsonBody, Problem};
 use super::scope::Scope;
-use crate::desired::Desired;
-use crate::secret::opened::{sources_of, sources_of_actor, sources_of_command};
 
 type Answer = Result<Json<Changed>, Problem>;
 

@@ -18,11 +18,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::{Accept, TlsAcceptor};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
+use weft_control_plane::shutdown::Shutdown;
+use weft_ingress::io::TimedIo;
+use weft_ingress::panics;
 
 use super::access::Sender;
-use crate::ingress::io::TimedIo;
-use crate::panics;
-use crate::shutdown::Shutdown;
 
 /// Connections of one server: operators, probes and scrapers are few. Each reader that follows the log holds one.
 const CONNECTIONS_MAX: usize = 64;

@@ -6,12 +6,12 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use tracing::Instrument as _;
+use weft_control_plane::mesh::NAMESPACE;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, join};
 
 use super::problem::DETAIL;
 use super::served_routes;
-use crate::mesh::NAMESPACE;
 
 /// Routes that change nothing in the control plane. A call of an actor is traced as a request.
 const UNTRACED: [&str; 3] = ["/v1/call", "/v1/stores", "/v1/files/blocks"];

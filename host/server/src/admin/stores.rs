@@ -17,15 +17,15 @@ use weft_capabilities::key_value::PAGE_LEN_MAX;
 use weft_capabilities::sql::tables::first_word;
 use weft_capabilities::{BlobError, BlobStore, Bucket, Container, KeyValue, SqlValue, error_chain};
 use weft_compose::{AppName, Capability, LinkTarget, ProviderName};
-use weft_runtime::digest::hex;
-use weft_runtime::provider::Backend;
+use weft_control_plane::desired::Desired;
+use weft_engine::digest::hex;
+use weft_providers::Backend;
 
 use super::access::Sender;
 use super::problem::{JsonBody, Problem};
 use super::rights::{self, Rights};
 use super::scope::{Scope, denied};
 use super::{Admin, names};
-use crate::desired::Desired;
 
 /// This equals the time limit for an actor's SQL statement.
 const TIMEOUT: Duration = Duration::from_secs(60);

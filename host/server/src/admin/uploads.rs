@@ -12,8 +12,8 @@ use axum::http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use weft_runtime::digest::Digest;
-use weft_runtime::settings::artifact_len_max;
+use weft_engine::digest::Digest;
+use weft_engine::settings::artifact_len_max;
 
 use super::problem::Problem;
 

@@ -13,19 +13,19 @@ use weft_compose::capability::is_single_host;
 use weft_compose::credentials::shown as shown_option;
 use weft_compose::record::LinkRecord;
 use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
+use weft_control_plane::mesh::Member;
+use weft_control_plane::progress::Progress;
+use weft_control_plane::reconcile::link_subject;
 use weft_lattice::envelope::Standing;
+use weft_operations::migration::Report;
+use weft_providers::health::HealthState;
 use weft_runtime::link::{Linked, linked};
-use weft_runtime::provider::health::HealthState;
 use weft_runtime::snapshot::{ActorState, Snapshot};
 
 use super::access::Sender;
 use super::problem::{Checked, Problem};
 use super::scope::Scope;
 use super::{Admin, other_hosts};
-use crate::mesh::Member;
-use crate::migration::Report;
-use crate::progress::Progress;
-use crate::reconcile::link_subject;
 
 type Answer<T> = Result<Json<T>, Problem>;
 type NameFilter = Checked<Query<ByName>>;
@@ -93,7 +93,7 @@ pub(super) async fn hosts(
         host: member.host.name,
         version: member.details.version,
         labels: member.details.labels,
-        since: crate::mesh::seconds_now().saturating_sub(age.as_secs()),
+        since: weft_control_plane::mesh::seconds_now().saturating_sub(age.as_secs()),
         actors: Vec::new(),
         drained: false,
     });
@@ -306,7 +306,7 @@ pub(super) async fn providers(
             reason,
             backup: record.backup.as_ref().map(|policy| {
                 let results = desired.backups.get(name);
-                let now = crate::mesh::seconds_now();
+                let now = weft_control_plane::mesh::seconds_now();
                 api::BackupStatus {
                     every: policy.every.clone(),
                     to: policy.to.to_string(),

@@ -5,28 +5,28 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use weft_control::Store;
+use weft_control_plane::command::ProviderProcesses;
+use weft_control_plane::config::Purpose;
+use weft_control_plane::deploy::Clients;
+use weft_control_plane::deploy::Deployer;
+use weft_control_plane::lattice_identity::LatticeIdentity;
+use weft_control_plane::leader::Leader;
+use weft_control_plane::mesh::{Confirmer, OwnRecords, follow_while_impaired};
+use weft_control_plane::progress::{NewestBackups, Progress};
+use weft_control_plane::provenance::FolderProvenance;
+use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
+use weft_control_plane::secret::Vault;
+use weft_control_plane::stored_records;
 use weft_http::{HttpClient, Proxies};
+use weft_ingress::triggers;
 use weft_lattice::control::{ControlStore, Index, Replica};
+use weft_operations::backup::Backups;
+use weft_operations::migration::Migrator;
+use weft_operations::recording::Recordings;
+use weft_operations::recording::replay::Replayer;
 
 use super::guests::Guests;
 use super::{HostError, Setup};
-use crate::backup::Backups;
-use crate::command::ProviderProcesses;
-use crate::config::Purpose;
-use crate::deploy::Clients;
-use crate::deploy::Deployer;
-use crate::ingress::triggers;
-use crate::lattice_identity::LatticeIdentity;
-use crate::leader::Leader;
-use crate::mesh::{Confirmer, OwnRecords, follow_while_impaired};
-use crate::migration::Migrator;
-use crate::progress::{NewestBackups, Progress};
-use crate::provenance::FolderProvenance;
-use crate::reconcile::{Parts, Reconciler, StoreChecks};
-use crate::recording::Recordings;
-use crate::recording::replay::Replayer;
-use crate::secret::Vault;
-use crate::stored_records;
 
 /// The records of this host.
 pub(super) enum Records {

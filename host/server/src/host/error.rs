@@ -3,13 +3,13 @@
 use std::io;
 use std::net::SocketAddr;
 
-use weft_runtime::engine::EngineError;
+use weft_control_plane::deploy::DeployError;
+use weft_control_plane::mesh::JoinError;
+use weft_control_plane::stored_records::RecordsError;
+use weft_engine::engine::EngineError;
+use weft_ingress::tls::TlsError;
 
 use crate::admin::AdminError;
-use crate::deploy::DeployError;
-use crate::ingress::tls::TlsError;
-use crate::mesh::JoinError;
-use crate::stored_records::RecordsError;
 
 /// Why a host did not start. Nothing keeps running.
 #[derive(Debug, thiserror::Error)]

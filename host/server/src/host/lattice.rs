@@ -8,15 +8,15 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use weft_capabilities::Backoff;
 use weft_control::Store;
+use weft_control_plane::mesh::service::{Api, HostService};
+use weft_control_plane::mesh::{self, FollowedReplica, JoinContext, JoinError, Mesh};
+use weft_control_plane::progress::Progress;
+use weft_control_plane::provenance::FolderProvenance;
 use weft_lattice::control::{ControlStore as _, Index, Replica};
 
 use super::control::Records;
 use super::guests::Guests;
 use super::{HostError, Setup};
-use crate::mesh::service::{Api, HostService};
-use crate::mesh::{self, FollowedReplica, JoinContext, JoinError, Mesh};
-use crate::progress::Progress;
-use crate::provenance::FolderProvenance;
 use crate::status::HostStatus;
 
 /// How long a starting host waits for changes that it missed while it was stopped, if the controller does not answer.

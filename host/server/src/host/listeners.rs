@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
+use weft_control_plane::shutdown::Shutdown;
+use weft_ingress::listener::Ingress;
+use weft_ingress::tls::Certificates;
 
 use super::{HostError, Setup};
-use crate::ingress::listener::Ingress;
-use crate::ingress::tls::Certificates;
-use crate::shutdown::Shutdown;
 
 /// The listeners for clients. Connections wait in their backlogs until [`ClientListeners::serve`].
 pub(super) struct ClientListeners {

@@ -5,16 +5,16 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::watch;
 use weft_compose::rollout::Phase;
+use weft_control_plane::progress::Progress;
+use weft_ingress::handler::Handler;
+use weft_ingress::tls::Certificates;
+use weft_ingress::workers::Workers;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
 
 use super::guests::Guests;
 use crate::admin::Services;
 use crate::capacity;
-use crate::ingress::handler::Handler;
-use crate::ingress::tls::Certificates;
-use crate::ingress::workers::Workers;
-use crate::progress::Progress;
 use crate::status::HostStatus;
 
 pub(super) fn observe_requests(metrics: &HostMetrics, handler: &Handler, workers: Arc<Workers>) {

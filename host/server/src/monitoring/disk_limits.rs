@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 
 use walkdir::WalkDir;
 use weft_compose::policy::Limit;
-use weft_runtime::provider::data_path;
-
-use crate::mesh::seconds_now;
-use crate::progress::Progress;
+use weft_control_plane::mesh::seconds_now;
+use weft_control_plane::progress::Progress;
+use weft_providers::data_path;
 
 /// Measures the stores of each namespace that has a limit, and marks them as full or not. `folder` contains the stores.
 pub(super) async fn enforce(progress: &Progress, folder: &Path) {

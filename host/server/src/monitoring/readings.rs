@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use weft_capabilities::sql::jobs::JobState;
 use weft_compose::AppName;
+use weft_control_plane::mesh::{LEVEL, Mesh, seconds_now};
+use weft_control_plane::progress::Progress;
+use weft_engine::system::SystemFacts;
 use weft_observability::metrics::catalog::*;
 use weft_observability::metrics::{Readings, nanos};
-use weft_runtime::clock::process_cpu_time;
+use weft_os::clock::process_cpu_time;
 use weft_runtime::snapshot::Snapshot;
-use weft_runtime::system::SystemFacts;
 
 use super::{Disk, Monitoring, resident_memory};
-use crate::mesh::{LEVEL, Mesh, seconds_now};
-use crate::progress::Progress;
 
 impl Monitoring {
     pub(crate) fn report(&self, system: &SystemFacts, out: &mut Readings) {

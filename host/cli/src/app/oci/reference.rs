@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 /// The prefix of every reference.
 pub(crate) const SCHEME: &str = "oci://";

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 use url::Url;
+use weft_engine::digest::Digest;
 use weft_http::{AllowAll, HttpClient, HttpError, Options, ResponseBody};
-use weft_runtime::digest::Digest;
 
 use super::credentials::Login;
 use super::{Credentials, MANIFEST_LEN_MAX, Problem, Reference, Registries, trust};

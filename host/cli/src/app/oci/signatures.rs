@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use serde_json::Value;
 use weft_api::Signature;
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use super::registry::Registry;
 use super::{MANIFEST, Manifest, OTHER_MANIFESTS, OciError, Problem, Reference, Registries};

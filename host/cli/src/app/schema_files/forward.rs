@@ -6,7 +6,7 @@
 use weft_api::SchemaFile;
 use weft_capabilities::sql::lexer::{Piece, PieceKind, line_at, pieces};
 use weft_capabilities::sql::tables::Dialect;
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 /// The comments with which migration tools begin a part, as lower-case words. Options may follow them.
 const TOOL_MARKERS: [(&str, Marker); 10] = [

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use http::Method;
 use weft_api::{App, Apps, Changed, Condition, Policies, Route, Signature, SkippedFiles};
 use weft_compose::AppName;
-use weft_host::config::Deployment;
-use weft_host::deploy::{self, BY_COMPONENT};
+use weft_control_plane::config::Deployment;
+use weft_control_plane::deploy::{self, BY_COMPONENT};
 
 use super::push;
 use crate::app::files;

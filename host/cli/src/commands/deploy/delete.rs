@@ -6,10 +6,10 @@ use http::Method;
 use serde_json::json;
 use weft_api::{Apps, Changed};
 use weft_control::Store;
+use weft_control_plane::data::DataDir;
+use weft_control_plane::deploy::Deployer;
+use weft_control_plane::desired::Desired;
 use weft_host::admin::names::complete;
-use weft_host::data::DataDir;
-use weft_host::deploy::Deployer;
-use weft_host::desired::Desired;
 
 use super::apply::print_warnings_and_conditions;
 use crate::app::files;

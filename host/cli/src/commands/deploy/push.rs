@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 use weft_compose::mount::Mount;
-use weft_runtime::component::ComponentBytes;
+use weft_engine::component::ComponentBytes;
 
 use crate::app::packing;
 use crate::app::source::{self, RegistryArgs};

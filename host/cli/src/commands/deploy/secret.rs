@@ -9,8 +9,8 @@ use serde_json::json;
 use weft_api::{DeleteSecret, PutSecret, Secrets};
 use weft_compose::SecretName;
 use weft_compose::name::DEFAULT_NAMESPACE;
-use weft_host::data;
-use weft_runtime::files::make_folder;
+use weft_control_plane::data;
+use weft_os::files::make_folder;
 use weft_secrets::{Context, KeyFileError, Keyring, Recipient, Secret};
 
 use super::apply::show;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use weft_api::{Provider, Providers};
 use weft_compose::Capability;
-use weft_runtime::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
-use weft_runtime::component::preinitialize::start::why_not_restorable;
+use weft_engine::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
+use weft_engine::component::preinitialize::start::why_not_restorable;
 
 use crate::app::generate;
 use crate::app::source::{self, RegistryArgs};

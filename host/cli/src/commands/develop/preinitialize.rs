@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use weft_runtime::component::preinitialize::interpreter::preinitialize;
+use weft_engine::component::preinitialize::interpreter::preinitialize;
 
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;

@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use weft_host::config::Deployment;
-use weft_host::recording::replay::{Replayed, Report};
-use weft_host::recording::verdict::{Verdict, has_failed};
+use weft_control_plane::config::Deployment;
+use weft_operations::recording::replay::{Replayed, Report};
+use weft_operations::recording::verdict::{Verdict, has_failed};
 
 use self::player::Player;
 use self::source::Source;

@@ -3,8 +3,8 @@
 
 use serde_json::json;
 use weft_api::{Diagnostics, Finding};
-use weft_runtime::engine::Engine;
-use weft_runtime::system::{SystemFacts, raise_open_files};
+use weft_engine::engine::Engine;
+use weft_engine::system::{SystemFacts, raise_open_files};
 
 use super::problems::{self, Problem};
 use crate::args::ProfileArg;

@@ -158,7 +158,7 @@ fn readable(line: &str) -> String {
     let timestamp = timestamp
         .parse::<Timestamp>()
         .map_or(timestamp, |time| format!("{time:.6}"));
-    let from = if target == "weft_host::command::lines" {
+    let from = if target == "weft_control_plane::command::lines" {
         format!("{} {}", take("provider"), take("stream"))
     } else if actor.is_empty() {
         target

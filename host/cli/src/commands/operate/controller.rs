@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use http::Method;
 use serde_json::json;
 use weft_api::{ControllerName, Controllers, ReplaceController, Reset, Restore, TakenOver};
-
-use weft_host::data::DataDir;
-use weft_host::stored_records::{self, Source};
+use weft_control_plane::data::DataDir;
+use weft_control_plane::stored_records::{self, Source};
 
 use crate::client::admin::{Answer, HostArgs};
 use crate::failure::{Exit, Failure};

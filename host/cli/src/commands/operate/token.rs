@@ -3,7 +3,7 @@
 use http::Method;
 use weft_api::{Changed, DeleteToken, PutToken};
 use weft_compose::token::Role;
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use crate::client::admin::HostArgs;
 use crate::commands::deploy::apply;

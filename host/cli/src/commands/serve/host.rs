@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use weft_compose::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
 use weft_compose::{HostName, Limits};
-use weft_host::config::Config;
-use weft_host::mesh::LatticeSettings;
+use weft_control_plane::config::Config;
+use weft_control_plane::mesh::LatticeSettings;
 
 use super::serving::Serving;
 use super::up::{run_host, set_purpose};

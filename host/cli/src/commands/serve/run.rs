@@ -8,15 +8,15 @@ use clap::{Args as _, FromArgMatches as _};
 use weft_compose::mount::{Mount, key_of_files};
 use weft_compose::units::size_text;
 use weft_compose::{ActorName, AllowPattern, Limits};
-use weft_host::config::{Config, Deployment};
-use weft_host::data::DataDir;
+use weft_control_plane::config::{Config, Deployment};
+use weft_control_plane::data::DataDir;
+use weft_control_plane::shutdown::Signals;
+use weft_engine::component::description::Description;
 use weft_host::host::Host;
 use weft_host::logs::LogBuffer;
-use weft_host::shutdown::Signals;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
 use weft_runtime::bindings::context::inherit_stdio;
 use weft_runtime::call::command::{FUNCTION, INTERFACE};
-use weft_runtime::component::description::Description;
 
 use super::serving::Serving;
 use super::up;
@@ -88,7 +88,7 @@ pub(crate) fn run(run: Run) -> Result<ExitCode, Failure> {
         data,
         instances: Some(INSTANCES),
         restore: true,
-        thresholds: weft_runtime::settings::Thresholds::DEFAULT,
+        thresholds: weft_engine::settings::Thresholds::DEFAULT,
         ..serving.into_config(vec![deployment], limits, None, None)
     };
     inherit_stdio();

@@ -7,13 +7,13 @@ use std::time::Duration;
 use ipnet::IpNet;
 use weft_compose::units::{duration_text, size_text};
 use weft_compose::{HostName, Limits};
-use weft_host::config::{Config, Deployment, Purpose};
-use weft_host::ingress::IngressLimits;
-use weft_host::ingress::tls::CertificateFiles;
-use weft_host::mesh::LatticeSettings;
+use weft_control_plane::config::{Config, Deployment, Purpose};
+use weft_control_plane::mesh::LatticeSettings;
+use weft_engine::settings::Thresholds;
+use weft_ingress::IngressLimits;
+use weft_ingress::tls::CertificateFiles;
 use weft_observability::LogFormat;
 use weft_runtime::artifact::{BYTES_MAX, Residency};
-use weft_runtime::settings::Thresholds;
 
 use crate::args::{ProfileArg, address, bytes, duration};
 use crate::output::Output;

@@ -8,18 +8,19 @@ use serde_json::json;
 use weft_compose::limits::REUSE;
 use weft_compose::units::{duration_text, size_text};
 use weft_compose::{AllowPattern, Limits};
-use weft_host::config::{Config, Deployment, Purpose};
-use weft_host::data::DataDir;
-use weft_host::deploy::BY_COMPONENT;
+use weft_control_plane::config::{Config, Deployment, Purpose};
+use weft_control_plane::data::DataDir;
+use weft_control_plane::deploy::BY_COMPONENT;
+use weft_control_plane::shutdown::Signals;
+use weft_engine::component::inspect::{HANDLER, INCOMING_HANDLER};
+use weft_engine::engine;
+use weft_engine::system::raise_open_files;
 use weft_host::host::Host;
 use weft_host::logs::LogBuffer;
-use weft_host::panics;
-use weft_host::shutdown::Signals;
 use weft_host::status::HostStatus;
+use weft_ingress::panics;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
-use weft_runtime::component::inspect::{HANDLER, INCOMING_HANDLER};
-use weft_runtime::system::raise_open_files;
-use weft_runtime::{engine, reclaim};
+use weft_runtime::reclaim;
 
 use super::serving::Serving;
 use crate::app::files;
@@ -151,7 +152,7 @@ pub(super) fn set_purpose(config: &mut Config, purpose: Option<&str>) -> Result<
         Some(_) => Purpose::Development,
     };
     // Exit with the parent, because a parent that is killed can't stop this host.
-    weft_runtime::platform::stop_with_parent().map_err(|error| Failure::new(Exit::Environment, &error))
+    weft_os::platform::stop_with_parent().map_err(|error| Failure::new(Exit::Environment, &error))
 }
 
 /// Runs a host until it gets a stop signal.

@@ -164,7 +164,7 @@ async fn a_host_that_starts_with_an_app_runs_its_new_migrations() {
 #[tokio::test]
 async fn database_of_an_earlier_version_keeps_deploying_and_runs_skipped_files_only_when_confirmed() {
     let text = "-- Up\nCREATE TABLE t (n);\n-- Down\nDROP TABLE t;";
-    let digest = weft_runtime::digest::Digest::of(text.as_bytes());
+    let digest = weft_engine::digest::Digest::of(text.as_bytes());
     for (action, rows) in [("run", "n\n1\n2\n"), ("record", "n\n2\n")] {
         let app = AppFile::new(&manifest("sqlite"));
         let host = Weft::app(&app, &[]);

@@ -7,9 +7,9 @@ use wasmtime::component::{LinkerInstance, Resource};
 use weft_capabilities::key_value::expiry::{ZERO_TTL, millis};
 use weft_capabilities::{KeyUpdate, KeyValueError, Swap, Updated};
 use weft_observability::metrics::Operation;
+use weft_providers::usage::{Noted, note_error};
 
 use super::{Answer, BucketRef, Context, Error, OpenBucket, STORE, on_provider, opened};
-use crate::provider::usage::{Noted, note_error};
 use crate::store::InstanceState;
 
 pub(in crate::bindings) fn add(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {

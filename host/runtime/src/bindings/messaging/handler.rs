@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance};
 use weft_capabilities::messaging::Message;
+use weft_engine::component::description::Description;
 
 use super::{BrokerMessage, resources, streams};
-use crate::component::description::Description;
 use crate::record::Answer;
 use crate::spy::json_of_bytes;
 use crate::step::Step;

@@ -3,6 +3,7 @@
 use wasmtime::Store;
 use wasmtime::component::{ComponentExportIndex, Instance, Resource};
 use weft_capabilities::messaging::{Listen, Message, MessagingError};
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 
 use self::wit::wasmcloud::messaging::types::Error;
@@ -10,7 +11,6 @@ use super::{SendError, is_reserved, publish, request, send, timeout};
 use crate::bindings::function::{
     Context, HeapLen as _, Held, Interface, define, handle, hold, plain, resource,
 };
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 use crate::link::{Import, Links};
 use crate::store::InstanceState;

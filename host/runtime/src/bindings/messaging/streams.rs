@@ -9,11 +9,11 @@ use wasmtime::component::{
 };
 use wasmtime::{AsContextMut as _, Store};
 use weft_capabilities::messaging::{BODY_LEN_MAX, Message, MessagingError};
+use weft_engine::engine::Abi;
 
 use self::wit::wasmcloud::messaging::types::{BrokerMessage, Error, HandleMessageError};
 use super::{CONSUMED, SendError, publish, request};
 use crate::bindings::function::{Context, HeapLen, Held, Interface, define, hold, plain, stream};
-use crate::engine::Abi;
 use crate::store::InstanceState;
 
 mod wit {

@@ -170,9 +170,9 @@ impl Digest {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use weft_engine::digest::hex;
 
     use super::*;
-    use crate::digest::hex;
 
     #[test]
     fn keys_match_the_test_vectors_of_rfc_6070_and_rfc_7914() {

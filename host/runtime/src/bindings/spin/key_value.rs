@@ -1,13 +1,13 @@
 //! Spin's `key-value`, over the store that a label is linked to.
 
 use weft_capabilities::KeyValueError;
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 
 use super::wit::fermyon::spin::key_value::Error;
 use crate::bindings::function::{HeapLen as _, Interface, define, handle, method, plain, resource, streamed};
 use crate::bindings::key_value::{BucketRef, PAGE_LEN, by_label};
 use crate::bindings::operation::on_provider;
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 
 /// Bytes of all keys of a store, which are listed at once: some 300,000.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedSemaphorePermit};
 use wasmtime::component::{Lift, Lower, Resource};
 use weft_capabilities::sql::execution::Effect;
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 use weft_postgres::direct::{self, Address, DirectError, Pool};
 
@@ -24,7 +25,6 @@ use crate::bindings::function::{
     Context, HeapLen, Held, Interface, define, handle, hold, method, plain, resource, streamed,
 };
 use crate::bindings::operation::{Server, observed};
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 
 /// The size limit for trusted certificates, which is enough for all regions of a cloud provider.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit};
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 use weft_redis::direct::{self, Address, Pool, Reply};
 
@@ -10,7 +11,6 @@ use super::servers::{ADDRESS_LEN_MAX, Unreachable, addresses};
 use super::wit::fermyon::spin::redis::{Error, RedisParameter, RedisResult};
 use crate::bindings::function::{HeapLen, Interface, define, handle, method, plain, resource};
 use crate::bindings::operation::{Server, observed};
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 
 type Connection = Arc<Open>;

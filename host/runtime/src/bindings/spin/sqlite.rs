@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Rows, Sql, SqlError, SqlTransaction, SqlValue};
+use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 
 use super::wit::fermyon::spin::sqlite::{Error, QueryResult, RowResult, Value};
@@ -17,7 +18,6 @@ use crate::bindings::function::{
 };
 use crate::bindings::operation::on_provider;
 use crate::bindings::sql::control::Control;
-use crate::engine::Abi;
 use crate::invocation::Invocation;
 
 type Connection = Arc<Mutex<Session>>;

@@ -14,12 +14,11 @@ use weft_compose::migration::BackendConfig;
 use weft_compose::record::ProviderRecord;
 use weft_compose::store::StoreRecord;
 use weft_compose::{HostName, ProviderName};
+use weft_control_plane::desired::Desired;
+use weft_control_plane::mesh::Mesh;
+use weft_control_plane::mesh::homes::home_record;
 use weft_lattice::control::{Entry, Index};
-
-use crate::backup::Backups;
-use crate::desired::Desired;
-use crate::mesh::Mesh;
-use crate::mesh::homes::home_record;
+use weft_operations::backup::Backups;
 
 /// The files of providers on each host that has answered.
 pub(in crate::admin) type Files = BTreeMap<HostName, Vec<StoreFile>>;

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use weft_compose::Manifest;
 use weft_compose::manifest::ComponentRef;
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use super::language::Language;
 use super::process::{Process, catch_signals};

@@ -16,8 +16,8 @@ use weft_api::Apps;
 use weft_compose::capability::is_single_host;
 use weft_compose::fault::Spanned;
 use weft_compose::mount::Mount;
-use weft_host::config::{Deployment, SchemaFiles};
-use weft_host::data::DataDir;
+use weft_control_plane::config::{Deployment, SchemaFiles};
+use weft_control_plane::data::DataDir;
 
 use super::build::build_all;
 use super::host::{ENV_FILE, LocalHost};

@@ -13,9 +13,9 @@ use weft_compose::manifest::{Actor, ComponentRef, Provider};
 use weft_compose::name::label_from;
 use weft_compose::platform::{Need, need};
 use weft_compose::{ActorName, Capability, LinkTarget, Manifest, NameError, ProviderName, Trigger};
-use weft_host::config::Deployment;
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::digest::Digest;
+use weft_control_plane::config::Deployment;
+use weft_engine::component::ComponentBytes;
+use weft_engine::digest::Digest;
 
 use super::{Project, answers};
 use crate::app::files;

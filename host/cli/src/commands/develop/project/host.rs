@@ -15,7 +15,7 @@ use weft_compose::recording::RecordPolicy;
 use weft_compose::rollout::Percent;
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
-use weft_host::config::Deployment;
+use weft_control_plane::config::Deployment;
 use weft_secrets::Secret;
 
 use super::lattice::{self, LocalLattice};
@@ -98,7 +98,10 @@ impl LocalHost {
                 .filter(|(name, _)| name.starts_with("WEFT_SECRET_")),
         );
         if std::env::var_os("WEFT_LOG").is_none() {
-            up.env("WEFT_LOG", "warn,guest=debug,weft_host::command::lines=info");
+            up.env(
+                "WEFT_LOG",
+                "warn,guest=debug,weft_control_plane::command::lines=info",
+            );
         }
         let client = AdminClient::new(data)?;
         let mut process = Process::start(

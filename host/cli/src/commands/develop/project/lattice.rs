@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use weft_compose::Manifest;
 use weft_compose::capability::OUTSIDE;
 use weft_compose::manifest::HostSelector;
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use super::Project;
 use super::process::Process;
@@ -59,9 +59,9 @@ pub(super) fn adapt(project: &Project, manifest: &mut Manifest) {
 
 /// Creates the key for the project's secrets, because a host in a lattice does not create its own key.
 pub(super) fn ensure_root_key(data: &std::path::Path) -> Result<(), Failure> {
-    let key = weft_host::data::root_key(data);
+    let key = weft_control_plane::data::root_key(data);
     if !key.exists() {
-        weft_runtime::files::make_folder(data).map_err(Failure::io("create", data))?;
+        weft_os::files::make_folder(data).map_err(Failure::io("create", data))?;
         weft_secrets::Keyring::add(&key)?;
     }
     Ok(())

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use super::{Project, wit};
 use crate::failure::Failure;

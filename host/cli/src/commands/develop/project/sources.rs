@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use ignore::WalkBuilder;
 use ignore::gitignore::GitignoreBuilder;
 use weft_compose::manifest::{Actor, ComponentRef};
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use super::Project;
 use crate::failure::{Exit, Failure};

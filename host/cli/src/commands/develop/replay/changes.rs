@@ -6,9 +6,9 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::{ActorRecord, LinkRecord};
-use weft_host::config::Deployment;
-use weft_host::recording::hidden;
-use weft_runtime::component::ComponentBytes;
+use weft_control_plane::config::Deployment;
+use weft_engine::component::ComponentBytes;
+use weft_operations::recording::hidden;
 use weft_runtime::tape::format::{Call, Credentials, HTTP, Recording, Setup};
 
 use crate::app::source::{self, RegistryArgs};

@@ -9,10 +9,10 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::DropGuard;
 use weft_compose::SecretSource;
-use weft_host::data::DataDir;
-use weft_host::recording::hidden::{Needles, find_credentials, starred};
-use weft_host::recording::replay::{Loaded, Replayer, Report, Secrets, secrets_of};
-use weft_runtime::profiler::Profiler;
+use weft_control_plane::data::DataDir;
+use weft_engine::profiler::Profiler;
+use weft_operations::recording::hidden::{Needles, find_credentials, starred};
+use weft_operations::recording::replay::{Loaded, Replayer, Report, Secrets, secrets_of};
 use weft_runtime::tape::format::{Call, Recording};
 use weft_secrets::Secret;
 

@@ -5,9 +5,9 @@ use std::io::Write as _;
 use std::path::Path;
 
 use serde_json::{Value as Json, json};
-use weft_host::recording::hidden::placeholder;
-use weft_host::recording::replay::{Replayed, Report};
-use weft_host::recording::verdict::{Verdict, outcome};
+use weft_operations::recording::hidden::placeholder;
+use weft_operations::recording::replay::{Replayed, Report};
+use weft_operations::recording::verdict::{Verdict, outcome};
 use weft_runtime::tape::format::{Credentials, Recording, VERSION};
 use weft_runtime::tape::json::{bytes_of, json_of};
 

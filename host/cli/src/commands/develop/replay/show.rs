@@ -1,8 +1,8 @@
 //! Formats the report of a replay.
 
 use serde_json::Value as Json;
-use weft_host::recording::replay::{Replayed, Report, name_of};
-use weft_host::recording::verdict::{Verdict, label, outcome};
+use weft_operations::recording::replay::{Replayed, Report, name_of};
+use weft_operations::recording::verdict::{Verdict, label, outcome};
 use weft_runtime::tape::format::{Body, Call, FUNCTION, HTTP, Invocation};
 
 use crate::table::{moment, text};

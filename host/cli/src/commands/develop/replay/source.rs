@@ -8,10 +8,10 @@ use std::time::Duration;
 use serde_json::Value as Json;
 use weft_api::{RecordedArtifactQuery, RecordingFile, RecordingQuery};
 use weft_compose::ActorRecord;
+use weft_engine::component::ComponentBytes;
+use weft_engine::digest::Digest;
 use weft_host::admin::with_query;
-use weft_host::recording::hidden;
-use weft_runtime::component::ComponentBytes;
-use weft_runtime::digest::Digest;
+use weft_operations::recording::hidden;
 use weft_runtime::tape::format::{Credentials, Recording, VERSION};
 use weft_secrets::Keyring;
 

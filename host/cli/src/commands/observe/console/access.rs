@@ -20,8 +20,8 @@ use http::uri::Authority;
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use weft_engine::digest::Digest;
 use weft_host::admin::problem::Problem;
-use weft_runtime::digest::Digest;
 
 use crate::failure::Failure;
 use crate::output::{Output, print};

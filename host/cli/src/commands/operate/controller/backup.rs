@@ -18,7 +18,7 @@ use weft_compose::key::{self, Key};
 use weft_compose::record::{ActorRecord, AppRecord, ProviderRecord};
 use weft_compose::revision::RevisionRecord;
 use weft_compose::trigger::route::{Claim, RouteRecord};
-use weft_runtime::digest::Digest;
+use weft_engine::digest::Digest;
 
 use super::archive::{Archive, Writer};
 use crate::args::show_bytes;

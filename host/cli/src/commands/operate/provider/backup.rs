@@ -1,6 +1,6 @@
 //! `weft provider backup`, `backups` and `restore`.
 //!
-//! The host with the provider's files does the work (`weft_host::backup`). These commands move the backup between that host
+//! The host with the provider's files does the work (`weft_operations::backup`). These commands move the backup between that host
 //! and a local file one part at a time, show progress, and verify the file on this side too.
 
 use std::fs::File;
@@ -13,8 +13,8 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::json;
 use weft_api::{BeginBackup, BeginRestore, MoveToHost, Providers, StoredBackups, Transfer, TransferStep};
-use weft_host::backup::PART_LEN;
-use weft_host::backup::archive::{self, Header};
+use weft_operations::backup::PART_LEN;
+use weft_operations::backup::archive::{self, Header};
 
 use crate::args::show_bytes;
 use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
@@ -260,7 +260,7 @@ pub(super) fn back_up(wanted: &Backup, output: Output) -> Result<(), Failure> {
     });
     let header = header.map_err(failed)?;
     unfinished.persist(file).map_err(|error| failed(error.error))?;
-    weft_runtime::files::sync_folder(file).map_err(failed)?;
+    weft_os::files::sync_folder(file).map_err(failed)?;
     let Transfer {
         host,
         provider,

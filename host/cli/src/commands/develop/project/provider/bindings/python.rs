@@ -1,7 +1,7 @@
 //! Generates bindings for the package `weft_provider`. Types have the same form as in componentize-py.
 
 use heck::{ToShoutySnakeCase as _, ToSnakeCase as _, ToUpperCamelCase as _};
-use weft_runtime::component::wit::signature;
+use weft_engine::component::wit::signature;
 use wit_parser::{Function, Type, TypeDefKind};
 
 use super::{Code, Module, NOTICE, escaped, joined};

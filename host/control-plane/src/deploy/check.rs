@@ -1,0 +1,297 @@
+//! Checks a manifest against its components.
+//!
+//! Each import that needs a link must have one. Each link's target must export the imported interface with the same
+//! types. The actors of routes, subscriptions and watches must export the matching handlers.
+//!
+//! The check is a pure function of the manifest and the component descriptions, so the CLI reports the same errors
+//! without a host.
+
+use std::collections::BTreeMap;
+
+use weft_compose::LinkTarget;
+use weft_compose::exports::Exports;
+use weft_compose::fault::Collector;
+use weft_compose::platform::is_for_spin;
+use weft_compose::{ActorName, FaultKind, LinkKey, Manifest, ProviderName};
+use weft_engine::component::description::{Description, Function, Interface};
+use weft_engine::component::inspect::{Provision, is_replaceable, provision};
+use weft_ingress::invoker;
+use weft_ingress::triggers::missing_export;
+use weft_runtime::call::failure::can_be_returned_by;
+use weft_runtime::link::check::{exports, provides};
+
+/// The available information about an actor of another app.
+pub enum OtherActor<'a> {
+    /// Nothing is known, because there is no host to ask.
+    Unknown,
+    /// It is not deployed.
+    Missing,
+    /// The description of its component.
+    Deployed(&'a Description),
+}
+
+/// Checks `manifest` against its `components`, which are listed by actor. Actors without a component there are not
+/// checked.
+pub fn manifest<'a>(
+    manifest: &Manifest,
+    components: &BTreeMap<String, &'a Description>,
+    elsewhere: impl Fn(&ActorName) -> OtherActor<'a>,
+    faults: &mut Collector,
+) {
+    let target_of = |name: &ActorName| {
+        if name.app_name() == manifest.app.value {
+            // Parsing the manifest has already checked that its own actors exist.
+            components
+                .get(name.name())
+                .map_or(OtherActor::Unknown, |component| OtherActor::Deployed(component))
+        } else {
+            elsewhere(name)
+        }
+    };
+    for (name, actor) in &manifest.actors {
+        for (key, link) in &actor.links {
+            let LinkTarget::Actor { name: target } = &link.target.value else {
+                continue;
+            };
+            let fault = match target_of(target) {
+                OtherActor::Missing => {
+                    format!("the actor {target}, which {name} is linked to, is not deployed")
+                }
+                OtherActor::Deployed(component) if key.is_http() && !component.http => {
+                    no_http_handler(name, target)
+                }
+                _ => continue,
+            };
+            faults.push(link.target.span, || FaultKind::Found(fault));
+        }
+    }
+    for (name, actor) in &manifest.actors {
+        let Some(component) = components.get(name) else {
+            continue;
+        };
+        if let Some(lacks) = actor
+            .probe
+            .as_ref()
+            .and_then(|probe| invoker::missing_export(probe, component))
+        {
+            faults.push(actor.name.span, || {
+                FaultKind::Found(format!(
+                    "actor `{name}` exports {lacks}: change its `probe`; `weft inspect` lists what it exports"
+                ))
+            });
+        }
+        let chooses = component.selects_links();
+        for (key, link) in actor
+            .links
+            .iter()
+            .filter(|(key, _)| !key.is_default() && !chooses && !is_for_spin(&key.interface.package()))
+            .filter(|(key, link)| !is_selected_by_host(key, &link.target.value))
+        {
+            faults.push(link.interface.span, || {
+                FaultKind::Found(unselectable_link(name, key))
+            });
+        }
+        let names = actor.link_names();
+        let links = |import: &str| {
+            let named = names.iter().filter_map(|name| actor.link_named(name, import));
+            named.map(|(_, link)| link).collect::<Vec<_>>()
+        };
+        // A component that selects links by name needs no default link.
+        let is_linked = |import: &str| actor.link(import).is_some() || chooses && !links(import).is_empty();
+        for import in &component.actor_imports {
+            if !is_linked(&import.interface) && !is_replaceable(&import.interface) {
+                faults.push(actor.name.span, || {
+                    FaultKind::Found(unlinked(name, &import.interface, "actor: NAME"))
+                });
+            }
+            for link in links(&import.interface) {
+                if let LinkTarget::Actor { name: target } = &link.target.value
+                    && let OtherActor::Deployed(component) = target_of(target)
+                    && let Err(difference) = exports(import, component)
+                {
+                    faults.push(link.target.span, || {
+                        FaultKind::Found(format!("{name} can't be linked to {target}: {difference}"))
+                    });
+                }
+            }
+        }
+        // Spin's world includes wasi:keyvalue, and an actor is denied the stores that are not linked.
+        let has_spins_world = component.is_for_spin()
+            || actor
+                .links
+                .keys()
+                .any(|key| is_for_spin(&key.interface.package()));
+        for import in component.provider_imports() {
+            let is_optional = is_for_spin(import) || has_spins_world && import.starts_with("wasi:keyvalue/");
+            if !is_linked(import) && !is_optional {
+                faults.push(actor.name.span, || {
+                    FaultKind::Found(unlinked(name, import, "provider: NAME"))
+                });
+            }
+        }
+    }
+    check_callees(manifest, components, faults);
+    check_commands(manifest, faults);
+    for (name, provider) in &manifest.providers {
+        if provider.project.wit.is_some() {
+            faults.push(provider.name.span, || {
+                FaultKind::Found(format!(
+                    "the functions of the provider `{name}` are unknown, because hosts do not read WIT files: deploy with \
+                     `weft deploy`, or list the functions under `exports`"
+                ))
+            });
+        }
+    }
+    custom_links(manifest, components, faults, |import, name| {
+        match manifest.providers.get(name.name()) {
+            Some(own) if own.name.value == *name && own.project.wit.is_none() => {
+                check_custom(import, Some(&own.exports))
+            }
+            _ => Ok(()),
+        }
+    });
+}
+
+/// Applies `check` to each import that is linked to a custom provider.
+pub(super) fn custom_links(
+    manifest: &Manifest,
+    components: &BTreeMap<String, &Description>,
+    faults: &mut Collector,
+    check: impl Fn(&Interface, &ProviderName) -> Result<(), String>,
+) {
+    for (name, actor) in &manifest.actors {
+        for import in components
+            .get(name)
+            .iter()
+            .flat_map(|component| &component.actor_imports)
+        {
+            let names = actor.link_names().into_iter();
+            for (_, link) in names.filter_map(|link| actor.link_named(link, &import.interface)) {
+                if let LinkTarget::Provider { name: target, .. } = &link.target.value
+                    && let Err(reason) = check(import, target)
+                {
+                    faults.push(link.target.span, || {
+                        FaultKind::Found(format!("{name} can't be linked to {target}: {reason}"))
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// Checks an import against the functions of a deployed provider, which are `None` if the provider does not exist.
+pub(super) fn check_custom(import: &Interface, provider: Option<&Exports>) -> Result<(), String> {
+    match provider {
+        None => Err("that provider is not deployed".to_owned()),
+        Some(exports) if exports.is_empty() => {
+            Err(format!("that provider does not export {}", import.interface))
+        }
+        Some(exports) => provides(import, exports).map(drop),
+    }
+}
+
+/// Rejects variables by which an allowed program could be made to run other code as the host's user.
+fn check_commands(manifest: &Manifest, faults: &mut Collector) {
+    for (name, provider) in &manifest.providers {
+        if let Some(variable) = provider
+            .command
+            .as_ref()
+            .and_then(|command| command.code_loading_variable())
+        {
+            faults.push(provider.name.span, || {
+                FaultKind::Found(format!(
+                    "provider `{name}` cannot set {variable}, because that variable makes a program load other code: \
+                     remove it, and if the program needs it, set it in a script in the folder of --allow-commands"
+                ))
+            });
+        }
+    }
+}
+
+/// Checks that actors with triggers export the functions that the triggers call.
+fn check_callees(manifest: &Manifest, components: &BTreeMap<String, &Description>, faults: &mut Collector) {
+    for declared in &manifest.triggers {
+        let trigger = &declared.trigger;
+        let component = trigger.actor().and_then(|actor| components.get(actor.name()));
+        if let Some(missing) = component.and_then(|component| missing_export(trigger, component)) {
+            faults.push(declared.actor, || FaultKind::Found(missing));
+        }
+    }
+}
+
+fn unlinked(actor: &str, import: &str, target: &str) -> String {
+    let interface = import.split('@').next().unwrap_or(import);
+    let key = match provision(import) {
+        Provision::Link => interface.split('/').next().unwrap_or(interface),
+        _ => interface,
+    };
+    format!(
+        "actor `{actor}` imports {import}, and nothing is linked to it: add `{key}: {{ {target} }}` to its links"
+    )
+}
+
+pub(super) fn unselectable_link(actor: &str, link: &LinkKey) -> String {
+    format!(
+        "actor `{actor}` does not import {}, so it can't select the named link {link}: leave out `#{}`",
+        weft_engine::component::description::LINK_CHOICE,
+        link.name()
+    )
+}
+
+/// Whether a request selects this link by the host in its address, without `wasmcloud:bus`.
+pub(super) fn is_selected_by_host(link: &LinkKey, target: &LinkTarget) -> bool {
+    link.is_http() && matches!(target, LinkTarget::Actor { .. })
+}
+
+pub(super) fn no_http_handler(actor: &str, target: &ActorName) -> String {
+    format!("{actor} can't send HTTP requests to {target}, which exports no HTTP handler")
+}
+
+/// Names the functions to which an option of their link does not apply. Such a link is valid, because it may cover other
+/// functions too.
+pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (name, actor) in &manifest.actors {
+        let imports = components
+            .get(name)
+            .into_iter()
+            .flat_map(|component| &component.actor_imports);
+        for (import, link_name) in
+            imports.flat_map(|import| actor.link_names().into_iter().map(move |link| (import, link)))
+        {
+            let Some((key, link)) = actor.link_named(link_name, &import.interface) else {
+                continue;
+            };
+            let is_durable =
+                |function: &Function| link.options.queue.is_some() && !function.signature.contains(") -> ");
+            let mut note = |is_affected: &dyn Fn(&Function) -> bool, text: &str| {
+                let names: Vec<_> = import
+                    .functions
+                    .iter()
+                    .filter(|function| is_affected(function))
+                    .map(|function| format!("`{}`", function.name))
+                    .collect();
+                if !names.is_empty() {
+                    notes.push(format!(
+                        "actor `{name}`, link {key}: {text}: {}",
+                        names.join(", ")
+                    ));
+                }
+            };
+            if link.options.returns_failures {
+                note(
+                    &|function| !is_durable(function) && !can_be_returned_by(&function.signature),
+                    "a failure of these functions still ends the caller, because they return no `result` whose error is a string \
+                     or contains the `failure` of weft:calls/failures",
+                );
+            }
+            if link.options.queue.is_some() {
+                note(
+                    &|function| !is_durable(function),
+                    "these functions are called at once instead of through the queue, because they have a result",
+                );
+            }
+        }
+    }
+    notes
+}

@@ -1,0 +1,155 @@
+//! Links that are changed at run time.
+
+use weft_compose::LinkTarget;
+use weft_compose::deploy::{self, CurrentApp};
+use weft_compose::platform::{Need, need};
+use weft_compose::{ActorName, FaultKind, LinkKey};
+use weft_engine::component::description::{Description, Interface};
+use weft_runtime::link::check::exports;
+
+use super::check::{check_custom, is_selected_by_host, no_http_handler, unselectable_link};
+use super::{DeployError, Deployed, Deployer};
+use crate::desired::Desired;
+use crate::mesh::{KNOWS_CUSTOM_PROVIDERS, KNOWS_RESILIENCE};
+
+impl Deployer {
+    /// Links an import of an actor, until the app's next changed deploy.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub async fn put_link(
+        &self,
+        actor: &ActorName,
+        interface: &LinkKey,
+        target: LinkTarget,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        if !desired.allows(&actor.app_name(), &target) {
+            let refused = FaultKind::not_allowed(actor, target.name().unwrap_or_default());
+            return Err(DeployError::Refused(refused));
+        }
+        self.check_link_level(interface, &target)?;
+        if !interface.is_default()
+            && !is_selected_by_host(interface, &target)
+            && let Some(component) = self.deployed(actor, &desired).await?
+            && !component.description.selects_links()
+        {
+            return Err(DeployError::Refused(FaultKind::Found(unselectable_link(
+                actor.name(),
+                interface,
+            ))));
+        }
+        if let LinkTarget::Actor { name } = &target {
+            self.check_link(actor, interface, name, &desired).await?;
+        }
+        if let LinkTarget::Provider { name, .. } = &target
+            && need(&interface.interface) == Need::Actor
+            && let Some(caller) = self.deployed(actor, &desired).await?
+        {
+            for import in linked_imports(actor, interface, &caller.description)? {
+                check_custom(import, desired.providers.get(name).map(|record| &record.exports)).map_err(
+                    |reason| DeployError::refused(format!("{actor} can't be linked to {name}: {reason}")),
+                )?;
+            }
+        }
+        let plan = |current: &CurrentApp, _: &deploy::Claims| {
+            deploy::put_link(current, actor, interface, target.clone(), by).map_err(DeployError::Refused)
+        };
+        self.write(&actor.app_name(), by, plan).await
+    }
+
+    /// Deletes a link, until the app's next changed deploy.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub async fn delete_link(
+        &self,
+        actor: &ActorName,
+        interface: &LinkKey,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let plan = |current: &CurrentApp, _: &deploy::Claims| {
+            deploy::delete_link(current, actor, interface, by).map_err(DeployError::Refused)
+        };
+        self.write(&actor.app_name(), by, plan).await
+    }
+
+    /// Rejects a link while an older host is present that could not serve it.
+    pub(super) fn check_link_level(&self, link: &LinkKey, target: &LinkTarget) -> Result<(), DeployError> {
+        match (&self.mesh, target) {
+            (Some(mesh), LinkTarget::Actor { .. }) if link.is_http() => mesh
+                .check_level_from(KNOWS_RESILIENCE, "links that send HTTP requests to an actor")
+                .map_err(DeployError::refused),
+            (Some(mesh), LinkTarget::Provider { .. }) if need(&link.interface) == Need::Actor => mesh
+                .check_level_from(KNOWS_CUSTOM_PROVIDERS, "links to custom providers")
+                .map_err(DeployError::refused),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a link from one deployed actor to another.
+    async fn check_link(
+        &self,
+        actor: &ActorName,
+        link: &LinkKey,
+        target: &ActorName,
+        desired: &Desired,
+    ) -> Result<(), DeployError> {
+        let refused = |text| DeployError::Refused(FaultKind::Found(text));
+        let (Some(caller), Some(callee)) = (
+            self.deployed(actor, desired).await?,
+            self.deployed(target, desired).await?,
+        ) else {
+            // Planning reports if the calling actor does not exist.
+            return if desired.actors.contains_key(target) {
+                Ok(())
+            } else {
+                Err(refused(format!("the actor {target} is not deployed")))
+            };
+        };
+        if link.is_http() {
+            return callee
+                .description
+                .http
+                .then_some(())
+                .ok_or_else(|| refused(no_http_handler(actor.name(), target)));
+        }
+        for import in linked_imports(actor, link, &caller.description)? {
+            exports(import, &callee.description).map_err(|difference| {
+                refused(format!("{actor} can't be linked to {target}: {difference}"))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the imports of an actor that a link covers, and fails if there are none.
+fn linked_imports<'c>(
+    actor: &ActorName,
+    link: &LinkKey,
+    caller: &'c Description,
+) -> Result<Vec<&'c Interface>, DeployError> {
+    let taken: Vec<&Interface> = caller
+        .actor_imports
+        .iter()
+        .filter(|import| link.interface.matches(&import.interface))
+        .collect();
+    if taken.is_empty() {
+        let imports: Vec<_> = caller
+            .actor_imports
+            .iter()
+            .map(|import| import.interface.as_str())
+            .collect();
+        return Err(DeployError::refused(format!(
+            "{actor} imports no {} that an actor could provide; imports that can be linked to an actor: {}",
+            link.interface,
+            if imports.is_empty() {
+                "none".to_owned()
+            } else {
+                imports.join(", ")
+            }
+        )));
+    }
+    Ok(taken)
+}

@@ -1,0 +1,389 @@
+//! Writes the steps and the end of rollouts, for the leader and for operators.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use weft_api::{RolloutAction, describe_sender};
+use weft_compose::capability::{OUTSIDE, is_server};
+use weft_compose::deploy::{Change, Claims, CurrentApp, keep_canary_files, rollout};
+use weft_compose::manifest::Provider;
+use weft_compose::migration::Step;
+use weft_compose::rollout::{Phase, RolloutRecord};
+use weft_compose::{AllowPattern, AppName, LinkTarget, Manifest, ProviderRecord, RouteRecord, TriggerKind};
+use weft_engine::engine::Abi;
+use weft_providers::health::HealthState;
+use weft_runtime::artifact::lazy::LazyComponent;
+
+use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
+use crate::desired::Desired;
+use crate::mesh::{
+    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RECORDING,
+    KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB,
+};
+
+/// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
+const SERVER_WAIT: Duration = Duration::from_secs(3);
+const SERVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The next transition of a rollout.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Transition {
+    /// The rollout continues with this record.
+    Update(Box<RolloutRecord>),
+    /// Its revision becomes the current one.
+    Promote,
+    /// The rollout is rolled back, and ends in this phase.
+    Undo(Phase),
+}
+
+/// Rejects a rollout during a data migration, because ending the rollout would switch the provider back to its old
+/// backend.
+pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Result<(), DeployError> {
+    let mut of_app = desired
+        .migrations
+        .iter()
+        .filter(|(name, _)| name.app_name() == *app);
+    match of_app.find(|(_, migration)| migration.step < Step::Switched) {
+        Some((name, _)) => Err(DeployError::refused(format!(
+            "the data of {name} is being moved: wait for the move to finish before a rollout, or deploy with \
+             --immediate"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl Deployer {
+    /// Whether the new revision needs a rollout. It does if the manifest asks for one, or if one of its actors fails a
+    /// trial start on this host. The trial runs without links, so only a rollout can show whether the actor really
+    /// fails.
+    ///
+    /// # Errors
+    /// If an older host in the lattice does not support a feature that the manifest uses.
+    pub(super) async fn needs_rollout(
+        &self,
+        manifest: &Manifest,
+        components: &BTreeMap<String, Arc<LazyComponent>>,
+        desired: &Desired,
+        options: &DeployOptions,
+    ) -> Result<bool, DeployError> {
+        let is_asked_for = manifest.needs_rollout() || options.paused;
+        let has_schedules = manifest
+            .triggers
+            .iter()
+            .any(|declared| declared.trigger.kind() == TriggerKind::Schedule);
+        if let Some(mesh) = &self.mesh {
+            if let Some(feature) = compatibility_feature(manifest, components) {
+                mesh.check_level_from(KNOWS_WASI_0_3, feature)
+                    .map_err(DeployError::refused)?;
+            }
+            if manifest
+                .providers
+                .values()
+                .any(|provider| provider.backup.is_some())
+            {
+                mesh.check_level_from(KNOWS_BACKUPS, "the provider setting `backup`")
+                    .map_err(DeployError::refused)?;
+            }
+            if let Some(route) = manifest.routes().find(|route| !route.options.is_empty()) {
+                mesh.check_level_from(
+                    KNOWS_WEB,
+                    &format!("the options of the {route}, such as `files`, `cors` or `push`"),
+                )
+                .map_err(DeployError::refused)?;
+            }
+            if manifest
+                .providers
+                .values()
+                .any(|provider| provider.backend.value == OUTSIDE && !provider.capability.is_store())
+            {
+                mesh.check_level_from(
+                    KNOWS_CUSTOM_PROVIDERS,
+                    "custom providers or external messaging providers",
+                )
+                .map_err(DeployError::refused)?;
+            }
+            if manifest.record.is_some() {
+                mesh.check_level_from(KNOWS_RECORDING, "the settings `record` and `rehearse`")
+                    .map_err(DeployError::refused)?;
+            }
+            if manifest.actors.values().any(|actor| actor.preinitialize) {
+                mesh.check_level_from(KNOWS_PREINITIALIZE, "the actor setting `preinitialize`")
+                    .map_err(DeployError::refused)?;
+            }
+            if components
+                .values()
+                .any(|component| component.description.has_exceptions)
+            {
+                mesh.check_level_from(KNOWS_PREINITIALIZE, "WebAssembly exceptions")
+                    .map_err(DeployError::refused)?;
+            }
+            for (package, level) in [
+                ("weft:passwords", KNOWS_PASSWORDS),
+                ("weft:keyvalue", KNOWS_RESILIENCE),
+                ("weft:calls", KNOWS_RESILIENCE),
+            ] {
+                if components
+                    .values()
+                    .any(|component| component.description.imports_package(package))
+                {
+                    mesh.check_level_from(level, &format!("the interface {package}"))
+                        .map_err(DeployError::refused)?;
+                }
+            }
+            for (key, link) in manifest.actors.values().flat_map(|actor| &actor.links) {
+                if !link.options.is_empty() {
+                    let feature = "the options of a link, such as `timeout` or `onFailure`";
+                    mesh.check_level_from(KNOWS_RESILIENCE, feature)
+                        .map_err(DeployError::refused)?;
+                }
+                self.check_link_level(key, &link.target.value)?;
+            }
+            match mesh.check_level("rollouts, probes, placements or schedules") {
+                Err(reason) if is_asked_for || has_schedules => return Err(DeployError::refused(reason)),
+                Err(_) => return Ok(false),
+                Ok(()) => {}
+            }
+        }
+        if options.immediate || !desired.apps.contains_key(&manifest.app.value) {
+            return Ok(false);
+        }
+        if is_asked_for || options.dry_run {
+            return Ok(is_asked_for);
+        }
+        for provider in manifest.providers.values().map(Provider::record) {
+            let current = desired.providers.get(&provider.name);
+            if is_server(&provider.backend)
+                && current.map_or_else(
+                    || takes_over_link(&provider, manifest, desired),
+                    |current| !current.has_backend_of(&provider),
+                )
+                && self.is_unreachable(&provider, desired).await
+            {
+                return Ok(true);
+            }
+        }
+        let mut tried = HashSet::new();
+        for (actor, component) in manifest
+            .actors
+            .iter()
+            .filter_map(|(name, actor)| Some((actor, components.get(name)?)))
+        {
+            let deployed = desired.actors.get(&actor.name.value);
+            let is_same = deployed.is_some_and(|record| {
+                record.limits == actor.limits
+                    && record.preinitialize == actor.preinitialize
+                    && record.component == component.digest.to_string()
+            });
+            // The start of a preinitialized actor has already succeeded, with its limits.
+            if !is_same
+                && !actor.preinitialize
+                && tried.insert((component.digest, actor.limits.memory_bytes))
+                && self
+                    .invoker
+                    .fails_to_start(actor, component.clone(), &self.metrics)
+                    .await
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the server of `record` fails to answer this host. A provider that cannot be opened, for example because a secret is
+    /// missing, becomes a condition instead.
+    async fn is_unreachable(&self, record: &ProviderRecord, desired: &Desired) -> bool {
+        let folder = self.clients.provider_folder.join("_deploys");
+        let Ok(provider) = self.open_in(record, desired, &folder).await else {
+            return false;
+        };
+        let health = &provider.guard.health;
+        let checked = async {
+            while matches!(health.state(), HealthState::Unknown) && health.failed_checks() == 0 {
+                tokio::time::sleep(SERVER_POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(SERVER_WAIT, checked).await;
+        let is_up = matches!(health.state(), HealthState::Up(_));
+        provider.close().await;
+        !is_up
+    }
+
+    /// Applies an operator's action to the rollout in progress.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub async fn change_rollout(
+        &self,
+        app: &AppName,
+        revision: Option<u64>,
+        action: RolloutAction,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        let Some(active) = desired.rollouts.get(app).filter(|record| record.is_active()) else {
+            return Err(DeployError::refused(format!(
+                "{app} has no rollout in progress: `weft get rollouts` shows how the last rollout ended"
+            )));
+        };
+        if let Some(other) = revision.filter(|revision| *revision != active.revision) {
+            return Err(DeployError::refused(format!(
+                "{app} is rolling out revision {}, not {other}",
+                active.revision
+            )));
+        }
+        let paused = |paused| {
+            Transition::Update(Box::new(RolloutRecord {
+                paused,
+                ..RolloutRecord::clone(active)
+            }))
+        };
+        let (transition, why) = match action {
+            RolloutAction::Pause => (paused(true), format!("paused at {}", active.share())),
+            RolloutAction::Resume => (paused(false), format!("resumed at {}", active.share())),
+            RolloutAction::Promote => (Transition::Promote, format!("by {}", describe_sender(by))),
+            RolloutAction::Abort => (
+                Transition::Undo(Phase::Aborted),
+                format!("by {}", describe_sender(by)),
+            ),
+        };
+        self.advance_rollout((app, active), &transition, &why, by).await
+    }
+
+    /// Applies `transition` if the rollout still equals `seen`. A rollback is allowed even if the step has changed.
+    ///
+    /// # Errors
+    /// [`DeployError`]; nothing was changed.
+    pub(crate) async fn advance_rollout(
+        &self,
+        (app, seen): (&AppName, &RolloutRecord),
+        transition: &Transition,
+        why: &str,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let desired = self.desired().await?;
+        let changed = || {
+            DeployError::refused(format!(
+                "the rollout of {app} changed while this request was being processed: try \
+                again"
+            ))
+        };
+        let check = |current: &CurrentApp| {
+            let is_seen = |active: &RolloutRecord| match transition {
+                Transition::Undo(_) => (active.revision, &active.at) == (seen.revision, &seen.at),
+                _ => active == seen,
+            };
+            current
+                .active_rollout()
+                .is_some_and(is_seen)
+                .then_some(())
+                .ok_or_else(changed)
+        };
+        match transition {
+            Transition::Update(next) if **next == *seen => {
+                self.write_once(&Change::default(), desired.index, by).await
+            }
+            Transition::Update(next) => {
+                self.write(app, by, |current, _| {
+                    check(current).map(|()| rollout::update(current, next, why.to_owned()))
+                })
+                .await
+            }
+            Transition::Undo(phase) => {
+                let in_use = |provider: &_| desired.foreign_user(provider).is_some();
+                self.write(app, by, |current, _| {
+                    check(current)?;
+                    let mut change = rollout::undo(current, *phase, why, in_use);
+                    keep_canary_files(
+                        current,
+                        desired.canaries.get(app).map(|canary| &canary.manifest),
+                        &Timestamp::now().to_string(),
+                        &mut change,
+                    );
+                    Ok(change)
+                })
+                .await
+            }
+            Transition::Promote => {
+                let canary = desired
+                    .canaries
+                    .get(app)
+                    .filter(|canary| canary.revision == seen.revision);
+                let canary = canary.ok_or_else(changed)?;
+                let manifest = &canary.manifest;
+                // Check the manifest again, because other apps may have changed since the rollout began.
+                let components = self.load(manifest, BTreeMap::new(), &BTreeMap::new()).await?;
+                self.check(manifest, &components, &desired, &DeployOptions::default())
+                    .await?;
+                let homes = self.new_homes(manifest, &desired).await?;
+                let plan = |current: &CurrentApp, foreign: &Claims| {
+                    check(current)?;
+                    let change = rollout::promote((current, foreign), manifest, &homes, why);
+                    let mut change = with_digest(change.map_err(DeployError::Faults)?, app, &canary.digest)?;
+                    self.add_plans(manifest, &desired, &mut change)?;
+                    super::placements::add_home_labels(manifest, &desired, &mut change);
+                    Ok(change)
+                };
+                self.write_new(app, by, true, plan).await
+            }
+        }
+    }
+}
+
+/// Whether `manifest` points a link that is already deployed to `provider`.
+fn takes_over_link(provider: &ProviderRecord, manifest: &Manifest, desired: &Desired) -> bool {
+    manifest.actors.values().any(|actor| {
+        actor.links.iter().any(|(key, link)| {
+            matches!(&link.target.value, LinkTarget::Provider { name, .. } if *name == provider.name)
+                && desired
+                    .links_of(&actor.name.value)
+                    .iter()
+                    .any(|deployed| deployed.interface == *key)
+        })
+    })
+}
+
+/// Returns a feature of the app that hosts below [`KNOWS_WASI_0_3`] would ignore or fail on.
+fn compatibility_feature(
+    manifest: &Manifest,
+    components: &BTreeMap<String, Arc<LazyComponent>>,
+) -> Option<&'static str> {
+    let actors = || manifest.actors.values();
+    let mut targets = actors()
+        .flat_map(|actor| actor.links.values())
+        .map(|link| &link.target.value);
+    let is_new = |route: &RouteRecord| route.exact || route.spin_headers || route.path.contains("/:");
+    let has_new_pattern = |target: &LinkTarget| matches!(target, LinkTarget::Http { allow } if !allow.iter().all(AllowPattern::is_one_http_port));
+    let mut options = manifest
+        .providers
+        .values()
+        .flat_map(|provider| provider.config.keys());
+    let used = [
+        (
+            "WASI 0.3",
+            components
+                .values()
+                .any(|component| component.description.abi == Abi::Async),
+        ),
+        (
+            "`env`, `args` or `files`",
+            actors().any(|actor| actor.env.len() + actor.args.len() + actor.files.len() > 0),
+        ),
+        (
+            "routes with `exact`, `spinHeaders` or parameters",
+            manifest.routes().any(is_new),
+        ),
+        (
+            "port ranges or non-HTTP schemes in `allow`",
+            targets.any(has_new_pattern),
+        ),
+        // An older host would ignore these options and use the wrong data.
+        (
+            "the provider options `domain`, `apiPrefix` or `layout`",
+            options.any(|option| ["domain", "apiPrefix", "layout"].contains(&option.as_str())),
+        ),
+    ];
+    used.into_iter()
+        .find_map(|(feature, is_used)| is_used.then_some(feature))
+}

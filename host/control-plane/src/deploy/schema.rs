@@ -1,0 +1,370 @@
+//! Runs the schema migrations of a deploy, before any of its records is written.
+//!
+//! Migrations run on the home of a SQLite database, and on the leader for other databases. A database that is not
+//! deployed yet is opened just for the migrations, so that no actor sees it without its tables.
+//! [`weft_capabilities::sql::schema`] ensures that each file runs only once.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
+use weft_capabilities::sql::jobs::JobsTable;
+use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
+use weft_capabilities::{Sql, SqlError, error_chain};
+use weft_compose::encoding::VERSION;
+use weft_compose::migration::Step;
+use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord};
+use weft_engine::digest::Digest;
+use weft_lattice::control::Transaction;
+use weft_observability::step;
+use weft_observability::trace::step::traced_as;
+use weft_providers::{Backend, Provider, data_path};
+
+use super::{DeployError, DeployOptions, Deployer};
+use crate::desired::Desired;
+use crate::events::with_event;
+use crate::secret::opened::{Expanded, OpenSecrets, redacted};
+
+/// Time limit for one database's migrations in a deploy. It is shorter than the request timeouts of hosts and the CLI.
+pub const TIME_MAX: Duration = Duration::from_secs(150);
+const SQLITE: &str = "sqlite";
+/// Why schema migrations do not run in a database that is being copied: the copy would miss their changes.
+const IS_BEING_COPIED: &str =
+    "the provider's data is being copied: wait for the copy to finish (see `weft get providers`)";
+
+/// The summary lines and warnings that schema migrations add to the result of a deploy.
+#[derive(Default)]
+pub(super) struct Migrated {
+    pub summary: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Deployer {
+    /// Runs the files that have not run yet.
+    pub(super) async fn migrate_schemas(
+        &self,
+        manifest: &Manifest,
+        homes: &BTreeMap<String, HostName>,
+        options: &DeployOptions,
+        by: &str,
+    ) -> Result<Migrated, DeployError> {
+        let mut migrated = Migrated::default();
+        for (short, provider) in manifest
+            .providers
+            .iter()
+            .filter(|(_, provider)| provider.migrations.is_some())
+        {
+            let name = &provider.name.value;
+            let refused = |why: &str| DeployError::refused(format!("the migrations of {name}: {why}"));
+            let files = options.migrations.get(short).ok_or_else(|| {
+                refused("the request does not include the migration files: use `weft deploy`")
+            })?;
+            if options.copied.contains(name) {
+                // The files are checked against both databases when the data migration starts.
+                continue;
+            }
+            let desired = self.desired().await?;
+            if is_being_copied(&desired, name) {
+                return Err(refused(IS_BEING_COPIED));
+            }
+            let record = record(name.clone(), &provider.backend.value, provider.config.clone());
+            let deployed = desired.providers.get(name);
+            let request = MigrateSchema {
+                provider: name.to_string(),
+                is_new: deployed.is_none_or(|deployed| deployed.backend != record.backend),
+                files: files.clone(),
+                dry_run: options.dry_run,
+                skipped: options.skipped_migrations,
+            };
+            let done = self.migrate(&record, &desired, homes.get(short), &request).await;
+            let MigratedSchema {
+                ran,
+                error,
+                recorded,
+                warnings,
+                ..
+            } = done.map_err(|why| refused(&why))?;
+            let warnings = warnings
+                .iter()
+                .map(|warning| format!("the migrations of {name}: {warning}"));
+            migrated.warnings.extend(warnings);
+            let recorded = recorded
+                .iter()
+                .map(|file| format!("+ migration {file} of {short} (recorded, not run)"));
+            migrated.summary.extend(recorded);
+            if !options.dry_run && (!ran.is_empty() || error.is_some()) {
+                // The event omits the error, because readers can see events and the error may contain values from rows.
+                let failed = error.as_ref().map(|_| "a migration that failed".to_owned());
+                let message = format!(
+                    "ran {} in {name}",
+                    [&ran[..], failed.as_slice()].concat().join(", ")
+                );
+                tracing::info!(provider = %name, by, files = ran.join(","), ok = error.is_none(), "ran schema migrations");
+                self.control
+                    .commit(with_event(
+                        Transaction::by(by),
+                        "schema",
+                        Some(&manifest.app.value),
+                        &message,
+                    ))
+                    .await?;
+            }
+            match error {
+                Some(error) if ran.is_empty() => return Err(refused(&error)),
+                Some(error) => return Err(refused(&format!("after {} had run, {error}", ran.join(", ")))),
+                None => migrated
+                    .summary
+                    .extend(ran.iter().map(|file| format!("+ migration {file} of {short}"))),
+            }
+        }
+        Ok(migrated)
+    }
+
+    /// Runs migrations in the database of `record`, on the host that can open it.
+    pub async fn migrate(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        new_home: Option<&HostName>,
+        request: &MigrateSchema,
+    ) -> Result<MigratedSchema, String> {
+        let step = step!("migrate schema", weft.provider = record.name.as_str());
+        traced_as(
+            step,
+            self.migrate_on_its_host(record, desired, new_home, request),
+            ToString::to_string,
+        )
+        .await
+    }
+
+    async fn migrate_on_its_host(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        new_home: Option<&HostName>,
+        request: &MigrateSchema,
+    ) -> Result<MigratedSchema, String> {
+        if record.backend != SQLITE {
+            return self.migrate_standalone(record, desired, request).await;
+        }
+        if let Some(mesh) = &self.mesh {
+            let deployed = desired.providers.get(&record.name);
+            let home = mesh
+                .homes()
+                .home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
+            let home = home.ok_or("the host that stores the database is not known yet: try again")?;
+            if home != mesh.name {
+                let answer = mesh.peers().post(&home, "/v1/schema", request).await;
+                return answer.map_err(|why| format!("on {home}, which stores the database: {why}"));
+            }
+        }
+        self.migrate_here(request).await
+    }
+
+    /// Runs migrations in a SQLite database of this host.
+    ///
+    /// # Errors
+    /// Why the database is not available.
+    pub async fn migrate_here(&self, request: &MigrateSchema) -> Result<MigratedSchema, String> {
+        let name: ProviderName = request.provider.parse().map_err(|error| error_chain(&error))?;
+        if is_being_copied(&self.progress().desired, &name) {
+            return Err(IS_BEING_COPIED.to_owned());
+        }
+        if request.is_new {
+            let record = record(name, SQLITE, BTreeMap::new());
+            return self
+                .migrate_standalone(&record, &Desired::default(), request)
+                .await;
+        }
+        // Wait for the reconciler, because a host that is starting has not opened its providers yet.
+        let (_, index) = self
+            .control
+            .range("", None, 1)
+            .await
+            .map_err(|error| error_chain(&error))?;
+        self.conditions_at(index.of_store()).await;
+        let gate = self
+            .progress()
+            .guards
+            .get(&name)
+            .and_then(|guard| guard.gate.clone());
+        let backend = gate
+            .ok_or("the provider is not open: see `weft get conditions`")?
+            .backend();
+        Ok(migrate(&backend, request).await)
+    }
+
+    /// Opens the database of `record` separately, runs the migrations, and closes it.
+    async fn migrate_standalone(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        request: &MigrateSchema,
+    ) -> Result<MigratedSchema, String> {
+        let path = data_path(record, &self.clients.provider_folder);
+        if request.dry_run && path.is_some_and(|path| !path.exists()) {
+            return Ok(MigratedSchema {
+                ran: request.files.iter().map(|file| file.name.clone()).collect(),
+                error: request.files.iter().find_map(|file| file.problem.clone()),
+                ..MigratedSchema::default()
+            });
+        }
+        let provider = self
+            .open_in(record, desired, &self.clients.provider_folder)
+            .await?;
+        let mut migrated = migrate(&provider.backend, request).await;
+        provider.close().await;
+        migrated.error = migrated.error.map(|error| redacted(error, &provider.secrets));
+        Ok(migrated)
+    }
+
+    /// Opens a separate instance of the provider `record`, with its files in `folder`. The caller must close it.
+    pub async fn open_in(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+        folder: &Path,
+    ) -> Result<Provider, String> {
+        let (vault, provider_folder) = (self.clients.vault.clone(), folder.to_owned());
+        let alone = Desired {
+            providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
+            secrets: desired.secrets.clone(),
+            ..Desired::default()
+        };
+        let mut secrets = OpenSecrets::new(vault);
+        secrets.follow(&alone, &[]).await;
+        let used = secrets.of_provider(record)?;
+        let expanded = Expanded::new(record, &used)?;
+        let opened =
+            tokio::task::spawn_blocking(move || Provider::open(expanded.record(), &provider_folder)).await;
+        let mut provider = opened
+            .map_err(|error| error_chain(&error))?
+            .map_err(|error| redacted(error_chain(&error), &used))?;
+        provider.secrets = used;
+        Ok(provider)
+    }
+}
+
+fn is_being_copied(desired: &Desired, name: &ProviderName) -> bool {
+    desired
+        .migrations
+        .get(name)
+        .is_some_and(|moving| moving.step < Step::Switched)
+}
+
+fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
+    ProviderRecord {
+        v: VERSION,
+        name,
+        revision: 0,
+        capability: Capability::Sql,
+        backend: backend.to_owned(),
+        config,
+        allow_from: Vec::new(),
+        command: None,
+        host: None,
+        has_files: false,
+        backup: None,
+        exports: Default::default(),
+    }
+}
+
+async fn migrate(backend: &Backend, request: &MigrateSchema) -> MigratedSchema {
+    let mut done = MigratedSchema::default();
+    done.error = match backend {
+        Backend::Sql(database) => run_files(&**database, request, &mut done)
+            .await
+            .err()
+            .map(|error| error_chain(&error)),
+        _ => Some("the provider is not an SQL database".to_owned()),
+    };
+    done
+}
+
+async fn run_files(
+    database: &dyn Sql,
+    request: &MigrateSchema,
+    done: &mut MigratedSchema,
+) -> Result<(), MigrationError> {
+    let migrations: Vec<_> = request.files.iter().map(migration).collect();
+    let deadline = Instant::now() + TIME_MAX;
+    let history = if request.is_new {
+        done.was_empty = !has_tables(database).await? && !has_jobs(database, request).await?;
+        History::read(database).await?
+    } else {
+        History::read_deployed(database).await?
+    };
+    let plan = history.plan(&migrations, request.skipped == Some(SkippedFiles::Run))?;
+    if request.skipped == Some(SkippedFiles::Record) {
+        for migration in plan.held.iter().chain(&plan.misread) {
+            if !request.dry_run {
+                migration.record(database, deadline).await?;
+            }
+            done.recorded.push(migration.name.clone());
+        }
+    } else {
+        done.warnings = warnings(&plan.held, &plan.misread);
+    }
+    // Earlier versions of Weft ran Postgrator's undo files as ordinary migrations.
+    let undone = history
+        .names()
+        .filter(|name| name.contains(".undo.") && migrations.iter().all(|file| file.name != *name));
+    done.warnings.extend(undone.min().map(|name| {
+        format!(
+            "an earlier version of Weft ran {name}, which undoes a migration: check the schema and repair it in a new \
+             migration file; to clear this warning, delete the row for {name} from weft_migrations with `weft sql`"
+        )
+    }));
+    for migration in plan.pending {
+        if request.dry_run || migration.run(database, deadline).await? {
+            done.ran.push(migration.name.clone());
+        }
+    }
+    Ok(())
+}
+
+/// Whether the database contains jobs of the app that `request` is about.
+async fn has_jobs(database: &dyn Sql, request: &MigrateSchema) -> Result<bool, SqlError> {
+    match (database.tables(), request.provider.parse::<ProviderName>()) {
+        (Some(tables), Ok(provider)) => JobsTable::has_jobs(tables, provider.app_name().as_str()).await,
+        _ => Ok(false),
+    }
+}
+
+fn warnings(held: &[&Migration], misread: &[&Migration]) -> Vec<String> {
+    let names = |files: &[&Migration]| Vec::from_iter(files.iter().map(|file| file.name.as_str())).join(", ");
+    let mut warnings = Vec::new();
+    if !held.is_empty() {
+        warnings.push(format!(
+            "{} did not run, because this database was set up without these files, which earlier versions of Weft \
+             skipped: `weft deploy --skipped-migrations run` runs them, and `weft deploy --skipped-migrations record` \
+             records them as done if their changes were made in another way",
+            names(held)
+        ));
+    }
+    if !misread.is_empty() {
+        warnings.push(format!(
+            "an earlier version of Weft read {} differently, and may have run the undo (down) section too: check the \
+             schema and repair it in a new migration file; `weft deploy --skipped-migrations record` clears this \
+             warning",
+            names(misread)
+        ));
+    }
+    warnings
+}
+
+/// Converts `file` to a migration. The digest ignores line endings, which git or an editor may change.
+pub fn migration(file: &SchemaFile) -> Migration {
+    let sql = file.sql.trim_start_matches('\u{feff}').to_owned();
+    let with_line_feeds = sql.replace("\r\n", "\n").replace('\r', "\n");
+    Migration {
+        name: file.name.clone(),
+        digest: Digest::of(with_line_feeds.trim().as_bytes()).to_string(),
+        earlier_digest: file.earlier_digest.clone(),
+        was_skipped: file.was_skipped,
+        problem: file.problem.clone(),
+        sql,
+    }
+}

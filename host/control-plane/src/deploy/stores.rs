@@ -1,0 +1,78 @@
+//! Warns about the data of embedded stores before a deploy.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use weft_api::StoreFiles;
+use weft_compose::capability::is_single_host;
+use weft_compose::store::StoreRecord;
+use weft_compose::{Capability, HostName, Manifest, ProviderName};
+use weft_providers::{has_data, stored_path};
+
+use super::Deployer;
+use crate::desired::Desired;
+
+impl Deployer {
+    /// Warnings about new providers that start empty, although their home has had a file for them. An operator may have
+    /// deleted that file on purpose, so the deploy is not refused.
+    pub(super) async fn missing_files(
+        &self,
+        manifest: &Manifest,
+        homes: &BTreeMap<String, HostName>,
+        desired: &Desired,
+    ) -> Vec<String> {
+        let checks = manifest.providers.values().map(async |provider| {
+            let name = &provider.name.value;
+            let known = desired.stores.get(name).filter(|known| {
+                !desired.providers.contains_key(name)
+                    && known.backend == provider.backend.value
+                    && homes.get(name.name()).is_none_or(|home| *home == known.host)
+            })?;
+            (!self.has_file(known, provider.capability).await?).then(|| {
+                format!(
+                    "{name} starts empty, because the file that it had before it was deleted is missing on {}: if that is \
+                     not intended, for example because a volume is not mounted, run `weft delete app {}`, put the file \
+                     back, and deploy again",
+                    known.host,
+                    name.app_name()
+                )
+            })
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    /// Whether the host of `known` has a file for its provider, or `None` if that host does not answer.
+    async fn has_file(&self, known: &StoreRecord, capability: Capability) -> Option<bool> {
+        let Some(mesh) = self.mesh.as_ref().filter(|mesh| mesh.name != known.host) else {
+            let path = stored_path(
+                &known.provider,
+                capability,
+                &known.backend,
+                &self.clients.provider_folder,
+            )?;
+            return Some(has_data(&path));
+        };
+        let StoreFiles { files } = mesh.peers().ask(&known.host, "/v1/files").await?;
+        let mut files = files.iter();
+        Some(files.any(|file| file.provider == known.provider.as_str() && file.backend == known.backend))
+    }
+}
+
+/// Warnings about providers whose backups would be lost together with their data.
+pub(super) fn backups_beside_their_data(
+    manifest: &Manifest,
+    homes: &BTreeMap<String, HostName>,
+    desired: &Desired,
+) -> Vec<String> {
+    let home = |name: &ProviderName| {
+        homes
+            .get(name.name())
+            .or_else(|| desired.providers.get(name)?.host.as_ref())
+    };
+    let warnings = manifest.providers.values().filter_map(|provider| {
+        let (name, to) = (&provider.name.value, &provider.backup.as_ref()?.value.to);
+        let is_local = is_single_host(&manifest.providers.get(to.name())?.backend.value);
+        (is_local && home(name) == home(to)).then(|| crate::mesh::homes::backups_beside_their_data(name, to))
+    });
+    warnings.collect()
+}

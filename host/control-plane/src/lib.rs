@@ -1,0 +1,32 @@
+//! The control plane of a host: it changes the records of a lattice, and applies them to what [`weft_runtime`] runs.
+//!
+//! This crate must not know the admin API, backups, moves or recordings. In reading order:
+//!
+//! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied. [`progress`] says how far the
+//!   reconciler has applied it, and [`policy`] checks it against the rules of namespaces.
+//! - [`leader`]: the work that runs once for each lattice. [`events`] records what has happened.
+//! - [`mesh`]: this host among the others of its lattice. [`lattice_identity`] and [`provenance`] tell a lattice from its copies.
+//! - [`secret`]: root keys and the values that they open. [`command`]: the processes of external providers.
+//! - [`config`], [`data`], [`stored_records`], [`shutdown`]: the process around it.
+
+pub mod build;
+pub mod command;
+pub mod commit_trace;
+pub mod config;
+pub mod copy;
+pub mod data;
+pub mod deploy;
+pub mod desired;
+pub mod events;
+pub mod lattice_identity;
+pub mod leader;
+pub mod locks;
+pub mod mesh;
+pub mod policy;
+pub mod progress;
+pub mod provenance;
+pub mod reconcile;
+pub mod secret;
+pub mod shutdown;
+pub mod stored_records;
+pub mod utilization;

@@ -1,0 +1,640 @@
+//! This host as a member of its lattice.
+//!
+//! [`Mesh`] holds the NATS connections and the list of members. [`Mesh::join`] connects and announces this host, and
+//! [`Mesh::run`] then updates the list from heartbeats until the host stops. A disconnected host keeps serving local
+//! HTTP requests and local calls with the records that it received last. This module must not know what actors do.
+//!
+//! Each other task has a separate type that borrows the mesh, such as [`Mesh::controllers`] and [`Mesh::homes`].
+//! [`service`] handles requests from other hosts, [`weft_ingress::lattice_http`] transfers HTTP requests, and
+//! [`weft_runtime::group`] tracks which hosts run which actors. `clients` serves clients that are not hosts, and
+//! [`continuation`] sends them responses that are longer than one message.
+//!
+//! In these modules, a *run* is one process of a host. A host keeps its name across restarts, but each run has a new
+//! address. A *tool* is a client, such as the CLI, that uses the admin API of one namespace over NATS.
+
+mod artifacts;
+mod ask;
+mod clients;
+mod confirm;
+pub mod continuation;
+mod control_store;
+mod controllers;
+mod copies;
+mod details;
+pub mod homes;
+mod identity;
+mod join;
+mod losses;
+mod monitoring;
+mod permissions;
+mod providers;
+mod records;
+pub mod service;
+mod settings;
+mod stand_in;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant, SystemTime};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
+use weft_compose::capability::is_single_host;
+use weft_compose::{ActorName, HostName, ProviderName};
+use weft_lattice::envelope::Standing;
+use weft_lattice::membership::JOIN_WAIT;
+use weft_lattice::rpc::{Client, Locality, Targets};
+use weft_lattice::transport::PAYLOAD_LEN_MAX;
+use weft_lattice::transport::nats::Exposure;
+use weft_remote::LatticeMessaging;
+use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
+
+use self::artifacts::ArtifactCopies;
+pub use self::artifacts::FetchFromHosts;
+use self::ask::Peers;
+pub use self::ask::api_call;
+pub use self::ask::reach_soon;
+pub use self::clients::NAMESPACE;
+pub use self::confirm::Confirmer;
+use self::continuation::Continuations;
+pub use self::control_store::{OwnRecords, TakeOverError};
+use self::control_store::{Records, RecordsState};
+use self::controllers::Controllers;
+pub use self::controllers::silence;
+pub use self::details::{Details, UnrecordedStore};
+pub use self::details::{
+    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_POLICIES, KNOWS_PREINITIALIZE,
+    KNOWS_RECORDING, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB, LEVEL,
+};
+use self::homes::Homes;
+pub use self::identity::DuplicateHost;
+use self::identity::{Identity, IdentityState};
+pub use self::join::{JoinContext, JoinError};
+use self::join::{Joined, Participant};
+use self::losses::Losses;
+use self::monitoring::LatticeMonitor;
+use self::providers::Providers;
+pub use self::providers::ServedProvider;
+use self::providers::SharedProviders;
+pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_name};
+pub use self::records::{FollowedReplica, follow};
+pub use self::settings::LatticeSettings;
+pub use self::stand_in::follow_while_impaired;
+use crate::desired::Desired;
+
+/// How long after joining a host trusts its member list. By then, every other host has reported, and this host's
+/// previous run has been declared gone.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// How long a silent host is suspect before its own region reports it gone.
+const LOST_AFTER: Duration = Duration::from_secs(3);
+/// The number of former members whose mount ids a host remembers. A forgotten id can delay a queue by a few seconds.
+const FORMER_MOUNT_IDS_MAX: usize = 256;
+/// How often a new host checks whether others have reported.
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A host of the lattice.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// The host's name, address and region, for calls.
+    pub host: RemoteHost,
+    /// Its membership state.
+    pub standing: Standing,
+    /// The details that it reports about itself.
+    pub details: Details,
+    /// Since when it is suspect, while this host is not isolated.
+    suspect_since: Option<Instant>,
+}
+
+impl Member {
+    /// Whether the member has been suspect for long enough to count as gone. Membership leaves the hosts of a lost
+    /// region suspect, because only a host in that region can report them gone.
+    pub fn is_lost(&self) -> bool {
+        self.suspect_since
+            .is_some_and(|since| since.elapsed() >= LOST_AFTER)
+    }
+
+    /// Whether the member is neither leaving nor lost.
+    pub fn is_available(&self) -> bool {
+        self.standing != Standing::Leaving && !self.is_lost()
+    }
+}
+
+/// This host's connection to the lattice, and its view of the other hosts.
+pub struct Mesh {
+    /// The configuration.
+    pub settings: LatticeSettings,
+    /// This host's name.
+    pub name: HostName,
+    /// The connections, while this host is in the lattice.
+    joined: ArcSwapOption<Joined>,
+    /// The membership task, stored between [`Mesh::join`] and [`Mesh::run`].
+    participant: Mutex<Option<Participant>>,
+    roster: Roster,
+    identity: IdentityState,
+    records: RecordsState,
+    providers: Providers,
+    clients: ClientTraffic,
+    faults: Faults,
+    /// The number of deployed components that have no known copy on a second host.
+    single_copies: AtomicU64,
+}
+
+/// The hosts of the lattice, as this host sees them.
+#[derive(Default)]
+struct Roster {
+    members: ArcSwap<Vec<Member>>,
+    groups: HostGroups,
+    /// The hosts that have the control store.
+    controller: Mutex<Option<Arc<HostGroup>>>,
+    /// Whether no other host was in the lattice when this one joined.
+    was_first: AtomicBool,
+    losses: Mutex<Losses>,
+    /// The mount ids of present and former members.
+    mount_ids: Mutex<BTreeSet<String>>,
+}
+
+impl Roster {
+    fn remember_mount_ids(&self, members: &[Member]) {
+        let mut known = self.mount_ids.lock();
+        if known.len() > members.len() + FORMER_MOUNT_IDS_MAX {
+            known.clear();
+        }
+        for id in members.iter().map(|member| &member.details.mount_id) {
+            if !id.is_empty() && !known.contains(id) {
+                known.insert(id.clone());
+            }
+        }
+    }
+}
+
+/// The requests that this host receives from clients that are not hosts.
+#[derive(Default)]
+struct ClientTraffic {
+    /// Calls of actors.
+    calls: RequestCounts,
+    /// Requests of tools to the admin API.
+    admin_requests: RequestCounts,
+    /// The parts of long responses that their clients have not read yet.
+    continuations: Continuations,
+}
+
+/// The faults that the last check found. Times are in seconds since 1970.
+#[derive(Default)]
+struct Faults {
+    /// Why this host has not joined.
+    join: Mutex<Option<String>>,
+    /// The fault that is reported as a condition, and since when it holds.
+    last: Mutex<Option<(String, u64)>>,
+    /// Actors whose hosts are all unavailable.
+    unplaced: FirstSeen<ActorName>,
+    /// Providers whose command matches no running host.
+    unstarted: FirstSeen<ProviderName>,
+    /// Providers whose home is unavailable.
+    unreachable_homes: FirstSeen<(ProviderName, HostName)>,
+    /// When a message to another controller was last too large, its length, and the limit.
+    oversized: ArcSwapOption<(tokio::time::Instant, usize, usize)>,
+}
+
+impl Mesh {
+    /// A mesh that this host has not joined yet.
+    pub fn new(settings: LatticeSettings, name: HostName, started: Instant) -> Arc<Self> {
+        Arc::new(Self {
+            settings,
+            name,
+            joined: ArcSwapOption::empty(),
+            participant: Mutex::default(),
+            roster: Roster::default(),
+            identity: IdentityState::new(started),
+            records: RecordsState::default(),
+            providers: Providers::default(),
+            clients: ClientTraffic::default(),
+            faults: Faults::default(),
+            single_copies: AtomicU64::new(0),
+        })
+    }
+
+    /// Finds the hosts that have a component, and gives components a second copy.
+    pub fn artifacts(&self) -> ArtifactCopies<'_> {
+        ArtifactCopies { mesh: self }
+    }
+
+    /// Sends requests to the admin API of other hosts.
+    pub fn peers(&self) -> Peers<'_> {
+        Peers { mesh: self }
+    }
+
+    /// Compares this host's records with the records of other hosts, and restores or resets them.
+    pub fn records(&self) -> Records<'_> {
+        Records { mesh: self }
+    }
+
+    /// Returns this host's view of the controllers that share the control store.
+    pub fn controllers(&self) -> Controllers<'_> {
+        Controllers { mesh: self }
+    }
+
+    /// Chooses and finds the hosts that have the data of providers.
+    pub fn homes(&self) -> Homes<'_> {
+        Homes { mesh: self }
+    }
+
+    /// Finds another process that runs under this host's name.
+    pub fn identity(&self) -> Identity<'_> {
+        Identity { mesh: self }
+    }
+
+    /// Collects facts about the lattice, and keeps traces on all hosts.
+    pub fn monitor(&self) -> LatticeMonitor<'_> {
+        LatticeMonitor { mesh: self }
+    }
+
+    /// The providers that this host uses on other hosts, and those that it serves to them.
+    pub fn providers(&self) -> SharedProviders<'_> {
+        SharedProviders { mesh: self }
+    }
+
+    /// This host's region and zone.
+    pub fn place(&self) -> Locality {
+        locality_of(&self.settings.labels)
+    }
+
+    /// Returns the group of the named `hosts`, or of all hosts if `hosts` is `None`.
+    pub fn group(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
+        self.roster.groups.of(namespace, hosts)
+    }
+
+    /// The hosts that have the control store, if they are known.
+    pub fn controller(&self) -> Option<Arc<HostGroup>> {
+        self.roster.controller.lock().clone()
+    }
+
+    /// Addresses the controller without knowing which host that is. `None` while this host is not connected.
+    fn ask_controller(&self) -> Option<(Client, Targets)> {
+        let joined = self.joined.load_full()?;
+        let client = joined.client().clone();
+        let controller = client.subject_targets(self.settings.subjects.controller());
+        Some((client, controller))
+    }
+
+    /// A host by its name, for requests to the host itself and not to an actor.
+    pub fn host(&self, name: &HostName) -> Arc<HostGroup> {
+        let only = Arc::new(BTreeSet::from([name.clone()]));
+        self.roster.groups.of(HOST_NAMESPACE, Some(only))
+    }
+
+    /// All hosts that are not gone, including this one once it has joined.
+    pub fn members(&self) -> Arc<Vec<Member>> {
+        self.roster.members.load_full()
+    }
+
+    /// The mount ids of the hosts that this host has seen in the lattice.
+    pub(crate) fn mount_ids(&self) -> Vec<String> {
+        self.roster.mount_ids.lock().iter().cloned().collect()
+    }
+
+    /// The serving hosts, by name. Returns `None` while this host is isolated or has just joined, because a host that
+    /// is missing from the list may then still be running.
+    pub fn serving_hosts(&self) -> Option<BTreeMap<HostName, Member>> {
+        let joined = self.joined.load_full()?;
+        if joined.is_isolated() || self.is_new() && !self.was_first() {
+            return None;
+        }
+        let mut members = Vec::clone(&self.members());
+        members.retain(|member| {
+            // An empty HTTP address means that the member's details have not arrived yet.
+            member.is_available() && member.details.refuses.is_none() && !member.details.http.is_empty()
+        });
+        // If a restarted host is listed twice, the live run sorts last and replaces the other run in the map.
+        members.sort_by_key(|member| member.standing == Standing::Alive);
+        let named = members
+            .into_iter()
+            .filter_map(|member| Some((member.host.name.parse().ok()?, member)));
+        Some(named.collect::<BTreeMap<_, _>>()).filter(|hosts| !hosts.is_empty())
+    }
+
+    /// The hosts of each region that has unreachable hosts, as they were just before. Drained hosts are expected to stop.
+    pub fn hosts_before_losses(&self, desired: &Desired) -> Vec<Member> {
+        let is_drained = |name: &str| {
+            name.parse()
+                .is_ok_and(|name: HostName| desired.cordons.contains_key(&name))
+        };
+        self.roster.losses.lock().hosts_before(is_drained)
+    }
+
+    /// The names of the hosts that fell silent in the last hour.
+    pub fn silent_hosts(&self) -> Vec<String> {
+        self.roster
+            .losses
+            .lock()
+            .unreachable()
+            .into_iter()
+            .map(|(member, _)| member.host.name)
+            .collect()
+    }
+
+    /// The hosts that fell silent in the last hour, each with the approximate time since then. Only a leader records hosts as
+    /// gone, so the list is empty unless there is probably no leader.
+    pub fn unrecorded_losses(&self) -> Vec<(Member, std::time::Duration)> {
+        let silent = self.roster.losses.lock().unreachable();
+        let lost = silent.iter().filter(|(member, _)| member.host.controller).count();
+        let members = self.members();
+        let running = members
+            .iter()
+            .filter(|member| member.host.controller && member.is_available());
+        if lost >= running.count() || self.staleness().is_some() {
+            silent
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Who can connect to this host's NATS server without a login. `None` while this host is not connected.
+    pub(crate) fn exposure(&self) -> Option<Exposure> {
+        let joined = self.joined.load_full().filter(|joined| joined.is_connected())?;
+        Some(joined.exposure(&self.settings))
+    }
+
+    /// Whether this host is connected to a NATS server.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.joined
+            .load()
+            .as_ref()
+            .is_some_and(|joined| joined.is_connected())
+    }
+
+    /// Whether this host has lost its connection to the lattice.
+    pub fn is_isolated(&self) -> bool {
+        self.joined
+            .load()
+            .as_ref()
+            .is_some_and(|joined| joined.is_isolated())
+    }
+
+    /// Waits until this host can call each host that runs a placed actor or stores data, or until those hosts would have
+    /// reported if they were running.
+    pub async fn wait_for_hosts_of(&self, desired: &Desired) {
+        let placed = desired.placements.values().flat_map(|hosts| hosts.iter());
+        let homes = desired
+            .providers
+            .values()
+            .filter(|provider| is_single_host(&provider.backend));
+        let homes: Vec<_> = homes.map(|provider| provider.host.as_ref()).collect();
+        let is_reachable = |host: &HostName| *host == self.name || self.host(host).reach().is_some();
+        let is_complete = || {
+            let has_home = |host: &Option<&HostName>| {
+                self.homes()
+                    .home_of(*host)
+                    .is_some_and(|home| is_reachable(&home))
+            };
+            placed.clone().all(is_reachable) && homes.iter().all(has_home)
+        };
+        while self.is_new() && !self.was_first() && !is_complete() {
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Says why this host's records may be out of date, if it knows of a reason.
+    pub fn staleness(&self) -> Option<String> {
+        self.fault().or_else(|| self.controllers().full_disk())
+    }
+
+    /// Checks that all hosts support rollouts and the other features of that level.
+    ///
+    /// # Errors
+    /// Returns a message that names an older host and `feature`.
+    pub(crate) fn check_level(&self, feature: &str) -> Result<(), String> {
+        self.check_level_from(details::KNOWS_ROLLOUTS, feature)
+    }
+
+    /// Checks that all hosts support `feature`, which requires the feature level `level`.
+    pub fn check_level_from(&self, level: u32, feature: &str) -> Result<(), String> {
+        match self.controllers().older_host(level) {
+            Some(old) => Err(format!(
+                "{old} runs a version that does not support {feature}: update that host first"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the host `name` runs a version below `level`.
+    pub fn is_older(&self, name: &HostName, level: u32) -> bool {
+        let members = self.members();
+        let mut runs = members
+            .iter()
+            .filter(|member| member.host.name == name.as_str() && member.is_available());
+        runs.clone().next().is_some() && runs.all(|run| run.details.level < level)
+    }
+
+    /// Waits until other hosts have reported, or until they would have if there were any. Each host reports once a
+    /// second.
+    pub async fn wait_for_hosts(&self) {
+        while !self.knows_others() {
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+        }
+    }
+
+    fn knows_others(&self) -> bool {
+        !self.is_new() || self.roster.was_first.load(Relaxed) || !self.artifacts().sources().is_empty()
+    }
+
+    /// Whether this host has caught up with the control store since it started. Until then, a missing record does not
+    /// prove that something is new.
+    pub fn has_caught_up(&self) -> bool {
+        self.records.has_caught_up.load(Relaxed)
+    }
+
+    /// Waits until this host has caught up with the control store.
+    pub(crate) async fn wait_until_caught_up(&self) {
+        while !self.has_caught_up() {
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether no other host was in the lattice when this one joined.
+    fn was_first(&self) -> bool {
+        self.roster.was_first.load(Relaxed)
+    }
+
+    /// Whether there may be hosts that have not reported to this one yet.
+    fn is_new(&self) -> bool {
+        let joined = self.joined.load();
+        let since = joined.as_ref().map(|joined| joined.since);
+        since.is_some_and(|since| since.elapsed() < JOIN_WAIT)
+    }
+
+    /// Describes the current problem with the control store, if there is one.
+    fn control_fault(&self) -> Option<String> {
+        if self.settings.controller {
+            return self
+                .controllers()
+                .controllers_fault()
+                .or_else(|| self.records().records_fault());
+        }
+        let members = self.roster.members.load();
+        let mut controllers = members
+            .iter()
+            .filter(|member| member.host.controller && member.standing != Standing::Leaving);
+        let has_store = |member: &Member| member.details.is_member || member.details.level == 0;
+        if controllers.clone().any(has_store) {
+            return self.records().records_fault();
+        }
+        match controllers.next() {
+            _ if self.is_new() => None,
+            Some(empty) => Some(format!(
+                "the control store of {} is empty: this host runs its actors from its copy of the control store, and \
+                 nothing can be changed; run `weft controller restore` to restore the store from the newest copy \
+                 on a host",
+                empty.host.name
+            )),
+            None => Some(
+                "no controller can be reached: this host runs its actors from its copy of the control store, and \
+                 nothing can be changed; start the controller again"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    /// Describes a conflict with another live host that has this host's name. A conflict lasts only if one of the
+    /// processes runs an older version, because a newer version stops itself.
+    fn name_conflict(&self, joined: &Joined) -> Option<String> {
+        if joined.since.elapsed() < SETTLED_AFTER {
+            return None;
+        }
+        let members = self.roster.members.load();
+        let other = members.iter().find(|member| {
+            member.host.name == self.name.as_str()
+                && member.host.address != joined.address
+                && member.standing == Standing::Alive
+        })?;
+        Some(format!(
+            "another host is called {} too (lattice address {}, serving {}), so actors placed on that name run on both \
+             hosts; stop one of them, and start it with a separate data folder and a different --name",
+            self.name, other.host.address, other.details.http
+        ))
+    }
+
+    /// Returns the actors that run nowhere because all hosts of their placement are unavailable, each with the Unix
+    /// time in seconds at which that was first seen. Empty while this host cannot trust its member list.
+    pub(crate) fn unplaced(
+        &self,
+        placements: &BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
+    ) -> BTreeMap<ActorName, u64> {
+        let there = self.homes().names_of_members();
+        let nowhere = there.iter().flat_map(|there| {
+            let nowhere = placements
+                .iter()
+                .filter(|(_, hosts)| !hosts.iter().any(|host| there.contains(host.as_str())));
+            nowhere.map(|(actor, _)| actor.clone())
+        });
+        self.faults.unplaced.update(nowhere)
+    }
+
+    /// Describes why this host is not a fully working member of the lattice, if it is not.
+    pub fn fault(&self) -> Option<String> {
+        match self.joined.load_full() {
+            Some(joined) if joined.is_connected() => {
+                self.name_conflict(&joined).or_else(|| self.control_fault())
+            }
+            Some(_) => Some("the connection to NATS is lost: reconnecting".to_owned()),
+            None => Some(
+                self.faults
+                    .join
+                    .lock()
+                    .clone()
+                    .unwrap_or_else(|| "this host has not connected to NATS yet".to_owned()),
+            ),
+        }
+    }
+
+    /// Returns the [`fault`](Self::fault), or else a lesser problem such as an unreachable controller, with the Unix
+    /// time in seconds at which it was first seen.
+    pub fn last_error(&self) -> Option<(String, u64)> {
+        // A controller that can't write its store loses sight of the leader too, but the disk is the cause.
+        let fault = self
+            .controllers()
+            .full_disk()
+            .or_else(|| self.fault())
+            .or_else(|| self.controllers().oversized_message())
+            .or_else(|| self.controllers().silent_controller());
+        let mut last_error = self.faults.last.lock();
+        *last_error = fault.map(|fault| match last_error.take() {
+            Some((before, since)) if before == fault => (before, since),
+            _ => (fault, seconds_now()),
+        });
+        last_error.clone()
+    }
+
+    /// Messaging between the hosts, for the provider `name`.
+    pub fn messaging(self: &Arc<Self>, name: &ProviderName) -> LatticeMessaging {
+        let mesh = Arc::downgrade(self);
+        let connection = move || Some(mesh.upgrade()?.joined.load_full()?.for_messages());
+        let parts = [name.namespace(), name.app(), name.name()];
+        LatticeMessaging::new(connection, self.settings.subjects.clone(), parts)
+    }
+
+    /// Longest message that can be sent, in bytes.
+    fn message_len_max(&self) -> usize {
+        let joined = self.joined.load_full();
+        joined.map_or(PAYLOAD_LEN_MAX, |joined| joined.client().payload_len_max())
+    }
+
+    /// This run's address, once it has joined.
+    pub fn address(&self) -> Option<String> {
+        let joined = self.joined.load_full()?;
+        Some(joined.address.to_string())
+    }
+}
+
+/// The keys that the last check found, each with the Unix time in seconds at which it was first found.
+struct FirstSeen<K>(Mutex<BTreeMap<K, u64>>);
+
+impl<K> Default for FirstSeen<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Ord + Clone> FirstSeen<K> {
+    /// Replaces the keys with `now`. A key that was already present keeps its time.
+    fn update(&self, now: impl Iterator<Item = K>) -> BTreeMap<K, u64> {
+        let mut known = self.0.lock();
+        let before = std::mem::take(&mut *known);
+        let since = |key: K| {
+            let since = before.get(&key).copied().unwrap_or_else(seconds_now);
+            (key, since)
+        };
+        *known = now.map(since).collect();
+        known.clone()
+    }
+}
+
+/// Numbers of successful and of failed requests.
+#[derive(Default)]
+struct RequestCounts([AtomicU64; 2]);
+
+impl RequestCounts {
+    fn count(&self, ok: bool) {
+        self.0[usize::from(!ok)].fetch_add(1, Relaxed);
+    }
+
+    fn report(&self) -> [(&'static str, u64); 2] {
+        let [ok, failed] = &self.0;
+        [("ok", ok.load(Relaxed)), ("failed", failed.load(Relaxed))]
+    }
+}
+
+/// Seconds since 1970.
+pub fn seconds_now() -> u64 {
+    weft_os::clock::unix_seconds(SystemTime::now())
+}
+
+/// The region and zone that labels give.
+fn locality_of(labels: &BTreeMap<String, String>) -> Locality {
+    let label = |name: &str| labels.get(name).cloned().unwrap_or_else(|| "default".to_owned());
+    Locality {
+        region: label("region"),
+        zone: label("zone"),
+    }
+}

@@ -1,0 +1,182 @@
+//! Requests to another host's admin API that this host makes for itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request};
+use http_body_util::BodyExt as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use weft_api::{Actors, Problem};
+use weft_compose::{ActorName, HostName};
+use weft_ingress::lattice_http::{send, whole};
+use weft_lattice::rpc::{Call, Candidate, Locality};
+use weft_runtime::group::{GroupClient, HOST_NAMESPACE, HostGroup};
+
+use super::service::{API, HOST_TARGET};
+use super::{Member, Mesh};
+
+/// Longest wait for one host's response: callers retry.
+const ANSWER_WAIT: Duration = Duration::from_secs(1);
+
+/// Sends requests to the admin API of other hosts.
+#[derive(Clone, Copy)]
+pub struct Peers<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl Peers<'_> {
+    /// The response of the host `name` to a `GET`; `None` if it fails or takes too long.
+    pub async fn ask<T: DeserializeOwned>(self, name: &HostName, path: &str) -> Option<T> {
+        self.get(&*self.mesh.host(name).reach()?, path).await
+    }
+
+    /// Like [`Self::ask`], for one particular process of a host.
+    pub(super) async fn ask_run<T: DeserializeOwned>(self, run: &Member, path: &str) -> Option<T> {
+        let joined = self.mesh.joined.load_full()?;
+        let candidate = Candidate {
+            address: run.host.address.clone(),
+            place: Locality::default(),
+            revision: 0,
+        };
+        let reach = GroupClient {
+            client: joined.client().clone(),
+            streams: joined.streams.clone(),
+            targets: joined
+                .client()
+                .targets(HOST_NAMESPACE, &[candidate], Vec::new())
+                .ok()?,
+        };
+        self.get(&reach, path).await
+    }
+
+    async fn get<T: DeserializeOwned>(self, reach: &GroupClient, path: &str) -> Option<T> {
+        let request = Request::get(path).header("host", "localhost");
+        let request = request.body(whole(Bytes::new())).ok()?;
+        let answered = async {
+            let asked = send(
+                reach,
+                api_call(HOST_TARGET, self.mesh.name.as_str()),
+                false,
+                request,
+            )
+            .await;
+            let body = asked.ok()?.0.into_body().collect().await.ok()?.to_bytes();
+            serde_json::from_slice(&body).ok()
+        };
+        tokio::time::timeout(ANSWER_WAIT, answered).await.ok().flatten()
+    }
+
+    /// The response of the host `name` to a `POST`, or why there is none.
+    pub async fn post<T: DeserializeOwned>(
+        self,
+        name: &HostName,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, String> {
+        let answer = self
+            .request(name, Method::POST, path, json!(body).to_string().into())
+            .await?;
+        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    }
+
+    /// Sends a `POST` to the leader, or to a controller that forwards it there.
+    pub(crate) async fn post_to_leader(self, path: &str, body: &impl Serialize) -> Result<Bytes, String> {
+        let leader = self.mesh.controllers().leader().await;
+        let leader = leader.ok_or("no controller can be reached")?;
+        self.request_of(&leader, Method::POST, path, json!(body).to_string().into())
+            .await
+    }
+
+    /// The body of a successful response of the host `name`, or why there is none.
+    pub async fn request(
+        self,
+        name: &HostName,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
+        self.request_of(&self.mesh.host(name), method, path, body).await
+    }
+
+    async fn request_of(
+        self,
+        host: &HostGroup,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
+        let reach = reach_soon(host).await.ok_or("the host can't be reached")?;
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", "localhost");
+        let request = request.body(whole(body)).map_err(|error| error.to_string())?;
+        let answered = send(
+            &reach,
+            api_call(HOST_TARGET, self.mesh.name.as_str()),
+            false,
+            request,
+        )
+        .await;
+        let (head, body) = answered.map_err(|failure| failure.to_string())?.0.into_parts();
+        let body = body
+            .collect()
+            .await
+            .map_err(|error| error.to_string())?
+            .to_bytes();
+        if head.status.is_success() {
+            return Ok(body);
+        }
+        let problem = serde_json::from_slice::<Problem>(&body);
+        Err(problem.map_or_else(|_| head.status.to_string(), |problem| problem.detail))
+    }
+
+    /// Whether `actor` runs on the host `name`, according to that host.
+    pub async fn runs(self, name: &HostName, actor: &ActorName) -> bool {
+        let answer: Option<Actors> = self.ask(name, &format!("/v1/actors?name={actor}")).await;
+        let actors = answer.map(|answer| answer.actors).unwrap_or_default();
+        actors
+            .first()
+            .is_some_and(|actor| actor.applied_revision.is_some())
+    }
+}
+
+/// How long a request waits for a host that is known by name only: hosts report each second.
+const REACH_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a request to another host may take: a component that is pushed is compiled there first.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The call for a request of the admin API. The caller adds the request itself.
+pub fn api_call(target: &str, caller: &str) -> Call {
+    Call {
+        target: target.to_owned(),
+        interface: API.to_owned(),
+        function: "handle".to_owned(),
+        body: Bytes::new(),
+        deadline: tokio::time::Instant::now() + RESPONSE_TIMEOUT,
+        hops: 0,
+        trace: None,
+        caller: caller.to_owned(),
+        idempotent: false,
+        revision: None,
+        long_poll: false,
+        stream: None,
+    }
+}
+
+/// Returns the client for calling `group`. Waits briefly, because a host may have just joined or the leader may have
+/// just changed.
+pub async fn reach_soon(group: &HostGroup) -> Option<Arc<GroupClient>> {
+    let until = tokio::time::Instant::now() + REACH_WAIT;
+    loop {
+        let reach = group.reach();
+        if reach.is_some() || tokio::time::Instant::now() >= until {
+            return reach;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

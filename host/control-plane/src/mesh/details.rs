@@ -1,0 +1,138 @@
+//! The details that a host publishes about itself in its heartbeats.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use weft_compose::store::StoreIdentity;
+use weft_lattice::envelope::DETAILS_LEN_MAX;
+
+/// The feature level that added multiple controllers.
+pub(super) const KNOWS_CONTROLLERS: u32 = 1;
+/// The feature level that added a separate home for each file-based provider.
+pub(super) const KNOWS_HOMES: u32 = 2;
+/// The feature level that added rollouts, planned placements, schedules and named tokens.
+pub(super) const KNOWS_ROLLOUTS: u32 = 3;
+/// The feature level that added statistics, traces and diagnostics.
+pub(super) const KNOWS_STATS: u32 = 4;
+/// The feature level that added WASI 0.3, environments and files of actors, exact routes, and sockets.
+pub const KNOWS_WASI_0_3: u32 = 5;
+/// The feature level that added backups, restores and moves of providers' files.
+pub const KNOWS_BACKUPS: u32 = 6;
+/// The feature level that added the policies of namespaces, and tokens that expire.
+pub const KNOWS_POLICIES: u32 = 7;
+/// The feature level that added the interface `weft:passwords`.
+pub const KNOWS_PASSWORDS: u32 = 8;
+/// The feature level that added keys that expire, the policies of links, injected faults and durable calls.
+pub const KNOWS_RESILIENCE: u32 = 9;
+/// The feature level that added the options of routes, including static files and push.
+pub const KNOWS_WEB: u32 = 10;
+/// The feature level that added `preinitialize` and WebAssembly exceptions.
+pub const KNOWS_PREINITIALIZE: u32 = 11;
+/// The feature level that added custom providers and external messaging providers.
+pub const KNOWS_CUSTOM_PROVIDERS: u32 = 12;
+/// The feature level that added `record` and `rehearse`.
+pub const KNOWS_RECORDING: u32 = 13;
+/// The level of this version.
+pub const LEVEL: u32 = KNOWS_RECORDING;
+
+/// The details of one host, as JSON. Unknown fields are ignored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Details {
+    /// Its name, which survives restarts.
+    pub name: String,
+    /// The labels that its operator gave it.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// The address at which it serves HTTP.
+    #[serde(default)]
+    pub http: String,
+    /// The version of Weft that it runs.
+    #[serde(default)]
+    pub version: String,
+    /// The git commit from which it was built. Versions up to 0.2 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
+    /// The commit of the control store that it has applied.
+    #[serde(default)]
+    pub applied: u64,
+    /// The number of its conditions.
+    #[serde(default)]
+    pub conditions: usize,
+    /// The id of the control store that its records come from. Weft 0.1.0 does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<String>,
+    /// The id of its copy of the control store, in hexadecimal, if it is a controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Whether that copy is part of the store that the controllers share.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_member: bool,
+    /// Whether that copy cannot be written, so that its records fall behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_impaired: bool,
+    /// The first controller, which is the home of providers whose record names no host. Only controllers report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+    /// The number of voting controllers. Only controllers report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voters: Option<usize>,
+    /// The feature level of its version. Each level includes the lower levels, and 0 is Weft 0.1.0.
+    #[serde(default)]
+    pub level: u32,
+    /// How busy it is, in percent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub utilization: Option<u8>,
+    /// Providers whose files it has created, until the control store records that fact.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrecorded_files: Vec<String>,
+    /// The identities of the stores that it serves, until the control store records them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unrecorded_stores: Vec<UnrecordedStore>,
+    /// Whether its data folder may be a copy, and it has not learned yet which lattice it belongs to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
+    /// The mount id of its data folder. Versions up to 0.3 do not report it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub mount_id: String,
+    /// The controller's store, if this host refuses its records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refuses: Option<String>,
+}
+
+/// A store whose identity differs from its record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnrecordedStore {
+    /// The full name of the provider.
+    pub provider: String,
+    /// The revision of the provider's record that the host has applied. A report about an earlier revision is ignored.
+    pub revision: u64,
+    /// The identity in the store's file.
+    pub identity: StoreIdentity,
+}
+
+impl Details {
+    /// Leaves out reports of stores until the details fit into a heartbeat. They follow when the first ones are recorded.
+    pub(super) fn shortened(mut self) -> Self {
+        while self.to_bytes().len() > DETAILS_LEN_MAX && self.unrecorded_stores.pop().is_some() {}
+        self
+    }
+
+    /// Encodes the details.
+    pub fn to_bytes(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    /// The name of its control store, for people.
+    pub fn store_text(&self) -> &str {
+        self.store.as_deref().unwrap_or("an unidentified control store")
+    }
+
+    /// Decodes details. If they are malformed, only the host's address is known.
+    pub fn of(bytes: &[u8], host: &str) -> Self {
+        serde_json::from_slice(bytes).unwrap_or_else(|_| Self {
+            name: host.to_owned(),
+            ..Self::default()
+        })
+    }
+}

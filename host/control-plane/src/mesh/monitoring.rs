@@ -1,0 +1,147 @@
+//! Provides monitoring data about the lattice: traces to retain, the clocks and builds of hosts, and NATS servers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use weft_api::{Diagnostics, HostFacts, NatsFacts};
+use weft_lattice::transport::Transport as _;
+use weft_lattice::transport::nats::{Exposure, NatsTransport, accepts_connections};
+use weft_observability::trace::{InvocationId, Tracer};
+
+use super::Mesh;
+use super::details::KNOWS_STATS;
+
+/// Announcements that wait to be read: each host sends at most five per second.
+const ANNOUNCEMENTS_MAX: usize = 1_024;
+/// The pause before another attempt to subscribe.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long a NATS server may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Collects facts about the lattice, and keeps traces on all hosts.
+#[derive(Clone, Copy)]
+pub struct LatticeMonitor<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl LatticeMonitor<'_> {
+    /// Tells all hosts to retain the spans of these requests. If that fails, the traces lack the spans of other hosts.
+    pub async fn announce_traces(self, roots: Vec<InvocationId>) {
+        if let Some(joined) = self.mesh.joined.load_full() {
+            let ids = roots.iter().flat_map(|root| root.0.to_be_bytes()).collect();
+            let _ = joined
+                .for_messages()
+                .publish(&self.mesh.settings.subjects.traces(), ids)
+                .await;
+        }
+    }
+
+    /// Retains the spans that hosts announce, until this is dropped.
+    pub async fn retain_traces(self, tracer: Tracer) {
+        loop {
+            let transport = self.mesh.joined.load_full().map(|joined| joined.for_messages());
+            if let Some(transport) = transport.filter(NatsTransport::is_connected)
+                && let Ok(mut announced) = transport
+                    .subscribe(self.mesh.settings.subjects.traces(), ANNOUNCEMENTS_MAX)
+                    .await
+            {
+                while let Some(ids) = announced.next().await {
+                    ids.as_chunks()
+                        .0
+                        .iter()
+                        .for_each(|id| tracer.retain(InvocationId(u128::from_be_bytes(*id))));
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Fetches another host's diagnostics, and computes the clock skew that the request's duration cannot explain.
+    pub async fn facts_of(self, host: &str) -> Option<HostFacts> {
+        let before = Timestamp::now().as_millisecond();
+        let mut answer: Diagnostics = self
+            .mesh
+            .peers()
+            .ask(&host.parse().ok()?, "/v1/diagnostics?local=true")
+            .await?;
+        let facts = answer.hosts.pop()?;
+        let nearest = facts.time_ms.max(before).min(Timestamp::now().as_millisecond());
+        Some(HostFacts {
+            clock_skew_ms: facts.time_ms.saturating_sub(nearest),
+            ..facts
+        })
+    }
+
+    /// The difference between this host's clock and the clock of the first running controller in the member list.
+    pub async fn clock_skew(self) -> Option<Duration> {
+        let members = self.mesh.members();
+        let first = members.iter().find(|member| {
+            member.host.controller && member.is_available() && member.details.level >= KNOWS_STATS
+        })?;
+        if first.host.name == self.mesh.name.as_str() {
+            return Some(Duration::ZERO);
+        }
+        Some(Duration::from_millis(
+            self.facts_of(&first.host.name)
+                .await?
+                .clock_skew_ms
+                .unsigned_abs(),
+        ))
+    }
+
+    /// The hosts of each version and feature level.
+    pub fn builds(self) -> BTreeMap<(u32, String), Vec<String>> {
+        let mut builds = BTreeMap::<_, Vec<_>>::new();
+        for member in self
+            .mesh
+            .members()
+            .iter()
+            .filter(|member| !member.details.version.is_empty())
+        {
+            builds
+                .entry((member.details.level, member.details.version.clone()))
+                .or_default()
+                .push(member.host.name.clone());
+        }
+        builds
+    }
+
+    /// How many of the configured NATS servers accept a connection.
+    pub async fn servers_heard(self) -> usize {
+        if self.mesh.settings.servers.len() == 1 {
+            return self
+                .mesh
+                .joined
+                .load_full()
+                .is_some_and(|joined| joined.is_connected())
+                .into();
+        }
+        let tried = self
+            .mesh
+            .settings
+            .servers
+            .iter()
+            .map(|server| accepts_connections(server, CONNECT_TIMEOUT));
+        join_all(tried)
+            .await
+            .into_iter()
+            .filter(|accepts| *accepts)
+            .count()
+    }
+
+    pub fn nats_facts(self, servers_heard: Option<usize>) -> Option<NatsFacts> {
+        let joined = self.mesh.joined.load_full()?;
+        let stats = joined.transports.each_ref().map(NatsTransport::stats);
+        Some(NatsFacts {
+            version: joined.for_messages().server_version(),
+            is_open: joined.exposure(&self.mesh.settings) != Exposure::Nobody,
+            max_payload: self.mesh.message_len_max(),
+            servers: self.mesh.settings.servers.len(),
+            servers_heard,
+            slow_consumers: stats.iter().map(|stats| stats.slow_consumers).sum(),
+            errors: stats.iter().map(|stats| stats.server_errors).sum(),
+        })
+    }
+}

@@ -1,0 +1,214 @@
+//! Connects this host to remote providers, and serves this host's providers to other hosts.
+//!
+//! A provider with an embedded backend is called at its home ([`super::homes`]). An external provider is called on its
+//! NATS subject. Locations are updated whenever the member list changes. This module must not know what a backend does.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use weft_compose::record::{CommandRecord, ProviderRecord};
+use weft_compose::{ActorName, FaultKind, HostName, ProviderName};
+use weft_lattice::envelope::{Failure, FailureKind};
+use weft_lattice::subject::Address;
+use weft_providers::RemoteUse;
+use weft_remote::{External, Provided, Remote};
+use weft_runtime::bindings::operation::current_trace;
+
+use super::Mesh;
+use crate::desired::Desired;
+
+/// The reason of the condition and the warning for a provider that no host starts.
+pub(crate) const NO_HOST_FOR_COMMAND: &str = "no running host matches the provider's `host` or `hostLabels`: start such a host with --allow-commands, or change the manifest";
+/// Longest message in bytes, if the limit is not known: the default of NATS servers.
+const MESSAGE_LEN_MAX: usize = 1 << 20;
+
+/// The location of a provider that this host does not have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ProviderLocation {
+    /// On the host that its record names.
+    Host(Option<HostName>),
+    /// In external processes.
+    External,
+}
+
+/// The providers that this host uses or serves.
+#[derive(Default)]
+pub(super) struct Providers {
+    /// The remote providers that this host uses. An entry is removed after its `RemoteUse` is dropped.
+    used: Mutex<Vec<(Weak<RemoteUse>, Remote, ProviderLocation)>>,
+    /// The providers that this host serves, by full name.
+    served: ArcSwap<HashMap<String, ServedProvider>>,
+}
+
+/// A provider of this host that others may use.
+#[derive(Clone)]
+pub struct ServedProvider {
+    /// Handles their calls.
+    pub provided: Provided,
+    /// Says which apps may use it.
+    pub record: Arc<ProviderRecord>,
+}
+
+/// The name under which hosts call the target store of a migration. The target needs a distinct name, because the same
+/// host may still serve the old store, on another backend, under the provider's name.
+pub(crate) fn store_name(provider: &str, backend: &str) -> String {
+    format!("{provider}~{backend}")
+}
+
+impl ServedProvider {
+    /// Checks that `caller` may use the provider. An actor of another app needs permission. Any other caller is a host,
+    /// which either calls on its own behalf, or runs a version that checks the permission before calling and sends the
+    /// host's name.
+    ///
+    /// # Errors
+    /// Returns a failure that explains how to grant the permission.
+    pub(crate) fn may_be_used_by(&self, caller: &str) -> Result<(), Failure> {
+        match caller.parse::<ActorName>() {
+            Ok(actor) if !self.record.allows(&actor.app_name()) => {
+                let refused = FaultKind::not_allowed(&actor, self.record.name.as_str());
+                Err(Failure::not_started(FailureKind::Denied, refused.to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The providers that this host uses on other hosts, and those that it serves to them.
+#[derive(Clone, Copy)]
+pub struct SharedProviders<'a> {
+    pub(super) mesh: &'a Mesh,
+}
+
+impl SharedProviders<'_> {
+    /// Whether this host knows that no running host would start `command`.
+    pub(crate) fn has_no_host(self, command: &CommandRecord) -> bool {
+        let hosts = self.mesh.serving_hosts();
+        hosts.is_some_and(|hosts| {
+            !hosts
+                .iter()
+                .any(|(name, member)| command.is_for(name, &member.details.labels))
+        })
+    }
+
+    /// The providers that no running host starts, each with the Unix time at which that was first seen.
+    pub(crate) fn without_host(self, desired: &Desired) -> BTreeMap<ProviderName, u64> {
+        let unstarted = desired.providers.values().filter(|record| {
+            record
+                .command
+                .as_ref()
+                .is_some_and(|command| self.has_no_host(command))
+        });
+        self.mesh
+            .faults
+            .unstarted
+            .update(unstarted.map(|record| record.name.clone()))
+    }
+
+    /// Connects to a remote provider or, with `is_target`, to the target store of the provider's migration.
+    ///
+    /// # Errors
+    /// Returns a message if this host has not joined yet.
+    pub(crate) fn use_provider(
+        self,
+        record: &ProviderRecord,
+        at: ProviderLocation,
+        is_target: bool,
+    ) -> Result<(Remote, Arc<RemoteUse>), String> {
+        let joined = self
+            .mesh
+            .joined
+            .load_full()
+            .ok_or("the provider is on another host, and this host has not joined the lattice yet")?;
+        let name = &record.name;
+        let store = store_name(name.name(), &record.backend);
+        let own = if is_target { &store } else { name.name() };
+        let parts = [name.namespace(), name.app(), own];
+        let remote = Remote::new(
+            joined.client().clone(),
+            parts,
+            self.mesh.name.as_str(),
+            current_trace,
+        );
+        let held = Arc::new(RemoteUse);
+        self.update_provider_location(&remote, &at);
+        let entry = (Arc::downgrade(&held), remote.clone(), at);
+        self.mesh.providers.used.lock().push(entry);
+        Ok((remote, held))
+    }
+
+    /// Creates a client for the processes of a custom or messaging provider.
+    ///
+    /// # Errors
+    /// Returns a message if this host has not joined yet.
+    pub(crate) fn external(self, name: &ProviderName) -> Result<External, String> {
+        let joined = self
+            .mesh
+            .joined
+            .load_full()
+            .ok_or("this host has not joined the lattice yet")?;
+        let parts = [name.namespace(), name.app(), name.name()];
+        External::new(
+            joined.client().clone(),
+            self.mesh.settings.subjects.clone(),
+            parts,
+            self.mesh.name.as_str(),
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    /// Updates the locations of the providers that this host uses.
+    pub(super) fn update_provider_locations(self) {
+        let mut used = self.mesh.providers.used.lock();
+        used.retain(|(held, ..)| held.strong_count() > 0);
+        for (_, remote, at) in &*used {
+            self.update_provider_location(remote, at);
+        }
+    }
+
+    fn update_provider_location(self, remote: &Remote, at: &ProviderLocation) {
+        let placed = match at {
+            ProviderLocation::External => remote.set_external(&self.mesh.settings.subjects),
+            ProviderLocation::Host(host) => {
+                let (home, members) = (self.mesh.homes().home_of(host.as_ref()), self.mesh.members());
+                let home = home.as_ref().map_or("the controller", HostName::as_str);
+                match members.iter().find(|member| member.host.name == home) {
+                    Some(member) => remote.set_host(&member.host.address),
+                    None => {
+                        remote.set_unavailable(format!(
+                            "the host that stores the provider's data, {home}, can't be \
+                            reached"
+                        ));
+                        Ok(())
+                    }
+                }
+            }
+        };
+        if let Err(error) = placed {
+            remote.set_unavailable(error.to_string());
+        }
+    }
+
+    /// Prepares a backend for use by other hosts, which starts with [`serve_providers`](Self::serve_providers).
+    pub(crate) fn provided(self, backend: weft_remote::Backend) -> Provided {
+        Provided::new(backend, self.mesh.name.as_str(), MESSAGE_LEN_MAX)
+    }
+
+    /// Serves these providers to other hosts, and stops serving all others.
+    pub(crate) fn serve_providers(self, providers: HashMap<String, ServedProvider>) {
+        self.mesh.providers.served.store(Arc::new(providers));
+    }
+
+    /// A provider of this host.
+    pub(crate) fn served_provider(self, name: &str) -> Option<ServedProvider> {
+        self.mesh.providers.served.load().get(name).cloned()
+    }
+
+    /// Releases what providers hold for a host that has gone.
+    pub(super) fn provider_user_gone(self, peer: &Address) {
+        for served in self.mesh.providers.served.load().values() {
+            served.provided.peer_gone(peer);
+        }
+    }
+}

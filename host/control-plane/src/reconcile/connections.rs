@@ -1,0 +1,56 @@
+//! Limits the connections to servers that the providers of a namespace may have together.
+//!
+//! Lowering a quota does not close open providers. It prevents new providers from opening, and is reported as a
+//! condition.
+
+use weft_compose::ProviderName;
+use weft_compose::record::ProviderRecord;
+use weft_providers::connections;
+
+use super::{NewCondition, Reconciler};
+
+impl Reconciler {
+    /// Returns the reason if opening the provider would exceed its namespace's quota of connections.
+    pub(super) fn too_many_connections(&self, record: &ProviderRecord) -> Option<String> {
+        let namespace = record.name.namespace();
+        let max = self.quotas.get(namespace)?.record().connections?;
+        let own = connections(record);
+        let others = self.connections_of(namespace, Some(&record.name));
+        (own > 0 && others + own > max).then(|| {
+            format!(
+                "the provider needs {own} connections, but the quota of {namespace} allows {max} on each host and \
+                 other providers use {others}: lower the provider's `connections`, or raise the quota with `weft \
+                 quota put`"
+            )
+        })
+    }
+
+    /// Connections that the open providers of a namespace may have, except `without`.
+    fn connections_of(&self, namespace: &str, without: Option<&ProviderName>) -> u64 {
+        let others = self
+            .providers
+            .iter()
+            .filter(|(name, _)| name.namespace() == namespace && Some(*name) != without);
+        others.map(|(_, (record, _))| connections(record)).sum()
+    }
+
+    /// Reports namespaces that have more connections than their quota allows. Open ones stay open.
+    pub(super) fn check_connections(&self, found: &mut Vec<NewCondition>) {
+        for (namespace, quota) in &*self.quotas {
+            let Some(max) = quota.record().connections else {
+                continue;
+            };
+            let open = self.connections_of(namespace, None);
+            if open > max {
+                found.push(NewCondition {
+                    app: None,
+                    subject: format!("quota {namespace}"),
+                    reason: format!(
+                        "the namespace's providers may open up to {open} connections on this host, but their quota is \
+                         {max}: lower their `connections`, or raise the quota with `weft quota put`"
+                    ),
+                });
+            }
+        }
+    }
+}

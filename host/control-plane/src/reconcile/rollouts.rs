@@ -1,0 +1,303 @@
+//! Loads the new revision of a rollout beside the current revision on this host, and starts its probes.
+//!
+//! Hosts learn at different moments that a rollout has ended, and running calls continue. The replaced or aborted
+//! revision therefore stays loaded for a while, for calls from other hosts that name it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use weft_compose::deploy::rollout::Canary;
+use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderRecord};
+use weft_ingress::invoker::Invoker;
+use weft_runtime::actor::Actor;
+use weft_runtime::snapshot::Snapshot;
+
+use super::placing::Hosts;
+use super::probes::probe;
+use super::servers::NewServers;
+use super::{NewCondition, Reconciler};
+use crate::desired::Desired;
+use crate::progress::CanaryStatus;
+
+/// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
+const ENDED_GRACE: Duration = Duration::from_secs(5);
+/// The maximum number of ended revisions that stay loaded for one app, because each holds its components.
+const ENDED_MAX: usize = 8;
+
+/// The revisions that run beside the current ones.
+#[derive(Default)]
+pub(super) struct Rollouts {
+    pub(super) canaries: BTreeMap<AppName, RunningCanary>,
+    /// Each with the time until which it stays, oldest first.
+    pub(super) ended: Vec<(Instant, SideRevision)>,
+}
+
+/// A revision that is being rolled out.
+pub(super) struct RunningCanary {
+    pub(super) canary: Arc<Canary>,
+    pub(super) revision: SideRevision,
+    pub(super) status: Arc<CanaryStatus>,
+    /// Whether all its actors that are placed here are loaded.
+    is_loaded: bool,
+    probes: Option<AbortOnDropHandle<()>>,
+    /// `None` if it has no new servers, or if they cannot be opened.
+    servers: Option<NewServers>,
+    /// Whether it has new servers that cannot be opened. Its probes must not use the current servers instead.
+    lacks_servers: bool,
+    /// The snapshot for its probes, in which the new servers replace the current servers.
+    probed: Arc<ArcSwap<Snapshot>>,
+}
+
+/// A revision of an app that is not the current one.
+pub(super) struct SideRevision {
+    pub(super) app: AppName,
+    pub(super) number: u64,
+    pub(super) actors: BTreeMap<ActorName, SideActor>,
+}
+
+pub(super) struct SideActor {
+    pub(super) record: ActorRecord,
+    pub(super) links: Vec<LinkRecord>,
+    /// The hosts that get its calls.
+    pub(super) hosts: Hosts,
+    /// `None` if it does not run here.
+    pub(super) loaded: Option<Arc<Actor>>,
+}
+
+impl Rollouts {
+    /// The records of their actors.
+    pub(super) fn records(&self) -> Vec<&ActorRecord> {
+        let canaries = self.canaries.values().map(|running| &running.revision);
+        let all = canaries.chain(self.ended.iter().map(|(_, revision)| revision));
+        all.flat_map(|revision| revision.actors.values())
+            .map(|actor| &actor.record)
+            .collect()
+    }
+
+    pub(super) fn statuses(&self) -> BTreeMap<AppName, Arc<CanaryStatus>> {
+        self.canaries
+            .iter()
+            .map(|(app, running)| (app.clone(), running.status.clone()))
+            .collect()
+    }
+
+    /// Waits until the time of an ended revision is over.
+    pub(super) async fn expired(&self) {
+        match self.ended.iter().map(|(until, _)| *until).min() {
+            Some(until) => tokio::time::sleep_until(until).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn retain(&mut self, revision: SideRevision) {
+        let mut of_app = (0..self.ended.len()).filter(|at| self.ended[*at].1.app == revision.app);
+        if let Some(oldest) = of_app.nth_back(ENDED_MAX - 1) {
+            self.ended.remove(oldest);
+        }
+        let longest = revision
+            .actors
+            .values()
+            .map(|actor| actor.record.limits.timeout)
+            .max();
+        self.ended.push((
+            Instant::now() + longest.unwrap_or_default() + ENDED_GRACE,
+            revision,
+        ));
+    }
+}
+
+impl Reconciler {
+    /// Notes which rollouts have begun and ended. Must be called before the current actors are replaced.
+    pub(super) fn follow_rollouts(&mut self, desired: &Desired) {
+        let now = Instant::now();
+        self.rollouts
+            .ended
+            .retain(|(until, revision)| *until > now && desired.rollouts.contains_key(&revision.app));
+        let ended = self.rollouts.canaries.extract_if(.., |app, running| {
+            desired.canaries.get(app) != Some(&running.canary)
+        });
+        for (app, running) in ended.collect::<Vec<_>>() {
+            let Some(current) = desired.apps.get(&app).filter(|_| self.mesh.is_some()) else {
+                continue;
+            };
+            if let Some(replaced) = self
+                .applied_revision(&app)
+                .filter(|applied| applied.number != current.revision)
+            {
+                self.rollouts.retain(replaced);
+            }
+            if running.revision.number != current.revision {
+                self.rollouts.retain(running.revision);
+            }
+        }
+        for (app, canary) in &desired.canaries {
+            let Some(record) = desired.rollouts.get(app) else {
+                continue;
+            };
+            let actors = canary.actors.iter().map(|(name, (record, links))| {
+                (
+                    name.clone(),
+                    SideActor {
+                        record: record.clone(),
+                        links: links.clone(),
+                        hosts: None,
+                        loaded: None,
+                    },
+                )
+            });
+            self.rollouts
+                .canaries
+                .entry(app.clone())
+                .or_insert_with(|| RunningCanary {
+                    canary: canary.clone(),
+                    revision: SideRevision {
+                        app: app.clone(),
+                        number: canary.revision,
+                        actors: actors.collect(),
+                    },
+                    status: CanaryStatus::new(&record.strategy),
+                    is_loaded: false,
+                    probes: None,
+                    servers: None,
+                    lacks_servers: false,
+                    probed: Arc::new(ArcSwap::new(self.state.load_full())),
+                });
+        }
+    }
+
+    /// The revision of an app that the last round has applied.
+    fn applied_revision(&self, app: &AppName) -> Option<SideRevision> {
+        let applied = self.progress.borrow().desired.clone();
+        let of_app = applied.actors.iter().filter(|(name, _)| name.app_name() == *app);
+        let actors = of_app.map(|(name, record)| {
+            let actor = SideActor {
+                record: ActorRecord::clone(record),
+                links: applied.links_of(name).to_vec(),
+                hosts: self.placing.hosts(name),
+                loaded: self.actors.get(name).map(|(_, actor)| actor.clone()),
+            };
+            (name.clone(), actor)
+        });
+        Some(SideRevision {
+            app: app.clone(),
+            number: applied.apps.get(app)?.revision,
+            actors: actors.collect(),
+        })
+    }
+
+    /// Loads the actors of new revisions wherever the current ones run.
+    pub(super) async fn load_canaries(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
+        let mut canaries = std::mem::take(&mut self.rollouts.canaries);
+        for (app, running) in &mut canaries {
+            running.is_loaded = running
+                .canary
+                .manifest
+                .static_files()
+                .all(|(files, _)| self.web.site(&files.source).is_some());
+            if !running.is_loaded {
+                running
+                    .status
+                    .set_waiting("the static files of the new revision are not loaded".to_owned());
+            }
+            for (name, actor) in &mut running.revision.actors {
+                actor.hosts = if desired.actors.contains_key(name) {
+                    self.placing.hosts(name)
+                } else {
+                    desired.placements.get(name).cloned()
+                };
+                if !self.actors.contains_key(name) && !self.is_placed(desired, name) {
+                    actor.loaded = None;
+                } else if actor.loaded.is_none() {
+                    match self.load(&actor.record).await {
+                        Ok(loaded) => {
+                            actor.loaded = Some(Arc::new(loaded));
+                            // It may have been placed here after the others were probed.
+                            running.probes = None;
+                        }
+                        Err(reason) => {
+                            running.is_loaded = false;
+                            running.probes = None;
+                            running.status.set_waiting(format!("{}: {reason}", name.name()));
+                            let subject = format!("actor {name} in revision {}", running.canary.revision);
+                            found.push(NewCondition::of(app.clone(), subject, reason));
+                        }
+                    }
+                }
+            }
+        }
+        self.rollouts.canaries = canaries;
+    }
+
+    /// Connects to the servers that new revisions use and the current ones do not.
+    pub(super) async fn open_new_servers(&mut self, desired: &Desired) {
+        // Backends for objects clean their folder when they are opened, so they must not share the current one.
+        let folder = self.provider_folder.join("_rollouts");
+        for (app, running) in &mut self.rollouts.canaries {
+            let is_new = |new: &&ProviderRecord| {
+                let rollout = desired.rollouts.get(app);
+                rollout.is_some_and(|rollout| rollout.providers.contains(&new.name))
+                    || desired
+                        .providers
+                        .get(&new.name)
+                        .is_none_or(|current| !current.has_backend_of(new))
+            };
+            let new = running.canary.servers.iter().filter(is_new);
+            let new = new.map(|record| Ok((record.clone(), self.secrets.of_provider(record)?)));
+            let opened = match new.collect::<Result<Vec<_>, String>>() {
+                Ok(new) if new.is_empty() => continue,
+                Ok(new)
+                    if running
+                        .servers
+                        .as_ref()
+                        .is_some_and(|open| open.opened_with == new) =>
+                {
+                    continue;
+                }
+                Ok(new) => NewServers::open(new, &folder, running.status.clone(), &self.invoker.tasks.shared)
+                    .await
+                    .map_err(|reason| running.status.lock().failed = Some(reason)),
+                Err(reason) => {
+                    running.status.lock().untried = Some(reason);
+                    Err(())
+                }
+            };
+            running.probes = None;
+            running.lacks_servers = opened.is_err();
+            running.servers = opened.ok();
+        }
+    }
+
+    /// Starts the probes of new revisions. The current snapshot must have them.
+    pub(super) fn probe_canaries(&mut self, desired: &Arc<Desired>) {
+        for running in self.rollouts.canaries.values() {
+            running.probed.store(match &running.servers {
+                Some(servers) => Arc::new(self.snapshot(desired, &servers.providers, &mut Vec::new())),
+                None => self.state.load_full(),
+            });
+        }
+        let canaries = self.rollouts.canaries.values_mut();
+        for running in canaries.filter(|running| running.is_loaded && !running.lacks_servers) {
+            running.probes.get_or_insert_with(|| {
+                running
+                    .status
+                    .set_waiting("the new revision's probes are running".to_owned());
+                let invoker = Invoker {
+                    state: running.probed.clone(),
+                    ..self.invoker.clone()
+                };
+                let rollout = desired.rollouts.get(&running.revision.app);
+                let rehearsal = rollout.filter(|rollout| rollout.awaits_rehearsal()).map(|_| {
+                    self.recordings
+                        .clone()
+                        .rehearse(running.canary.clone(), desired.clone())
+                });
+                let probes = probe(invoker, running.canary.clone(), running.status.clone(), rehearsal);
+                AbortOnDropHandle::new(self.invoker.tasks.shared.spawn(probes))
+            });
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Builds a snapshot of what the reconciler has opened and loaded: links, routes, and the revisions of rollouts.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use weft_compose::rollout::Phase;
+use weft_compose::{
+    ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, Trigger,
+};
+use weft_providers::Provider;
+use weft_runtime::actor::Actor;
+use weft_runtime::actor_info::ActorInfo;
+use weft_runtime::call::command;
+use weft_runtime::callee::Callee;
+use weft_runtime::group::RemoteActor;
+use weft_runtime::link::{LinkTable, Targets};
+use weft_runtime::rollout::Split;
+use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
+
+use super::placing::Hosts;
+use super::recorders::Recorders;
+use super::rollouts::SideRevision;
+use super::scope::allowed_links;
+use super::{NewCondition, Reconciler, link_subject};
+use crate::desired::Desired;
+
+impl Reconciler {
+    /// Links everything that is open and loaded. The providers in `replaced` take the place of those with the same names.
+    pub(super) fn snapshot(
+        &self,
+        desired: &Desired,
+        replaced: &BTreeMap<ProviderName, Arc<Provider>>,
+        found: &mut Vec<NewCondition>,
+    ) -> Snapshot {
+        let remote = |record: &ActorRecord, here: Option<&Actor>| {
+            let name = &record.name;
+            self.remote(
+                (record, app_revision(desired, name)),
+                here,
+                self.placing.hosts(name),
+                revision_to_name(desired, &name.app_name()),
+            )
+        };
+        let elsewhere = desired
+            .actors
+            .iter()
+            .filter(|(name, _)| !self.actors.contains_key(*name) || self.has_left(desired, name));
+        let remotes: BTreeMap<_, _> = elsewhere
+            .filter_map(|(name, record)| Some((name, remote(record, None)?)))
+            .collect();
+        let (index, remote_index) = (
+            indices(self.actors.keys()),
+            remote_indices(remotes.keys().copied()),
+        );
+        let actors = self
+            .actors
+            .iter()
+            .filter(|(name, _)| !remote_index.contains_key(*name))
+            .map(|(name, (_, actor))| (name.clone(), (index[name], &actor.component.description)))
+            .collect();
+        let providers = self
+            .providers
+            .iter()
+            .map(|(name, (_, provider))| (name.clone(), provider.clone()))
+            .chain(replaced.clone())
+            .collect();
+        let targets = Targets {
+            http: &self.http,
+            providers: &providers,
+            actors: &actors,
+            remotes: &remote_index,
+            quotas: &self.quotas,
+        };
+        let recorders = Recorders::new(self, desired);
+        let states = self.actors.iter().map(|(name, (record, actor))| {
+            let links = desired.links_of(name);
+            let state = ActorState {
+                elsewhere: remote(record, Some(actor)),
+                ..self.linked(desired, (record, links), actor, &targets, found)
+            };
+            recorders.add_to(state, record, links, &targets)
+        });
+        let states = states.collect();
+        let routes = self.routes(
+            desired,
+            desired.triggers.values().map(|trigger| &**trigger),
+            &callees(&targets),
+            found,
+        );
+        let mut state = Snapshot::new(states, remotes.into_values().collect(), routes);
+        self.add_rollouts(&mut state, desired, &targets, found);
+        self.add_handling(&mut state, desired, &providers);
+        state
+    }
+
+    /// Adds the revisions that are being rolled out or have just ended.
+    fn add_rollouts(
+        &self,
+        state: &mut Snapshot,
+        desired: &Desired,
+        current: &Targets<'_>,
+        found: &mut Vec<NewCondition>,
+    ) {
+        for (app, record) in &desired.apps {
+            // Other hosts may know of a rollout before this one does.
+            if self.mesh.is_some() || desired.rollouts.contains_key(app) {
+                state.revisions_mut(app).current = record.revision;
+            }
+        }
+        for (_, revision) in &self.rollouts.ended {
+            // Discard the conditions, because anything that an ended revision lacks was removed on purpose.
+            self.add_revision(state, desired, revision, current, &mut Vec::new());
+        }
+        for (app, running) in &self.rollouts.canaries {
+            let Some(record) = desired.rollouts.get(app) else {
+                continue;
+            };
+            let mut faults = Vec::new();
+            let callees = self.add_revision(state, desired, &running.revision, current, &mut faults);
+            let declared = || {
+                running
+                    .canary
+                    .manifest
+                    .triggers
+                    .iter()
+                    .map(|declared| &declared.trigger)
+            };
+            let changed = desired
+                .triggers
+                .values()
+                .map(|trigger| &**trigger)
+                .filter(|trigger| {
+                    !matches!(trigger, Trigger::Route(_))
+                        && trigger.actor().is_some_and(|actor| callees.contains_key(actor))
+                        && !declared().any(|own| own == *trigger)
+                });
+            let split = Split {
+                revision: record.revision,
+                share: record.share(),
+                affinity: record.strategy.affinity.clone(),
+                routes: self.routes(desired, declared(), &callees, &mut faults),
+                changed_triggers: changed.filter_map(|trigger| trigger.actor().cloned()).collect(),
+                callees,
+                stats: running.status.stats.clone(),
+            };
+            state.set_split(app, split);
+            running
+                .status
+                .set_missing(faults.first().map(|fault| fault.reason.clone()));
+            found.extend(faults.into_iter().map(|fault| NewCondition {
+                subject: format!("{} in revision {}", fault.subject, record.revision),
+                ..fault
+            }));
+        }
+    }
+
+    /// Adds the actors of a revision, linked to each other and to the `current` actors of other apps. Returns the added
+    /// actors.
+    fn add_revision(
+        &self,
+        state: &mut Snapshot,
+        desired: &Desired,
+        revision: &SideRevision,
+        current: &Targets<'_>,
+        found: &mut Vec<NewCondition>,
+    ) -> HashMap<ActorName, Callee> {
+        let here = || {
+            revision
+                .actors
+                .values()
+                .filter_map(|own| Some((own, own.loaded.as_ref()?)))
+        };
+        let index = state.next_indices(here().map(|(own, _)| &own.record.name));
+        let (mut actors, mut remotes) = (HashMap::new(), HashMap::new());
+        for (name, own) in &revision.actors {
+            if let Some(actor) = own.loaded.as_ref().filter(|_| !self.has_left(desired, name)) {
+                actors.insert(name.clone(), (index[name], &actor.component.description));
+            } else if let Some(remote) = self.remote(
+                (&own.record, revision.number),
+                None,
+                own.hosts.clone(),
+                Some(revision.number),
+            ) {
+                remotes.insert(name.clone(), state.add_remote(remote));
+            }
+        }
+        let callees = callees(&Targets {
+            actors: &actors,
+            remotes: &remotes,
+            ..*current
+        });
+        for link in revision.actors.values().flat_map(|own| &own.links) {
+            if let LinkTarget::Actor { name } = &link.target
+                && name.app_name() != revision.app
+            {
+                actors.extend(current.actors.get(name).map(|actor| (name.clone(), *actor)));
+                remotes.extend(current.remotes.get(name).map(|at| (name.clone(), *at)));
+            }
+        }
+        let targets = Targets {
+            actors: &actors,
+            remotes: &remotes,
+            ..*current
+        };
+        let recorders = Recorders::new(self, desired);
+        let states = here().map(|(own, actor)| {
+            let state = ActorState {
+                elsewhere: self.remote(
+                    (&own.record, revision.number),
+                    Some(actor),
+                    own.hosts.clone(),
+                    Some(revision.number),
+                ),
+                app_revision: revision.number,
+                ..self.linked(desired, (&own.record, &own.links), actor, &targets, found)
+            };
+            recorders.add_to(state, &own.record, &own.links, &targets)
+        });
+        state.add_actors(states.collect());
+        state
+            .revisions_mut(&revision.app)
+            .others
+            .insert(revision.number, index);
+        callees
+    }
+
+    /// An actor with its links and secrets.
+    fn linked(
+        &self,
+        desired: &Desired,
+        (record, links): (&ActorRecord, &[LinkRecord]),
+        actor: &Arc<Actor>,
+        targets: &Targets<'_>,
+        found: &mut Vec<NewCondition>,
+    ) -> ActorState {
+        let name = &record.name;
+        let failed = |subject, reason| NewCondition::of(name.app_name(), subject, reason);
+        let (open, denied) = allowed_links(desired, name, links);
+        for link in &denied {
+            let target = link.target.name().unwrap_or_default();
+            found.push(failed(
+                link_subject(link),
+                FaultKind::not_allowed(name, target).to_string(),
+            ));
+        }
+        let (mut links, faults) = LinkTable::resolve(
+            name,
+            &actor.component.description,
+            record.config.clone(),
+            &open,
+            targets,
+        );
+        links.deny(&denied);
+        found.extend(
+            faults
+                .into_iter()
+                .map(|fault| failed(format!("links of {name}"), fault)),
+        );
+        links.secrets = self.secrets.of_actor(record);
+        for (variable, text) in &record.env {
+            match self.secrets.expand(&name.app_name(), text) {
+                Ok(value) => links.env.push((variable.clone(), value)),
+                Err(fault) => found.push(failed(format!("secrets of {name}"), fault)),
+            }
+        }
+        links.args = command::arguments(record, &actor.component.description);
+        let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
+        found.extend(missing.map(|fault| failed(format!("secrets of {name}"), fault.clone())));
+        ActorState {
+            actor: actor.clone(),
+            app_revision: app_revision(desired, name),
+            links,
+            elsewhere: None,
+            allow_from: record.allow_from.clone(),
+        }
+    }
+
+    /// Returns the handle for calling an actor on other hosts, or `None` outside a lattice. `here` is the local actor,
+    /// if this host runs it too.
+    fn remote(
+        &self,
+        (record, app_revision): (&ActorRecord, u64),
+        here: Option<&Actor>,
+        hosts: Hosts,
+        revision: Option<u64>,
+    ) -> Option<Arc<RemoteActor>> {
+        let name = &record.name;
+        let info = || {
+            ActorInfo::new(
+                name.clone(),
+                record.limits.clone(),
+                self.metrics.actor(name.as_str()),
+            )
+        };
+        Some(Arc::new(RemoteActor {
+            hosts: self.mesh.as_ref()?.group(name.namespace(), hosts),
+            idempotent: record.idempotent.clone().into(),
+            info: here.map_or_else(info, |actor| actor.info.clone()),
+            revision,
+            app_revision,
+        }))
+    }
+}
+
+/// Returns an app's current revision if calls to other hosts must name it. At the end of a rollout, other hosts may be
+/// briefly ahead or behind, but each has both revisions loaded. After a deploy without a rollout, a host has only one
+/// revision, so calls do not name it.
+fn revision_to_name(desired: &Desired, app: &AppName) -> Option<u64> {
+    let (rollout, current) = (desired.rollouts.get(app)?, desired.apps.get(app)?.revision);
+    let is_named = match rollout.phase {
+        Phase::Probing => rollout.strategy.steps.is_empty() || rollout.paused,
+        Phase::Progressing => true,
+        Phase::Promoted => rollout.revision == current,
+        Phase::Failed | Phase::Aborted => false,
+    };
+    is_named.then_some(current)
+}
+
+fn callees(targets: &Targets<'_>) -> HashMap<ActorName, Callee> {
+    let here = targets
+        .actors
+        .iter()
+        .map(|(name, (at, _))| (name.clone(), Callee::Local(*at)));
+    let there = targets
+        .remotes
+        .iter()
+        .map(|(name, at)| (name.clone(), Callee::Remote(*at)));
+    here.chain(there).collect()
+}
+
+/// The current revision of the app of `actor`.
+fn app_revision(desired: &Desired, actor: &ActorName) -> u64 {
+    desired.apps.get(&actor.app_name()).map_or(0, |app| app.revision)
+}

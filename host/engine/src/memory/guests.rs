@@ -1,0 +1,227 @@
+//! Limits the total memory of all guests when the process runs under a cgroup memory limit. At that limit, the kernel
+//! would kill the host and every actor on it.
+//!
+//! Each instance holds a [`Share`] of a global counter, and enlarges the share before its memory grows. Growth fails if
+//! the counter would exceed the budget, and new invocations are rejected from 90 % of the budget. In both cases, idle
+//! restored instances are dropped first. Without a cgroup limit, nothing is counted.
+//!
+//! The counter is an estimate, because the host does not know how much of its memory a guest has touched.
+//! [`GuestMemoryMonitor`] therefore also reads the cgroup's real usage, and lowers the budget while the cgroup is
+//! nearly full. This module must not know who requests memory, or what happens to a rejected invocation.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use weft_os::cgroup::{Cgroups, MemoryBound};
+
+use super::restored::drop_restored;
+
+/// A typical guest touches less than a quarter of its first [`SHARED_BYTES`]: its stack, its data and some heap.
+const TOUCHED_SHARE: u64 = 4;
+/// The size of the first part of a memory, which is counted only partly. All later bytes count as touched.
+const SHARED_BYTES: u64 = 2 << 20;
+/// The minimum headroom for the host's own growth after startup (connections, messages, compiled code), in bytes.
+const RESERVE_MIN: u64 = 64 << 20;
+/// The host's headroom is at least the cgroup's limit divided by this number.
+const RESERVE_SHARE: u64 = 8;
+/// Percentages of a cgroup's limit. Guests get no more memory above the first, until usage falls below the second.
+const TIGHT_PERCENT: [u64; 2] = [92, 88];
+
+static GUESTS: Guests = Guests {
+    used: AtomicU64::new(0),
+    max: AtomicU64::new(u64::MAX),
+};
+
+#[derive(Debug)]
+struct Guests {
+    used: AtomicU64,
+    max: AtomicU64,
+}
+
+/// Whether new invocations must be rejected. Running invocations can still grow a little.
+pub fn are_full() -> bool {
+    GUESTS.are_full() && (!drop_restored() || GUESTS.are_full())
+}
+
+/// Whether guests use less than half of their budget. Above that, restoring an instance is not worthwhile, because it
+/// would probably be dropped before its next invocation.
+pub fn have_room() -> bool {
+    GUESTS.used.load(Relaxed) < GUESTS.max.load(Relaxed) / 2
+}
+
+/// The memory counted for one instance, released on drop.
+#[derive(Debug, Default)]
+pub struct Share(u64);
+
+impl Share {
+    /// Grows the share to cover a memory of `bytes` in total. Returns `false` if the budget does not allow that.
+    pub fn grow_to(&mut self, bytes: u64) -> bool {
+        self.grow(&GUESTS, bytes) || drop_restored() && self.grow(&GUESTS, bytes)
+    }
+
+    fn grow(&mut self, guests: &Guests, bytes: u64) -> bool {
+        let max = guests.max.load(Relaxed);
+        let more = touched(bytes).saturating_sub(self.0);
+        if max == u64::MAX || more == 0 {
+            return true;
+        }
+        if guests.used.fetch_add(more, Relaxed).saturating_add(more) > max {
+            guests.used.fetch_sub(more, Relaxed);
+            return false;
+        }
+        self.0 += more;
+        true
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        if self.0 > 0 {
+            GUESTS.used.fetch_sub(self.0, Relaxed);
+        }
+    }
+}
+
+impl Guests {
+    fn are_full(&self) -> bool {
+        let max = self.max.load(Relaxed);
+        max != u64::MAX && self.used.load(Relaxed) >= max - max / 10
+    }
+}
+
+fn touched(bytes: u64) -> u64 {
+    bytes.min(SHARED_BYTES) / TOUCHED_SHARE + bytes.saturating_sub(SHARED_BYTES)
+}
+
+/// Derives the guests' budget from the cgroup limits, which can change while the host runs.
+pub struct GuestMemoryMonitor {
+    /// Bytes that the host used before it ran any guest.
+    own: u64,
+    is_tight: bool,
+    /// The limit that was last logged.
+    logged: u64,
+}
+
+impl GuestMemoryMonitor {
+    /// Creates the monitor and sets the first budget. Call this before any guest runs.
+    pub fn start() -> Self {
+        let mut monitor = Self {
+            own: own_memory(),
+            is_tight: false,
+            logged: u64::MAX,
+        };
+        monitor.update_pressure();
+        monitor
+    }
+
+    /// Updates the limit. Returns whether unused memory must be released at once.
+    pub fn update_pressure(&mut self) -> bool {
+        let bounds = Cgroups::of_this_process().memory_bounds();
+        let used = GUESTS.used.load(Relaxed);
+        let was_tight = self.is_tight;
+        self.is_tight = is_tight(&bounds, was_tight);
+        let room = room(&bounds, self.own);
+        let max = if self.is_tight {
+            // Always leave room for a few invocations, because other processes may be filling the cgroup.
+            room.min(used.max(room / 8))
+        } else {
+            room
+        };
+        GUESTS.max.store(max, Relaxed);
+        if room != self.logged {
+            self.logged = room;
+            match room {
+                u64::MAX => tracing::info!("no cgroup limits the memory of guests"),
+                _ => tracing::info!(
+                    mib = room >> 20,
+                    "set the total memory limit of guests from the cgroup's limit"
+                ),
+            }
+        }
+        if self.is_tight && !was_tight {
+            tracing::warn!(
+                ?bounds,
+                "the cgroup's memory is nearly used up: calls are rejected until memory is freed"
+            );
+        }
+        self.is_tight
+    }
+}
+
+/// Bytes that all guests together may use.
+fn room(bounds: &[MemoryBound], own: u64) -> u64 {
+    // cgroup v1 represents "no limit" as a huge number.
+    let limits = bounds
+        .iter()
+        .map(|bound| bound.limit)
+        .filter(|limit| *limit < 1 << 60);
+    limits.min().map_or(u64::MAX, |limit| {
+        let reserve = (limit / RESERVE_SHARE).max(RESERVE_MIN);
+        limit.saturating_sub(own + reserve).max(limit / 4)
+    })
+}
+
+fn is_tight(bounds: &[MemoryBound], was_tight: bool) -> bool {
+    let percent = TIGHT_PERCENT[usize::from(was_tight)];
+    bounds
+        .iter()
+        .any(|bound| bound.used > bound.limit / 100 * percent)
+}
+
+fn own_memory() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let own = status.lines().find_map(|line| {
+        let kib = line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB")?;
+        kib.parse::<u64>().ok()
+    });
+    own.unwrap_or(0) << 10
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn memory_for_guests_follows_from_the_smallest_limit_of_the_host() {
+        let bound = |limit: u64, used: u64| MemoryBound {
+            limit: limit * MIB,
+            used: used * MIB,
+        };
+        let (none, small) = (bound(1 << 43, 1), bound(512, 100));
+        assert_eq!(room(&[none], 40 * MIB), u64::MAX);
+        assert_eq!(room(&[none, small, bound(4_096, 0)], 40 * MIB), 408 * MIB);
+        assert_eq!(
+            room(&[bound(96, 0)], 40 * MIB),
+            24 * MIB,
+            "a little is left in any case"
+        );
+
+        assert!(!is_tight(&[none, small], false));
+        assert!(is_tight(&[small, bound(1_000, 930)], false));
+        assert!(!is_tight(&[bound(1_000, 900)], false) && is_tight(&[bound(1_000, 900)], true));
+    }
+
+    #[test]
+    fn refused_memory_growth_is_not_counted_and_small_guests_count_less() {
+        let guests = Guests {
+            used: AtomicU64::new(0),
+            max: AtomicU64::new(100 * MIB),
+        };
+        let small: Vec<Share> = (0..100)
+            .map(|_| {
+                let mut share = Share::default();
+                assert!(share.grow(&guests, MIB));
+                share
+            })
+            .collect();
+        assert_eq!(guests.used.load(Relaxed), 25 * MIB);
+        let mut large = Share::default();
+        assert!(large.grow(&guests, 60 * MIB) && !guests.are_full());
+        assert!(!large.grow(&guests, 80 * MIB));
+        assert!(large.grow(&guests, 70 * MIB) && guests.are_full());
+        // Dropping the shares would change the global counter.
+        small.into_iter().chain([large]).for_each(std::mem::forget);
+    }
+}

@@ -1,0 +1,143 @@
+//! Delivers the HTTP requests of an actor to another actor, on this host or on another, without a socket.
+//!
+//! Such a request is a nested call: it uses the caller's snapshot, and counts towards the limit on chains of calls.
+
+use std::time::Instant;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{CONTENT_LENGTH, HOST};
+use http::{HeaderValue, Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use tokio_util::task::AbortOnDropHandle;
+use wasmtime_wasi_http::WasiBody;
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_observability::trace::{Name, Span};
+use weft_runtime::actor_http::ActorHttp;
+use weft_runtime::callee::Callee;
+use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::invocation::Invocation;
+
+use super::IngressLimits;
+use super::answer::problem;
+use super::body::{RequestBody, ResponseBody};
+use super::forward::{Sender, forward};
+use super::handler::RequestTarget;
+use super::invoke::{GuestTasks, answer};
+
+pub struct ActorRequests {
+    pub tasks: GuestTasks,
+    pub limits: IngressLimits,
+}
+
+impl ActorHttp for ActorRequests {
+    fn send<'a>(
+        &'a self,
+        caller: &'a Invocation,
+        callee: Callee,
+        span: &'a Span,
+        request: Request<WasiBody>,
+    ) -> BoxFuture<'a, Result<Response<WasiBody>, CallError>> {
+        async move {
+            // A request into another app that is being rolled out may go to the new revision.
+            let name = &caller.state.info(callee).name;
+            let split = caller
+                .state
+                .split(name)
+                .filter(|_| name.app_prefix() != caller.actor.name.app_prefix());
+            let canary = split.and_then(|split| split.choose(name));
+            let counted = split.map(|split| split.stats.begin(canary.is_some()));
+            let response = self
+                .deliver(caller, canary.unwrap_or(callee), span, request)
+                .await;
+            if let Some(counted) = counted {
+                counted.end(
+                    response
+                        .as_ref()
+                        .map_or(true, |response| response.status().is_server_error()),
+                );
+            }
+            Ok(response?.map(|body| body.boxed_unsync()))
+        }
+        .boxed()
+    }
+}
+
+impl ActorRequests {
+    async fn deliver(
+        &self,
+        caller: &Invocation,
+        callee: Callee,
+        span: &Span,
+        mut request: Request<WasiBody>,
+    ) -> Result<Response<ResponseBody>, CallError> {
+        let info = caller.state.info(callee);
+        let announced = request
+            .headers()
+            .get(CONTENT_LENGTH)
+            .and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
+        if announced.is_some_and(|len| len > info.limits.request_body_bytes) {
+            let detail = "the request's body exceeds this actor's size limit";
+            return Ok(problem(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "body-too-large",
+                detail,
+                None,
+            ));
+        }
+        let is_same_app = info.name.app_prefix() == caller.actor.name.app_prefix();
+        // A caller without `push` may pass on the headers of a client, which the host has not checked.
+        let routes = &caller.state.routes;
+        if routes.has_push(&info.name)
+            && !(is_same_app && routes.has_push(&caller.actor.name))
+            && let Err(refusal) = super::push::reject_forgery(request.headers_mut())
+        {
+            return Ok(refusal.into_response());
+        }
+        if !is_same_app {
+            // Only the host and the callee's own app may vouch for claims.
+            weft_web::jwt::remove_claims(request.headers_mut());
+        }
+        let secure = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
+        if let Some(Ok(host)) = request
+            .uri()
+            .authority()
+            .map(|host| HeaderValue::from_str(host.as_str()))
+        {
+            request.headers_mut().insert(HOST, host);
+        }
+        let request = request.map(|body| RequestBody::of_host(body, info.clone(), &self.limits));
+        let at = match RequestTarget::of(&caller.state, callee) {
+            RequestTarget::Local(at) => at,
+            RequestTarget::Remote(remote) => {
+                let sender = Sender {
+                    name: caller.actor.name.as_str(),
+                    hops: caller.next_hop()?,
+                };
+                let response = forward(remote, span, sender, secure, request).await;
+                return response.inspect_err(|error| remote.record_if_unreached(error, span));
+            }
+        };
+        let call = caller.child(at, span, &Name::request(request.method()), None)?;
+        let (tasks, scheme) = (
+            self.tasks.clone(),
+            if secure { Scheme::Https } else { Scheme::Http },
+        );
+        // The callee runs in its own task, because it must not be polled inside the caller's store.
+        let answered = self.tasks.tracker.spawn(async move {
+            let method = request.method().clone();
+            let response = answer(&tasks, &call, scheme, Box::new(request)).await?;
+            let status = response.status().as_u16();
+            call.actor
+                .metrics
+                .record_http(&method, status, call.span.respond(status, Instant::now()));
+            Ok(response)
+        });
+        AbortOnDropHandle::new(answered)
+            .await
+            .map_err(|error| CallError {
+                source: Some(error.into()),
+                ..CallError::started(ErrorKind::Unavailable)
+            })?
+    }
+}

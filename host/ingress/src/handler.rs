@@ -1,0 +1,488 @@
+//! Handles a request, from its head to the head of its response.
+//!
+//! Owns what happens before an actor is called, in this order: refusals, the route, the revision, the forwarded headers,
+//! the trace.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use futures::future::Either;
+use http::header::{CONTENT_LENGTH, HOST, UPGRADE};
+use http::uri::Authority;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use hyper::body::Incoming;
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_observability::metrics::{Timing, Value};
+use weft_observability::trace::{Kind, Name, Span, Tracer};
+use weft_observability::{ActorMetrics, HostMetrics, Outcome};
+use weft_runtime::actor_info::ActorInfo;
+use weft_runtime::callee::{ActorIndex, Callee};
+use weft_runtime::group::RemoteActor;
+use weft_runtime::invocation::Invocation;
+use weft_runtime::routes::{Route, Routes};
+use weft_runtime::snapshot::Snapshot;
+use weft_web::jwt::remove_claims;
+
+use super::answer::{Refusal, failed, refuse};
+use super::body::{IntoRequestBody, RequestBody, ResponseBody, without_forbidden_content};
+use super::forward::{Sender, forward};
+use super::forwarded::Peer;
+use super::invoke::{GuestTasks, answer};
+use super::push::handover::Handover;
+use super::push::hub::Hub;
+use super::revision::Choice;
+use super::streams::OpenStream;
+use super::web::{Exchange, preflight_route};
+use super::{IngressLimits, spin_headers};
+
+/// The state that all requests of a host share.
+pub struct Handler {
+    /// The snapshot for new requests: actors, links and routes.
+    pub state: Arc<ArcSwap<Snapshot>>,
+    /// Limits on clients.
+    pub limits: IngressLimits,
+    /// Networks whose clients may name the revision that they get.
+    pub previews: Vec<ipnet::IpNet>,
+    /// Runs guests after their response's head.
+    pub tasks: GuestTasks,
+    /// Starts the spans of requests.
+    pub tracer: Tracer,
+    /// Receives the host's metrics.
+    pub metrics: HostMetrics,
+    /// Requests whose response has no head yet.
+    pub active: Arc<AtomicU64>,
+    /// Logs the first rejected WebSocket, because WebSocket clients do not show the reason in the response.
+    pub websocket_hint: Once,
+    /// The connections that the host holds.
+    pub push: Arc<Hub>,
+}
+
+const NO_ROUTE: Refusal = refuse(StatusCode::NOT_FOUND, "no-route", "no route matches this request");
+pub(super) const NO_WEBSOCKET: Refusal = refuse(
+    StatusCode::NOT_IMPLEMENTED,
+    "websocket",
+    "WebSocket is not supported on this path: only a route with `push: true` accepts it",
+);
+
+/// The route of a request, in the revision that was chosen for the request.
+pub(super) struct Routed<'s> {
+    pub(super) route: &'s Route,
+    /// Boxed, because only requests during a rollout need a choice.
+    choice: Option<Box<Choice<'s>>>,
+}
+
+impl<'s> Routed<'s> {
+    pub(super) fn to(route: &'s Route) -> Self {
+        Self { route, choice: None }
+    }
+
+    /// The routes of the chosen revision.
+    pub(super) fn table(&self, state: &'s Snapshot) -> &'s Routes {
+        self.choice
+            .as_ref()
+            .and_then(|choice| choice.new_routes())
+            .unwrap_or(&state.routes)
+    }
+
+    /// Keeps the request out of the counts of a rollout.
+    pub(super) fn uncounted(mut self) -> Self {
+        if let Some(counted) = self.choice.as_mut().and_then(|choice| choice.counted.take()) {
+            counted.discard();
+        }
+        self
+    }
+
+    /// Counts the response for the rollout and in `metrics`.
+    pub(super) fn finish(
+        self,
+        metrics: &ActorMetrics,
+        method: &Method,
+        response: &mut Response<ResponseBody>,
+        timing: Timing,
+    ) {
+        if let Some(choice) = self.choice {
+            choice.finish(response);
+        }
+        let status = response.status().as_u16();
+        metrics.record_http(method, status, timing);
+        metrics.record_route(
+            [self.route.host.as_deref().unwrap_or_default(), &self.route.path],
+            status,
+            timing,
+        );
+    }
+}
+
+/// The state that the requests of one connection share.
+pub(super) struct Client {
+    pub(super) handler: Arc<Handler>,
+    pub(super) peer: Peer,
+    pub(super) handover: Arc<Handover>,
+}
+
+impl Client {
+    /// Handles one request.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "its future would have room for the request twice"
+    )]
+    pub(super) fn handle(
+        self: Arc<Self>,
+        stream: OpenStream,
+        mut request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
+        async move {
+            let Self { handler, peer, .. } = &*self;
+            let _active = Active::enter(&handler.active);
+            let state = handler.state.load_full();
+            let method = request.method().clone();
+            let finish = |response| {
+                Ok(without_forbidden_content(&method, response).map(|body| body.of_stream(stream)))
+            };
+            let routed = match handler.route(&state, peer, &mut request) {
+                Ok(routed) => routed,
+                Err(refusal) => return finish(handler.reject(refusal)),
+            };
+            let route = routed.route;
+            if let (Some(target), None) = (route.target, &route.web) {
+                let (mut response, timing) = handler.invoke(&state, route, target, peer, request).await;
+                routed.finish(&state.info(target).metrics, &method, &mut response, timing);
+                return finish(response);
+            }
+            finish(match &route.web {
+                // Boxed, so that routes without options do not pay for the size of this future.
+                Some(web) => {
+                    Box::pin(
+                        Exchange {
+                            client: &self,
+                            state: &state,
+                            routed,
+                            web,
+                        }
+                        .respond(request),
+                    )
+                    .await
+                }
+                None => handler.reject(NO_ROUTE),
+            })
+        }
+    }
+}
+
+impl Handler {
+    /// The route of a request, unless it can't be served at all.
+    fn route<'a>(
+        &self,
+        state: &'a Snapshot,
+        peer: &Peer,
+        request: &mut Request<Incoming>,
+    ) -> Result<Routed<'a>, Refusal> {
+        if request.method() == Method::CONNECT {
+            return Err(refuse(
+                StatusCode::NOT_IMPLEMENTED,
+                "connect",
+                "CONNECT and tunnels are not supported",
+            ));
+        }
+        if !normalize_host(request, &peer.own) {
+            return Err(refuse(
+                StatusCode::BAD_REQUEST,
+                "host",
+                "the request must specify exactly one valid host name",
+            ));
+        }
+        // An actor may have routes with and without `jwt`, so no route passes this header on.
+        remove_claims(request.headers_mut());
+        if let Some(route) = preflight_route(state, request) {
+            return Ok(Routed::to(route));
+        }
+        let routed = state
+            .routes
+            .find(request)
+            .map(|route| self.choose(state, route, peer, request));
+        // A route with options makes the following checks itself, because its errors need CORS headers.
+        if routed.as_ref().is_none_or(|routed| routed.route.web.is_none()) {
+            if is_websocket(request) {
+                return Err(NO_WEBSOCKET);
+            }
+            if let Some(target) = routed.as_ref().and_then(|routed| routed.route.target) {
+                check_length(request, state.info(target))?;
+            }
+        }
+        routed.ok_or(NO_ROUTE)
+    }
+
+    /// Chooses the revision for a request that matches `route` of the current revision.
+    pub(super) fn choose<'a, B>(
+        &self,
+        state: &'a Snapshot,
+        route: &'a Route,
+        peer: &Peer,
+        request: &Request<B>,
+    ) -> Routed<'a> {
+        let split = match route.target {
+            Some(target) => state.split(&state.info(target).name),
+            None => route
+                .web
+                .as_ref()
+                .and_then(|web| state.split_of(web.app_prefix())),
+        };
+        let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request)));
+        Routed {
+            route: choice.as_ref().and_then(|choice| choice.route).unwrap_or(route),
+            choice,
+        }
+    }
+
+    /// Counts a refusal, and returns its response.
+    pub(super) fn reject(&self, refusal: Refusal) -> Response<ResponseBody> {
+        self.metrics.request_rejected(refusal.code);
+        if refusal.code == NO_WEBSOCKET.code {
+            self.websocket_hint.call_once(|| tracing::warn!("rejected a WebSocket, because only a route with `push: true` accepts it; this is logged only once"));
+        }
+        refusal.into_response()
+    }
+
+    /// Calls the actor of a route with options, and counts the response.
+    pub(super) async fn call<B: IntoRequestBody>(
+        &self,
+        state: &Arc<Snapshot>,
+        routed: Routed<'_>,
+        peer: &Peer,
+        request: Request<B>,
+    ) -> Response<ResponseBody> {
+        let Some(target) = routed.route.target else {
+            return self.reject(NO_ROUTE);
+        };
+        let method = request.method().clone();
+        let (mut response, timing) = self.invoke(state, routed.route, target, peer, request).await;
+        routed.finish(&state.info(target).metrics, &method, &mut response, timing);
+        response
+    }
+
+    /// Calls the actor. The request is prepared before the future is created, which keeps the future small.
+    fn invoke<'a, B: IntoRequestBody>(
+        &'a self,
+        state: &'a Arc<Snapshot>,
+        route: &'a Route,
+        target: Callee,
+        peer: &Peer,
+        request: Request<B>,
+    ) -> impl Future<Output = (Response<ResponseBody>, Timing)> + use<'a, B> {
+        let arrived = Instant::now();
+        let (mut head, body) = request.into_parts();
+        peer.apply(&mut head.headers);
+        weft_http::join_cookies(&mut head.headers);
+        let secure = peer.is_secure(&head.headers);
+        route.rewrite(&mut head);
+        if route.spin_headers {
+            spin_headers::set(&mut head, route, peer.socket(), secure);
+        }
+        let target = RequestTarget::of(state, target);
+        let info = target.info(state);
+        let mut parent = self.tracer.extract(&head.headers);
+        parent.fault_marks = state.fault_marks(&info.name, &head.headers);
+        let mut span = self.tracer.start(
+            parent,
+            Kind::Server,
+            &info.caller,
+            Name::request(&head.method),
+            arrived,
+        );
+        if span.is_sampled() {
+            // The guest passes these headers on, so the trace continues through it.
+            span.inject(&mut head.headers);
+        }
+        let path = head.uri.path_and_query().cloned();
+        let respond = move |span: &Span, response: Response<ResponseBody>| {
+            let timing = span.respond(response.status().as_u16(), Instant::now());
+            span.describe(|| {
+                [
+                    ("url.path", path.as_ref().map_or("/", |path| path.path()).into()),
+                    ("url.scheme", Value::Static(if secure { "https" } else { "http" })),
+                    ("http.route", route.path.as_str().into()),
+                ]
+            });
+            (response, timing)
+        };
+        let body = body.into_request_body(info.clone(), &self.limits, head.version);
+        let request = Request::from_parts(head, body);
+        match target {
+            RequestTarget::Local(at) => {
+                let (call, request) = (Invocation::root(state.clone(), at, span), Box::new(request));
+                Either::Left(async move {
+                    let scheme = if secure { Scheme::Https } else { Scheme::Http };
+                    let answered = answer(&self.tasks, &call, scheme, request).await;
+                    respond(
+                        &call.span,
+                        answered.unwrap_or_else(|error| failed(&error, call.id)),
+                    )
+                })
+            }
+            // Boxed, because the future is large and few requests need it.
+            RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
+                span.set_revision(remote.app_revision);
+                respond(&span, forwarded(remote, &span, secure, request).await)
+            })),
+        }
+    }
+}
+
+pub(super) fn is_websocket<B>(request: &Request<B>) -> bool {
+    request
+        .headers()
+        .get(UPGRADE)
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Rejects a request that announces a longer body than the actor accepts.
+pub(super) fn check_length<B>(request: &Request<B>, info: &ActorInfo) -> Result<(), Refusal> {
+    let announced = request
+        .headers()
+        .get(CONTENT_LENGTH)
+        .and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
+    if announced.is_some_and(|len| len > info.limits.request_body_bytes) {
+        return Err(refuse(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "body-too-large",
+            "the request's body exceeds this actor's size limit",
+        ));
+    }
+    Ok(())
+}
+
+async fn forwarded(
+    remote: &RemoteActor,
+    span: &Span,
+    secure: bool,
+    request: Request<RequestBody>,
+) -> Response<ResponseBody> {
+    match forward(remote, span, Sender::CLIENT, secure, request).await {
+        Ok(response) => {
+            span.end(Outcome::Ok, Instant::now());
+            response
+        }
+        Err(error) => {
+            remote.record_if_unreached(&error, span);
+            error.end_span(span);
+            let _entered = span.enter();
+            tracing::debug!(
+                actor = remote.info.name.as_str(),
+                error = error.detail(),
+                "a request could not be forwarded"
+            );
+            failed(&error, span.at().root)
+        }
+    }
+}
+
+/// Determines the host that a request is for: afterwards, its target and its `Host` header name one host, and nothing
+/// else. With two hosts, or one with a user or a path in it, a request could be routed to one actor and read by it as
+/// meant for another (RFC 9112, section 3.2). `false` if it does not name exactly one.
+fn normalize_host<B>(request: &mut Request<B>, own: &Authority) -> bool {
+    let mut named = request.headers().get_all(HOST).iter();
+    let (host, another) = (named.next().cloned(), named.next().is_some());
+    let is_old = request.version() <= Version::HTTP_10;
+    let host = host.filter(|host| !(host.is_empty() && is_old));
+    let target = request.uri().authority().cloned();
+    match (target, host) {
+        _ if another => false,
+        (None, Some(host)) => is_host(host.as_bytes()),
+        // HTTP/1.0 has no `Host`: the request is for the address at which it arrived.
+        (None, None) if is_old => {
+            let mut parts = request.uri().clone().into_parts();
+            (parts.scheme, parts.authority) = (Some(http::uri::Scheme::HTTP), Some(own.clone()));
+            Uri::from_parts(parts).map(|uri| *request.uri_mut() = uri).is_ok()
+        }
+        (None, None) => false,
+        (Some(target), None) => is_host(target.as_str().as_bytes()),
+        // In HTTP/2, a request with two that differ is malformed (RFC 9113, section 8.3.1).
+        (Some(target), Some(host)) if request.version() == Version::HTTP_2 => {
+            is_host(target.as_str().as_bytes())
+                && host.as_bytes().eq_ignore_ascii_case(target.as_str().as_bytes())
+        }
+        // An absolute target takes precedence, and the header is set to match.
+        (Some(target), Some(host)) => {
+            let same = HeaderValue::from_str(target.as_str());
+            is_host(target.as_str().as_bytes())
+                && is_host(host.as_bytes())
+                && same.map(|same| request.headers_mut().insert(HOST, same)).is_ok()
+        }
+    }
+}
+
+/// Whether `text` contains only characters that are valid in a host name or address with a port.
+fn is_host(text: &[u8]) -> bool {
+    let fits = |b: &u8| b.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(b);
+    !text.is_empty() && text.iter().all(fits)
+}
+
+/// Where a request is handled.
+pub(super) enum RequestTarget<'a> {
+    /// An actor on this host.
+    Local(ActorIndex),
+    /// An actor on other hosts.
+    Remote(&'a RemoteActor),
+}
+
+impl<'a> RequestTarget<'a> {
+    /// Prefers this host, but chooses another host if the local actor's queue is full.
+    pub(super) fn of(state: &'a Snapshot, callee: Callee) -> Self {
+        match callee {
+            Callee::Remote(at) => Self::Remote(state.remote(at)),
+            Callee::Local(at) => {
+                let here = state.actor(at);
+                match &here.elsewhere {
+                    Some(there) if here.actor.admission.is_full() && there.hosts.reach().is_some() => {
+                        Self::Remote(there)
+                    }
+                    _ => Self::Local(at),
+                }
+            }
+        }
+    }
+
+    fn info<'s>(&self, state: &'s Snapshot) -> &'s Arc<ActorInfo>
+    where
+        'a: 's,
+    {
+        match self {
+            Self::Local(at) => &state.actor(*at).actor.info,
+            Self::Remote(remote) => &remote.info,
+        }
+    }
+}
+
+/// Counts a request as active until dropped.
+struct Active<'a>(&'a AtomicU64);
+
+impl<'a> Active<'a> {
+    fn enter(active: &'a AtomicU64) -> Self {
+        active.fetch_add(1, Ordering::Relaxed);
+        Self(active)
+    }
+}
+
+impl Drop for Active<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size matters because the future is moved for each request, and every waiting request holds one.
+    #[test]
+    fn future_of_a_request_stays_small() {
+        fn size_of_result<A, B, C, R>(_: fn(A, B, C) -> R) -> usize {
+            size_of::<R>()
+        }
+        let size = size_of_result(Client::handle);
+        assert!(size <= 1_536, "{size} bytes: box what is large and rare");
+    }
+}

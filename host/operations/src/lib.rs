@@ -1,0 +1,8 @@
+//! Long operations on the data of apps, which build on the control plane.
+//!
+//! [`backup`] backs up and restores the files of providers. [`migration`] moves the data of a provider to another backend or
+//! host. [`recording`] stores recordings of requests, and replays them. This crate must not know the admin API.
+
+pub mod backup;
+pub mod migration;
+pub mod recording;

@@ -1,0 +1,9 @@
+//! What a host needs from the operating system.
+//!
+//! [`clock`] reads the time, [`files`] writes files that survive a power cut, and [`cgroup`] reads and sets the kernel's limits.
+//! [`platform`] has the system calls that only Linux offers, with fallbacks for other systems. This crate must not know Wasm.
+
+pub mod cgroup;
+pub mod clock;
+pub mod files;
+pub mod platform;

@@ -1,0 +1,216 @@
+//! Derives the health of a backend from its errors, and removes the details that guests must not see.
+
+use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError, error_chain};
+use weft_sqlite::DISK_FULL;
+
+/// The state of the backend that an error indicates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BackendStatus {
+    /// It answers.
+    Answers,
+    /// It answers, but refuses access.
+    Denied,
+    /// It does not answer, or has an internal failure.
+    Unavailable,
+    /// The caller's deadline passed. Either the request was too expensive, or the backend does not respond.
+    Unknown,
+}
+
+/// An error that tells whether the backend is healthy.
+pub trait BackendError {
+    /// The state of the backend that this error indicates, if an actor's call returned it.
+    fn backend_status(&self) -> BackendStatus;
+
+    /// The state of the backend that this error indicates, if a health check returned it. A check uses only operations
+    /// that every user is permitted.
+    fn check_status(&self) -> BackendStatus {
+        self.backend_status()
+    }
+
+    /// Whether the error is an answer that actors expect, such as "no such object", and not a failure.
+    fn is_expected(&self) -> bool {
+        false
+    }
+
+    /// The cause, for operators.
+    fn reason(&self) -> String;
+
+    /// Removes details that guests must not see, such as addresses and file names. Operators find them in the log.
+    #[must_use]
+    fn for_guest(self) -> Self;
+}
+
+/// An error of a store that may be embedded.
+pub(crate) trait StoreError: BackendError {
+    /// The error of an operation that the home has refused, or whose result it withholds if the operation `has_written`.
+    fn refused(has_written: bool) -> Self;
+
+    /// Whether the store had no room for a write.
+    fn is_full(&self) -> bool;
+}
+
+impl StoreError for KeyValueError {
+    fn refused(_: bool) -> Self {
+        Self::Unavailable(BACKEND_FAILED.to_owned())
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self, Self::Full { .. })
+    }
+}
+
+impl StoreError for BlobError {
+    fn refused(_: bool) -> Self {
+        Self::Unavailable(BACKEND_FAILED.to_owned())
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self, Self::Full)
+    }
+}
+
+impl StoreError for SqlError {
+    fn refused(has_written: bool) -> Self {
+        if has_written {
+            return Self::MayHaveCommitted;
+        }
+        Self::Unavailable {
+            message: BACKEND_FAILED.to_owned(),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self, Self::Unavailable { message } if message == DISK_FULL)
+    }
+}
+
+/// The error text that guests get while a backend fails.
+pub(crate) const BACKEND_FAILED: &str = "the backend failed; the host's log has the reason";
+
+impl BackendError for KeyValueError {
+    fn backend_status(&self) -> BackendStatus {
+        match self {
+            Self::AccessDenied => BackendStatus::Denied,
+            Self::Unavailable(_) | Self::Backend(_) if !self.is_cannot_expire() => BackendStatus::Unavailable,
+            _ => BackendStatus::Answers,
+        }
+    }
+
+    fn reason(&self) -> String {
+        match self {
+            Self::AccessDenied => "the server refuses the user or the password".to_owned(),
+            Self::Unavailable(reason) => reason.clone(),
+            Self::Backend(error) => error_chain(&**error),
+            other => other.to_string(),
+        }
+    }
+
+    fn for_guest(self) -> Self {
+        match self {
+            Self::Unavailable(_) if !self.is_cannot_expire() => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            other => other,
+        }
+    }
+}
+
+impl BackendError for BlobError {
+    fn is_expected(&self) -> bool {
+        matches!(
+            self,
+            Self::NoSuchContainer | Self::ContainerExists | Self::NoSuchObject | Self::OutOfRange { .. }
+        )
+    }
+
+    fn backend_status(&self) -> BackendStatus {
+        match self {
+            Self::AccessDenied => BackendStatus::Denied,
+            Self::Unavailable(_) | Self::Backend(_) => BackendStatus::Unavailable,
+            _ => BackendStatus::Answers,
+        }
+    }
+
+    fn reason(&self) -> String {
+        match self {
+            Self::AccessDenied => "the server rejected the access key".to_owned(),
+            Self::Unavailable(reason) => reason.clone(),
+            Self::Backend(error) => error_chain(&**error),
+            other => other.to_string(),
+        }
+    }
+
+    fn for_guest(self) -> Self {
+        match self {
+            Self::Unavailable(_) => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            other => other,
+        }
+    }
+}
+
+impl BackendError for MessagingError {
+    fn backend_status(&self) -> BackendStatus {
+        match self {
+            Self::Denied { .. } => BackendStatus::Denied,
+            Self::Unavailable(_) | Self::Backend(_) => BackendStatus::Unavailable,
+            Self::Timeout { .. } => BackendStatus::Unknown,
+            // Missing subscribers are a problem of other actors, not of the backend.
+            _ => BackendStatus::Answers,
+        }
+    }
+
+    fn reason(&self) -> String {
+        match self {
+            Self::Denied { .. } => "the server refuses the user, or the user lacks a permission".to_owned(),
+            Self::Unavailable(reason) => reason.clone(),
+            Self::Backend(error) => error_chain(&**error),
+            other => other.to_string(),
+        }
+    }
+
+    fn for_guest(self) -> Self {
+        match self {
+            Self::Unavailable(_) => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            other => other,
+        }
+    }
+}
+
+impl BackendError for SqlError {
+    fn is_expected(&self) -> bool {
+        matches!(self, Self::Constraint { .. })
+    }
+
+    fn backend_status(&self) -> BackendStatus {
+        match self {
+            Self::Unavailable { .. } | Self::MayHaveCommitted | Self::Backend { .. } => {
+                BackendStatus::Unavailable
+            }
+            Self::DeadlineExceeded => BackendStatus::Unknown,
+            // `Denied` is about one statement, and its text is for the actor that sent it.
+            _ => BackendStatus::Answers,
+        }
+    }
+
+    fn check_status(&self) -> BackendStatus {
+        match self {
+            Self::Denied { .. } => BackendStatus::Denied,
+            other => other.backend_status(),
+        }
+    }
+
+    fn reason(&self) -> String {
+        match self {
+            Self::Unavailable { message } => message.clone(),
+            Self::Backend { source } => error_chain(&**source),
+            other => other.to_string(),
+        }
+    }
+
+    fn for_guest(self) -> Self {
+        match self {
+            Self::Unavailable { message } if message != DISK_FULL => Self::Unavailable {
+                message: BACKEND_FAILED.to_owned(),
+            },
+            other => other,
+        }
+    }
+}

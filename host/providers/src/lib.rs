@@ -1,0 +1,822 @@
+//! Providers: named, configured backends that are open on this host.
+//!
+//! This crate opens a backend from its record, and closes it when no snapshot links to it any more. Every provider has
+//! health checks ([`health`]). A provider that stores data can be migrated to another backend ([`gate`]), and
+//! the home of an embedded store serves it only while it has its [`custody`]. This crate must not know which actors are linked to a provider.
+
+pub mod blob_store;
+pub mod confirmation;
+pub mod custody;
+pub mod custom;
+pub mod files;
+pub(crate) mod gate;
+pub mod health;
+pub mod identity;
+pub mod key_value;
+pub mod quota;
+pub mod reach;
+pub mod room;
+pub mod sql;
+pub mod usage;
+
+mod messaging;
+mod nats;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+use weft_blob::{CloudBlobStore, CloudOptions, FsBlobStore, FsOptions, Service};
+use weft_capabilities::{
+    BlobError, BlobStore, Bucket, Container, KeyValue, MemoryBlobStore, MemoryKeyValue, MemoryMessaging,
+    Messaging, Sql, Usage,
+};
+use weft_compose::capability::{LATTICE, is_single_host};
+use weft_compose::record::ProviderRecord;
+use weft_compose::{Capability, ProviderName, SecretSource};
+use weft_nats::{JetStreamMessaging, NatsBlobStore, NatsKeyValue, NatsMessaging};
+use weft_postgres::{Isolation, PostgresOptions, PostgresSql};
+use weft_redb::RedbKeyValue;
+use weft_redis::{Deployment, RedisKeyValue, RedisOptions};
+use weft_remote::{
+    External, ExternalMessaging, Provided, Remote, RemoteBlobStore, RemoteKeyValue, RemoteSql,
+};
+use weft_secrets::Secret;
+use weft_sqlite::{SqliteSql, WithTables};
+
+use self::custom::Custom;
+use self::health::Health;
+
+/// The name of the in-memory backend.
+pub const MEMORY: &str = "memory";
+
+/// The interval of a server's health checks, which successful calls make unnecessary. Even with hundreds of providers
+/// on each of many hosts, that is little load compared to the calls.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The interval of health checks for providers that are reached over the lattice. It is longer because the lattice's
+/// membership already detects failed hosts.
+const REMOTE_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval of health checks for custom and external messaging providers. It is short because a provider that only
+/// delivers events has no calls whose failure would start a check.
+const EXTERNAL_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The bucket or container that health checks read. It is always empty.
+const HEALTH_CHECK_BUCKET: &str = "weft-health";
+
+/// The values of the secrets that a configuration refers to, by source. Unchanged values need no new connection.
+pub type SecretValues = BTreeMap<SecretSource, Secret>;
+
+/// A token that every user of another host's provider holds.
+#[derive(Debug)]
+pub struct RemoteUse;
+
+/// An open backend.
+pub struct Provider {
+    /// Its name.
+    pub name: ProviderName,
+    /// The revision of its record.
+    pub revision: u64,
+    /// The open backend.
+    pub backend: Backend,
+    /// The values of the secrets in its configuration.
+    pub secrets: SecretValues,
+    /// Serves the provider to other hosts, if it is on this host and they may use it. Stays valid after a migration.
+    pub provided: Option<Provided>,
+    /// Its health, and control of its writes.
+    pub guard: Guard,
+    /// The task of its health checks, and their interval.
+    health_checks: Option<Arc<AbortOnDropHandle<()>>>,
+    check_interval: Option<Duration>,
+    /// Present while a backend on another host, or an external one, is used.
+    remote_use: Option<Arc<RemoteUse>>,
+}
+
+/// Health and write control of a backend. Clones share both.
+#[derive(Clone)]
+pub struct Guard {
+    /// Whether the backend responds.
+    pub health: Arc<Health>,
+    /// Pauses and tracks writes, if the backend can be migrated.
+    pub gate: Option<Gate>,
+    /// The backend, if it is a message broker.
+    pub broker: Option<Arc<dyn Messaging>>,
+}
+
+impl Guard {
+    /// The usage that the backend reports.
+    pub async fn usage(&self) -> Option<Usage> {
+        match &self.gate {
+            _ if self.health.is_open() => None,
+            Some(Gate::KeyValue(gate)) => gate.store().usage().await,
+            Some(Gate::BlobStore(gate)) => gate.store().usage().await,
+            Some(Gate::Sql(_)) => None,
+            None => self.broker.as_ref()?.usage().await,
+        }
+    }
+}
+
+impl std::fmt::Debug for Guard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.health.fmt(f)
+    }
+}
+
+/// Wraps a backend that can be migrated to another.
+#[derive(Debug, Clone)]
+pub enum Gate {
+    /// Wraps a key-value store.
+    KeyValue(Arc<key_value::Gate>),
+    /// Wraps a database.
+    Sql(Arc<sql::Gate>),
+    /// Wraps a blob store.
+    BlobStore(Arc<blob_store::Gate>),
+}
+
+impl Gate {
+    /// The backend as actors use it: its writes pass this gate.
+    pub fn backend(&self) -> Backend {
+        match self {
+            Self::KeyValue(gate) => Backend::KeyValue(Arc::new(key_value::Guarded(gate.clone()))),
+            Self::Sql(gate) => Backend::Sql(Arc::new(sql::Guarded(gate.clone()))),
+            Self::BlobStore(gate) => Backend::BlobStore(Arc::new(blob_store::Guarded::new(gate.clone()))),
+        }
+    }
+
+    /// The backend itself, whose writes are neither tracked nor paused.
+    pub fn store(&self) -> Backend {
+        match self {
+            Self::KeyValue(gate) => Backend::KeyValue(gate.store()),
+            Self::Sql(gate) => Backend::Sql(gate.store()),
+            Self::BlobStore(gate) => Backend::BlobStore(gate.store()),
+        }
+    }
+
+    /// Starts to track writes. When it returns, every untracked write has ended; `false` if they did not end in time.
+    /// Writes to databases are not tracked.
+    pub async fn track_writes(&self) -> bool {
+        match self {
+            Self::KeyValue(gate) => gate.track_writes().await,
+            Self::BlobStore(gate) => gate.track_writes().await,
+            Self::Sql(_) => true,
+        }
+    }
+
+    /// [`gate::Gate::pause_writes`].
+    pub async fn pause_writes(&self) -> bool {
+        match self {
+            Self::KeyValue(gate) => gate.pause_writes().await,
+            Self::BlobStore(gate) => gate.pause_writes().await,
+            Self::Sql(gate) => gate.pause_writes().await,
+        }
+    }
+
+    /// [`gate::Gate::resume_writes`].
+    pub fn resume_writes(&self) {
+        match self {
+            Self::KeyValue(gate) => gate.resume_writes(),
+            Self::BlobStore(gate) => gate.resume_writes(),
+            Self::Sql(gate) => gate.resume_writes(),
+        }
+    }
+
+    /// [`gate::Gate::end_migration`].
+    pub fn end_migration(&self) {
+        match self {
+            Self::KeyValue(gate) => gate.end_migration(),
+            Self::BlobStore(gate) => gate.end_migration(),
+            Self::Sql(gate) => gate.end_migration(),
+        }
+    }
+
+    /// Whether writes are paused.
+    pub fn is_paused(&self) -> bool {
+        match self {
+            Self::KeyValue(gate) => gate.is_paused(),
+            Self::BlobStore(gate) => gate.is_paused(),
+            Self::Sql(gate) => gate.is_paused(),
+        }
+    }
+
+    /// Whether a migration is tracking or pausing its writes.
+    pub fn is_migrating(&self) -> bool {
+        match self {
+            Self::KeyValue(gate) => gate.is_migrating(),
+            Self::BlobStore(gate) => gate.is_migrating(),
+            Self::Sql(gate) => gate.is_migrating(),
+        }
+    }
+
+    /// Replaces the backend with the backend of `other`, and returns the old backend. Returns `None` if their
+    /// capabilities differ.
+    fn replace_backend(&self, other: &Self) -> Option<Backend> {
+        match (self, other) {
+            (Self::KeyValue(gate), Self::KeyValue(other)) => {
+                Some(Backend::KeyValue(gate.replace(other.store())))
+            }
+            (Self::Sql(gate), Self::Sql(other)) => Some(Backend::Sql(gate.replace(other.store()))),
+            (Self::BlobStore(gate), Self::BlobStore(other)) => {
+                Some(Backend::BlobStore(gate.replace(other.store())))
+            }
+            _ => None,
+        }
+    }
+
+    /// Runs the health checks of whichever backend it currently wraps.
+    fn health_checks(
+        &self,
+        name: &ProviderName,
+        health: &Arc<Health>,
+        interval: Option<Duration>,
+    ) -> BoxFuture<'static, ()> {
+        match self {
+            Self::KeyValue(gate) => {
+                let bucket = Arc::new(Bucket::scoped(name.namespace(), name.app(), HEALTH_CHECK_BUCKET));
+                let gate = gate.clone();
+                let check = move || {
+                    let (store, bucket) = (gate.store(), bucket.clone());
+                    async move { store.check_health(&bucket).await }
+                };
+                health.clone().monitor(interval, check).boxed()
+            }
+            Self::Sql(gate) => {
+                let gate = gate.clone();
+                let check = move || {
+                    let database = gate.store();
+                    async move { database.query("SELECT 1", Vec::new(), None).await.map(drop) }
+                };
+                health.clone().monitor(interval, check).boxed()
+            }
+            // Looks up a container that does not exist.
+            Self::BlobStore(gate) => {
+                let (gate, container) = (gate.clone(), health_check_container(name));
+                let check = move || {
+                    let (store, container) = (gate.store(), container.clone());
+                    async move {
+                        match container {
+                            Some(container) => store.container_info(&container).await.map(drop),
+                            None => Ok(()),
+                        }
+                    }
+                };
+                health.clone().monitor::<BlobError, _>(interval, check).boxed()
+            }
+        }
+    }
+}
+
+/// The open backend of a provider, by capability.
+#[derive(Clone)]
+pub enum Backend {
+    /// Keys and values.
+    KeyValue(Arc<dyn KeyValue>),
+    /// Objects in containers.
+    BlobStore(Arc<dyn BlobStore>),
+    /// Tables.
+    Sql(Arc<dyn Sql>),
+    /// Messages.
+    Messaging(Arc<dyn Messaging>),
+    /// The interfaces of a custom provider.
+    Custom(Arc<Custom>),
+}
+
+/// A provider cannot be opened. The message names the provider and the remedy.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to open the provider {name} ({backend})")]
+pub struct ProviderError {
+    name: ProviderName,
+    backend: String,
+    #[source]
+    source: Box<dyn std::error::Error + Send + Sync>,
+}
+
+impl ProviderError {
+    /// The configuration can't be used, for `reason`.
+    pub fn refused(record: &ProviderRecord, reason: String) -> Self {
+        Self {
+            name: record.name.clone(),
+            backend: record.backend.clone(),
+            source: reason.into(),
+        }
+    }
+
+    /// The provider is an external process, and this host is in no lattice.
+    pub fn no_lattice(record: &ProviderRecord) -> Self {
+        Self {
+            name: record.name.clone(),
+            backend: record.backend.clone(),
+            source: "an external provider requires a lattice, but this host has not joined one: \
+                     start it with `weft host`"
+                .into(),
+        }
+    }
+}
+
+impl Provider {
+    /// Opens the backend of `record`, whose files are in `folder`. Blocks while it reads files. Connections to servers
+    /// run on the current runtime, or on the runtimes of their callers.
+    ///
+    /// # Errors
+    /// [`ProviderError`].
+    pub fn open(record: &ProviderRecord, folder: &Path) -> Result<Self, ProviderError> {
+        let failed = |source| ProviderError {
+            name: record.name.clone(),
+            backend: record.backend.clone(),
+            source,
+        };
+        reach::Reach::of(record)
+            .check_files()
+            .map_err(|reason| failed(reason.into()))?;
+        let backend = open(record, folder).map_err(failed)?;
+        Ok(Self::from_backend(record, backend))
+    }
+
+    /// Creates a provider from an open backend. Call it on a runtime, where the health checks will run.
+    pub fn from_backend(record: &ProviderRecord, backend: Backend) -> Self {
+        let check_interval = match record.backend.as_str() {
+            // In-process backends need no periodic checks: failed calls are enough.
+            backend if is_single_host(backend) => None,
+            // It uses this host's own connection, which the lattice monitors.
+            LATTICE => None,
+            _ => Some(HEALTH_CHECK_INTERVAL),
+        };
+        Self::guarded(record, backend, check_interval)
+    }
+
+    fn guarded(record: &ProviderRecord, backend: Backend, check_interval: Option<Duration>) -> Self {
+        let name = record.name.clone();
+        let health = Health::new(name.clone());
+        let broker = match &backend {
+            Backend::Messaging(broker) => Some(broker.clone()),
+            _ => None,
+        };
+        let gated = |gate: Gate| {
+            let health_checks = gate.health_checks(&name, &health, check_interval);
+            (gate.backend(), Some(gate), health_checks)
+        };
+        let (backend, gate, health_checks) = match backend {
+            Backend::KeyValue(store) => gated(Gate::KeyValue(key_value::Gate::new(store, health.clone()))),
+            Backend::Sql(database) => gated(Gate::Sql(sql::Gate::new(database, health.clone()))),
+            Backend::BlobStore(store) => gated(Gate::BlobStore(blob_store::Gate::new(store, health.clone()))),
+            Backend::Messaging(broker) => {
+                let guarded = messaging::Guarded {
+                    broker: broker.clone(),
+                    health: health.clone(),
+                };
+                let check = move || {
+                    let broker = broker.clone();
+                    async move { broker.check().await }
+                };
+                let health_checks = health.clone().monitor(check_interval, check).boxed();
+                (Backend::Messaging(Arc::new(guarded)), None, health_checks)
+            }
+            Backend::Custom(custom) => {
+                // The checks get their own copy, because `is_used` counts the references to the backend.
+                let checked = Custom::clone(&custom);
+                let health_checks = health
+                    .clone()
+                    .monitor(check_interval, move || checked.clone().check())
+                    .boxed();
+                (Backend::Custom(custom), None, health_checks)
+            }
+        };
+        Self {
+            name,
+            revision: record.revision,
+            backend,
+            secrets: SecretValues::new(),
+            provided: None,
+            guard: Guard { health, gate, broker },
+            health_checks: Some(spawned(health_checks)),
+            check_interval,
+            remote_use: None,
+        }
+    }
+
+    /// Creates the provider of `record` from a backend on another host or in an external process. `remote` reaches it
+    /// for as long as `remote_use` exists.
+    ///
+    /// # Errors
+    /// [`ProviderError`]
+    pub fn remote(
+        record: &ProviderRecord,
+        remote: Remote,
+        remote_use: Arc<RemoteUse>,
+    ) -> Result<Self, ProviderError> {
+        let backend = match record.capability {
+            Capability::KeyValue => Backend::KeyValue(Arc::new(RemoteKeyValue::new(remote))),
+            Capability::BlobStore => Backend::BlobStore(Arc::new(RemoteBlobStore::new(remote))),
+            // Its tables can be copied when it moves to another host.
+            Capability::Sql if record.backend == "sqlite" => {
+                Backend::Sql(Arc::new(WithTables(RemoteSql::new(remote))))
+            }
+            Capability::Sql => Backend::Sql(Arc::new(RemoteSql::new(remote))),
+            Capability::Messaging | Capability::Custom => {
+                return Err(ProviderError::refused(
+                    record,
+                    "only stores can be on another host".to_owned(),
+                ));
+            }
+        };
+        let provider = Self::guarded(record, backend, Some(REMOTE_HEALTH_CHECK_INTERVAL));
+        if is_single_host(&record.backend) {
+            provider.guard.health.allow_startup();
+        }
+        Ok(Self {
+            remote_use: Some(remote_use),
+            ..provider
+        })
+    }
+
+    /// Creates a custom or messaging provider, whose processes `external` reaches.
+    pub fn external(record: &ProviderRecord, external: External) -> Self {
+        let backend = match record.capability {
+            Capability::Messaging => Backend::Messaging(Arc::new(ExternalMessaging::new(external))),
+            _ => Backend::Custom(Arc::new(Custom::new(external, record.exports.clone()))),
+        };
+        let provider = Self::guarded(record, backend, Some(EXTERNAL_HEALTH_CHECK_INTERVAL));
+        provider.guard.health.allow_startup();
+        provider
+    }
+
+    /// Whether the backend is on another host or in an external process.
+    pub fn is_remote(&self) -> bool {
+        self.remote_use.is_some()
+    }
+
+    /// Also serves the provider to other hosts, by `provide`.
+    #[must_use]
+    pub fn served_by(mut self, provide: impl FnOnce(weft_remote::Backend) -> Provided) -> Self {
+        self.provided = Some(provide(match &self.backend {
+            Backend::KeyValue(store) => weft_remote::Backend::KeyValue(store.clone()),
+            Backend::BlobStore(store) => weft_remote::Backend::BlobStore(store.clone()),
+            Backend::Sql(database) => weft_remote::Backend::Sql(database.clone()),
+            // Each host connects to these backends itself.
+            Backend::Messaging(_) | Backend::Custom(_) => return self,
+        }));
+        self
+    }
+
+    /// Returns a provider that shares this open backend, with another revision of its record.
+    pub fn with_revision(&self, revision: u64) -> Self {
+        Self {
+            name: self.name.clone(),
+            revision,
+            backend: self.backend.clone(),
+            secrets: self.secrets.clone(),
+            provided: self.provided.clone(),
+            guard: self.guard.clone(),
+            health_checks: self.health_checks.clone(),
+            check_interval: self.check_interval,
+            remote_use: self.remote_use.clone(),
+        }
+    }
+
+    /// Switches all users of the provider to the backend of `target`. Returns the switched provider, and a provider
+    /// that holds only the old backend and should be closed when its running reads have ended. Returns `None` if either
+    /// provider cannot be migrated.
+    pub fn switch_backend(&self, revision: u64, target: &Self) -> Option<(Self, Self)> {
+        let gate = self.guard.gate.as_ref()?;
+        let old = gate.replace_backend(target.guard.gate.as_ref()?)?;
+        self.guard.health.set_custody(target.guard.health.custody());
+        let health_checks = gate.health_checks(&self.name, &self.guard.health, target.check_interval);
+        let switched = Self {
+            health_checks: Some(spawned(health_checks)),
+            check_interval: target.check_interval,
+            secrets: target.secrets.clone(),
+            remote_use: target.remote_use.clone(),
+            ..self.with_revision(revision)
+        };
+        let old = Self {
+            backend: old,
+            provided: None,
+            health_checks: None,
+            ..self.with_revision(self.revision)
+        };
+        Some((switched, old))
+    }
+
+    /// Reuses the open backend of a provider that was about to be closed, for `record`. Returns `None` for the old backend
+    /// of a migration, which has no gate, health checks or custody.
+    pub fn reopen(&self, record: &ProviderRecord) -> Option<Self> {
+        self.health_checks
+            .as_ref()
+            .map(|_| self.with_revision(record.revision))
+    }
+
+    /// Whether a snapshot still holds the backend, so that an invocation may be using it.
+    pub fn is_used(&self) -> bool {
+        let holders = match &self.backend {
+            Backend::KeyValue(store) => Arc::strong_count(store),
+            Backend::BlobStore(store) => Arc::strong_count(store),
+            Backend::Sql(database) => Arc::strong_count(database),
+            Backend::Messaging(broker) => Arc::strong_count(broker),
+            Backend::Custom(custom) => Arc::strong_count(custom),
+        };
+        // The reference that serves other hosts is not counted as a use.
+        holders > 1 + usize::from(self.provided.is_some())
+    }
+
+    /// Closes the backend. Returns when all accepted writes are durable.
+    pub async fn close(&self) {
+        if let Some(provided) = &self.provided {
+            provided.release();
+        }
+        match &self.backend {
+            Backend::KeyValue(store) => store.close().await,
+            Backend::BlobStore(store) => store.close().await,
+            Backend::Sql(database) => database.close().await,
+            Backend::Messaging(broker) => broker.close().await,
+            Backend::Custom(_) => {}
+        }
+    }
+}
+
+/// The most server connections that a provider of `record` opens on one host. Cloud stores count as 0 because they
+/// share the host's connections. In-process backends open no connections.
+pub fn connections(record: &ProviderRecord) -> u64 {
+    let len = match record.backend.as_str() {
+        "postgres" => postgres_options(record).map_or(0, |options| options.connections),
+        // The client connects to only one of several addresses, except in a cluster.
+        "redis" => redis_options(record).map_or(0, |options| match options.deployment {
+            Deployment::Cluster => options.urls.len().saturating_mul(options.connections),
+            _ => options.connections,
+        }),
+        "nats" | "jetstream" => 1,
+        _ => 0,
+    };
+    len as u64
+}
+
+/// The container that health checks look up. Its name is always valid, because app names are shorter than the limit for
+/// container names.
+fn health_check_container(name: &ProviderName) -> Option<Container> {
+    Container::scoped(name.namespace(), name.app(), HEALTH_CHECK_BUCKET).ok()
+}
+
+fn spawned(health_checks: BoxFuture<'static, ()>) -> Arc<AbortOnDropHandle<()>> {
+    Arc::new(AbortOnDropHandle::new(Handle::current().spawn(health_checks)))
+}
+
+fn open(record: &ProviderRecord, folder: &Path) -> Result<Backend, Box<dyn std::error::Error + Send + Sync>> {
+    match (record.capability, record.backend.as_str()) {
+        (Capability::KeyValue, MEMORY) => {
+            let mut store = MemoryKeyValue::default();
+            if let Some(ttl) = ttl(record)? {
+                store = store.with_ttl(ttl);
+            }
+            Ok(Backend::KeyValue(Arc::new(store)))
+        }
+        (Capability::KeyValue, "redb") => {
+            let mut options = weft_redb::RedbOptions::default();
+            if let Some(bytes) = cache_bytes(record)? {
+                options.cache_bytes = bytes;
+            }
+            let store = RedbKeyValue::open(&file(record, folder, "redb")?, options)?;
+            Ok(Backend::KeyValue(Arc::new(store)))
+        }
+        (Capability::KeyValue, "redis") => {
+            let store = RedisKeyValue::open(&redis_options(record)?)?;
+            Ok(Backend::KeyValue(Arc::new(store)))
+        }
+        (Capability::BlobStore, MEMORY) => Ok(Backend::BlobStore(Arc::new(MemoryBlobStore::default()))),
+        (Capability::BlobStore, "fs") => {
+            let mut options = FsOptions::default();
+            if let Some(bytes) = object_bytes(record)? {
+                options.object_size_max = bytes;
+            }
+            let store = FsBlobStore::open(&file(record, folder, "blobs")?, options)?;
+            Ok(Backend::BlobStore(Arc::new(store)))
+        }
+        (Capability::BlobStore, "s3" | "gcs" | "azure") => {
+            let folder = file(record, folder, "blobs")?;
+            let store = CloudBlobStore::open(&cloud_options(record)?, &folder)?;
+            Ok(Backend::BlobStore(Arc::new(store)))
+        }
+        (Capability::BlobStore, "nats") => {
+            let folder = file(record, folder, "blobs")?;
+            let store = NatsBlobStore::open(&nats::options(record)?, nats::objects(record)?, &folder)?;
+            Ok(Backend::BlobStore(Arc::new(store)))
+        }
+        (Capability::KeyValue, "nats") => {
+            let store = NatsKeyValue::open(&nats::options(record)?, nats::bucket(record)?)?;
+            Ok(Backend::KeyValue(Arc::new(store)))
+        }
+        (Capability::Sql, "postgres") => {
+            let database = PostgresSql::open(&postgres_options(record)?)?;
+            Ok(Backend::Sql(Arc::new(database)))
+        }
+        (Capability::Sql, "sqlite") => {
+            let mut options = weft_sqlite::SqliteOptions::default();
+            if let Some(bytes) = cache_bytes(record)? {
+                options.cache_kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
+            }
+            let database = SqliteSql::open(&file(record, folder, "sqlite3")?, options)?;
+            Ok(Backend::Sql(Arc::new(database)))
+        }
+        // For a host without a lattice.
+        (Capability::Messaging, LATTICE) => Ok(Backend::Messaging(Arc::new(MemoryMessaging::new()))),
+        (Capability::Messaging, "nats") => {
+            let broker = NatsMessaging::open(&nats::options(record)?)?;
+            Ok(Backend::Messaging(Arc::new(broker)))
+        }
+        (Capability::Messaging, "jetstream") => {
+            let broker = JetStreamMessaging::open(&nats::options(record)?, nats::stream(record)?)?;
+            Ok(Backend::Messaging(Arc::new(broker)))
+        }
+        (capability, backend) => Err(format!("this host has no backend `{backend}` for {capability}").into()),
+    }
+}
+
+/// The file or folder with the data of a provider whose backend stores it on this host, below `folder`. `None` for other
+/// backends, and for data in memory.
+pub fn data_path(record: &ProviderRecord, folder: &Path) -> Option<PathBuf> {
+    stored_path(&record.name, record.capability, &record.backend, folder)
+}
+
+/// Like [`data_path`], for a provider that has no record yet.
+pub fn stored_path(
+    name: &ProviderName,
+    capability: Capability,
+    backend: &str,
+    folder: &Path,
+) -> Option<PathBuf> {
+    let extension = match (capability, backend) {
+        (Capability::KeyValue, "redb") => "redb",
+        (Capability::Sql, "sqlite") => "sqlite3",
+        (Capability::BlobStore, "fs") => "blobs",
+        _ => return None,
+    };
+    Some(path_of(name, folder, extension))
+}
+
+/// Whether a store exists at `path`. An empty file is not a store, but the start of a copy or the result of a failed
+/// copy. A backend that opened such a file, or a folder without `objects`, would turn it into an empty store.
+pub fn has_data(path: &Path) -> bool {
+    let is_store = |found: std::fs::Metadata| {
+        if found.is_dir() {
+            path.join("objects").is_dir()
+        } else {
+            found.len() > 0
+        }
+    };
+    std::fs::metadata(path).is_ok_and(is_store)
+}
+
+/// `providers/NAMESPACE/APP/NAME.EXTENSION`. Names are labels, so they stay within the folder.
+fn path_of(name: &ProviderName, folder: &Path, extension: &str) -> PathBuf {
+    let folder = folder.join(name.namespace()).join(name.app());
+    folder.join(format!("{}.{extension}", name.name()))
+}
+
+/// Like [`path_of`], but also creates the parent folder.
+fn file(record: &ProviderRecord, folder: &Path, extension: &str) -> std::io::Result<PathBuf> {
+    let path = path_of(&record.name, folder, extension);
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder)?;
+    }
+    Ok(path)
+}
+
+fn redis_options(record: &ProviderRecord) -> Result<RedisOptions, String> {
+    let mut options = RedisOptions::new("");
+    options.urls = url(record)?.split_whitespace().map(str::to_owned).collect();
+    options.deployment = match text(record, "deployment") {
+        None | Some("server") => Deployment::Server,
+        Some("cluster") => Deployment::Cluster,
+        Some("sentinel") => Deployment::Sentinel {
+            service: text(record, "service")
+                .ok_or("service is missing: set it to the name that the sentinels use")?
+                .to_owned(),
+        },
+        Some(other) => {
+            return Err(format!(
+                "deployment is `{other}`, expected server, sentinel or cluster"
+            ));
+        }
+    };
+    let owned = |key| text(record, key).map(str::to_owned);
+    (options.sentinel_user, options.sentinel_password) = (owned("sentinelUser"), owned("sentinelPassword"));
+    options.ca_file = text(record, "caFile").map(PathBuf::from);
+    options.identity = match (text(record, "certFile"), text(record, "certKeyFile")) {
+        (None, Some(_)) => {
+            return Err(
+                "certFile is missing: set it to the certificate that belongs to the key in \
+                certKeyFile"
+                    .to_owned(),
+            );
+        }
+        (certificate, key) => certificate.map(|certificate| weft_redis::Identity {
+            certificate: certificate.into(),
+            key: key.unwrap_or(certificate).into(),
+        }),
+    };
+    if let Some(ms) = number(record, "timeoutMs")? {
+        options.timeout = Duration::from_millis(ms);
+    }
+    if let Some(len) = connections_len(record)? {
+        options.connections = len;
+    }
+    options.ttl = ttl(record)?;
+    Ok(options)
+}
+
+fn postgres_options(record: &ProviderRecord) -> Result<PostgresOptions, String> {
+    let mut options = PostgresOptions::new(url(record)?);
+    options.ca_file = text(record, "caFile").map(PathBuf::from);
+    if let Some(len) = connections_len(record)? {
+        options.connections = len;
+    }
+    options.isolation = match text(record, "isolation") {
+        None | Some("serializable") => Isolation::Serializable,
+        Some("repeatable-read") => Isolation::RepeatableRead,
+        Some("read-committed") => Isolation::ReadCommitted,
+        Some(other) => {
+            return Err(format!(
+                "isolation is `{other}`, expected serializable, repeatable-read or read-committed"
+            ));
+        }
+    };
+    Ok(options)
+}
+
+fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {
+    let owned = |key| text(record, key).map(str::to_owned);
+    let needed = |key| owned(key).ok_or_else(|| format!("{key} is missing: set it in the provider's config"));
+    let service = match record.backend.as_str() {
+        "gcs" => Service::Google {
+            key_file: owned("keyFile").map(PathBuf::from),
+        },
+        "azure" => Service::Azure {
+            account: needed("account")?,
+            access_key: owned("accessKey"),
+        },
+        _ => Service::S3 {
+            region: owned("region").unwrap_or_else(|| "us-east-1".to_owned()),
+            access: match owned("accessKeyId") {
+                Some(id) => Some((id, needed("secretAccessKey")?)),
+                None => None,
+            },
+            session_token: owned("sessionToken"),
+            is_virtual_hosted: is_other_choice(record, "addressing", ["path", "virtual-host"])?,
+        },
+    };
+    let mut options = CloudOptions::new(service, needed("bucket")?);
+    options.endpoint = owned("endpoint");
+    options.prefix = owned("prefix").unwrap_or_default();
+    options.is_plain = is_other_choice(record, "layout", ["weft", "plain"])?;
+    options.ca_file = owned("caFile").map(PathBuf::from);
+    if let Some(bytes) = object_bytes(record)? {
+        options.object_size_max = bytes;
+    }
+    Ok(options)
+}
+
+/// Whether an option with two allowed values is set to the second value. The first value is the default.
+fn is_other_choice(record: &ProviderRecord, key: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
+    match text(record, key).unwrap_or(first) {
+        value if value == first || value == second => Ok(value == second),
+        other => Err(format!("{key} is `{other}`, expected {first} or {second}")),
+    }
+}
+
+fn object_bytes(record: &ProviderRecord) -> Result<Option<u64>, String> {
+    let mib = number(record, "objectMiB")?;
+    Ok(mib.map(|mib| mib.saturating_mul(1 << 20)))
+}
+
+fn text<'a>(record: &'a ProviderRecord, key: &str) -> Option<&'a str> {
+    record.config.get(key).map(String::as_str)
+}
+
+fn url(record: &ProviderRecord) -> Result<&str, String> {
+    text(record, "url").ok_or_else(|| "url is missing: set it in the provider's config".to_owned())
+}
+
+fn number(record: &ProviderRecord, key: &str) -> Result<Option<u64>, String> {
+    let Some(text) = text(record, key) else {
+        return Ok(None);
+    };
+    let number = text.parse();
+    number
+        .map(Some)
+        .map_err(|_| format!("{key} is `{text}`, expected a whole number"))
+}
+
+/// How long a value is stored.
+fn ttl(record: &ProviderRecord) -> Result<Option<Duration>, String> {
+    Ok(number(record, "ttlSeconds")?.map(Duration::from_secs))
+}
+
+fn connections_len(record: &ProviderRecord) -> Result<Option<usize>, String> {
+    let len = number(record, "connections")?;
+    Ok(len.map(|len| usize::try_from(len).unwrap_or(usize::MAX)))
+}
+
+fn cache_bytes(record: &ProviderRecord) -> Result<Option<usize>, String> {
+    let mib = number(record, "cacheMiB")?;
+    Ok(mib.map(|mib| usize::try_from(mib).unwrap_or(usize::MAX).saturating_mul(1 << 20)))
+}

@@ -1,0 +1,60 @@
+//! Tells the span of a guest's operation which provider served it, and why the provider failed.
+//!
+//! The error that a guest receives contains neither, because guests must not see addresses and file names. The layers
+//! between the guest's bindings and a provider know no spans. A provider therefore leaves a note on the thread, which
+//! the bindings collect after each poll of the operation.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use weft_compose::credentials::first_server;
+use weft_compose::record::ProviderRecord;
+use weft_observability::trace::{Location, Peer};
+
+/// What a provider noted during an operation.
+#[derive(Default)]
+pub struct Note {
+    pub peer: Option<Arc<Peer>>,
+    pub error: Option<Noted>,
+}
+
+/// An error of a provider.
+pub enum Noted {
+    /// An answer that actors expect, such as "no such object".
+    Expected,
+    /// A failure, with the provider's name and the reason.
+    Failure(String),
+}
+
+thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, error: None }) });
+
+/// Runs one poll of an operation, and returns what its provider noted meanwhile.
+pub fn noting<T>(poll: impl FnOnce() -> T) -> (T, Note) {
+    // Operations of the host itself, such as migrations, leave notes that nobody collects.
+    NOTE.take();
+    (poll(), NOTE.take())
+}
+
+pub(super) fn note_peer(peer: Arc<Peer>) {
+    NOTE.with_borrow_mut(|note| note.peer = Some(peer));
+}
+
+pub fn note_error(error: Noted) {
+    NOTE.with_borrow_mut(|note| note.error = Some(error));
+}
+
+/// Describes the provider of `record`, whose configuration must contain references to secrets instead of their values.
+pub fn peer_of(record: &ProviderRecord) -> Peer {
+    let url = ["url", "endpoint"].iter().find_map(|key| record.config.get(*key));
+    let location = match &record.host {
+        Some(host) => Some(Location::Host(host.as_str().into())),
+        None => url
+            .and_then(|url| first_server(url))
+            .map(|(address, port)| Location::Server(address.into(), port)),
+    };
+    Peer {
+        provider: record.name.as_str().into(),
+        backend: record.backend.as_str().into(),
+        location: location.unwrap_or(Location::Unknown),
+    }
+}
