@@ -4,57 +4,16 @@
 //! admin API (docs/reference/api.md, docs/openapi.json) listens on a unix socket that only the host's user can open, and
 //! optionally on TCP, where it requires a token.
 //!
-//! An admin request is authenticated ([`access`]), checked against the sender's scope ([`scope`]), and forwarded to the
-//! leader if necessary ([`lattice`]). Handlers read the state that the reconciler applied last ([`views`]), write
+//! An admin request is authenticated ([`security::access`]), checked against the sender's scope ([`scope`]), and forwarded to the
+//! leader if necessary ([`lattice`]). Handlers read the state that the reconciler applied last ([`apps::views`]), write
 //! records ([`changes`]) or call functions ([`invoke`]). They must not depend on how the desired state is applied.
 
-mod access;
-pub mod archive;
-mod artifacts;
-mod backups;
-mod body;
-mod changes;
-mod conditions;
-mod confinement;
-mod controller;
-mod controllers;
-pub mod currency;
-mod diagnostics;
-mod events;
-mod faults;
-pub mod forward;
-mod hosts;
-mod invoke;
-mod jobs;
-pub mod lattice;
-mod lines;
-mod logs;
-mod messages;
-mod migrations;
-pub mod names;
-mod other_hosts;
-mod payloads;
-mod placements;
-mod policies;
-pub mod problem;
-mod profile;
-mod quotas;
-mod recordings;
-mod revisions;
-mod rights;
-mod rollouts;
-mod schedules;
-pub(crate) mod scope;
-mod secrets;
-pub mod server;
-mod spy;
-mod stats;
-mod steps;
-mod stores;
-mod tokens;
-mod traces;
-mod uploads;
-mod views;
+mod apps;
+mod data;
+pub mod members;
+mod observe;
+mod security;
+pub mod transport;
 
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -83,11 +42,17 @@ use weft_observability::trace::Tracer;
 use weft_operations::migration::Migrator;
 use weft_runtime::admission::PoolSlots;
 
-use self::access::{Guard, authorize};
-pub use self::other_hosts::with_query;
-use self::problem::Problem;
-use self::server::Listener;
-use self::uploads::Uploads;
+use self::apps::uploads::Uploads;
+use self::apps::{artifacts, changes, faults, invoke, placements, revisions, rollouts, schedules, views};
+use self::data::{backups, jobs, messages, migrations, stores};
+use self::members::{archive, controller, controllers, hosts};
+use self::observe::{conditions, diagnostics, events, logs, profile, recordings, spy, stats, traces};
+use self::security::access::{Guard, authorize};
+use self::security::{confinement, policies, quotas, rights, scope, secrets, tokens};
+pub use self::transport::other_hosts::with_query;
+use self::transport::problem::Problem;
+use self::transport::server::Listener;
+use self::transport::{currency, lattice, server, steps};
 use crate::logs::LogBuffer;
 use crate::monitoring::Monitoring;
 use crate::status::HostStatus;
@@ -234,7 +199,7 @@ pub(crate) fn serve_admin(
 
 /// The state that the handlers of the admin API share.
 #[derive(Clone)]
-struct Admin {
+pub(crate) struct Admin {
     status: Arc<HostStatus>,
     services: Arc<Services>,
     logs: LogBuffer,

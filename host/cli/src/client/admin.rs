@@ -28,8 +28,8 @@ use weft_api::{Problem, Pushed};
 use weft_control_plane::data::{admin_socket, socket_address};
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::settings::artifact_len_max;
-use weft_host::admin::currency::STALE;
-use weft_host::admin::problem::DETAIL;
+use weft_host::admin::transport::currency::STALE;
+use weft_host::admin::transport::problem::DETAIL;
 use weft_observability::trace::CommandSpan;
 
 use super::lattice::LatticeConnection;

@@ -21,7 +21,7 @@ use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId};
 use weft_control_plane::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
 use weft_control_plane::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
 use weft_control_plane::mesh::{LatticeSettings, api_call};
-use weft_host::admin::forward::{is_deduplicated, is_for_another_host};
+use weft_host::admin::transport::forward::{is_deduplicated, is_for_another_host};
 use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
 use weft_lattice::rpc::{Answer, Call, Candidate, Client, Locality, MonotonicClock, Targets};

@@ -9,7 +9,7 @@ use weft_control::Store;
 use weft_control_plane::data::DataDir;
 use weft_control_plane::deploy::Deployer;
 use weft_control_plane::desired::Desired;
-use weft_host::admin::names::complete;
+use weft_host::admin::transport::names::complete;
 
 use super::apply::print_warnings_and_conditions;
 use crate::app::files;

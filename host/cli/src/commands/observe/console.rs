@@ -22,8 +22,8 @@ use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::OnceCell;
 use weft_control_plane::shutdown::Signals;
-use weft_host::admin::problem::Problem;
-use weft_host::admin::server::serve_until;
+use weft_host::admin::transport::problem::Problem;
+use weft_host::admin::transport::server::serve_until;
 
 use self::access::Access;
 use crate::client::admin::{AdminClient, Endpoint, HostArgs, read_body};

@@ -21,7 +21,7 @@ use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weft_engine::digest::Digest;
-use weft_host::admin::problem::Problem;
+use weft_host::admin::transport::problem::Problem;
 
 use crate::failure::Failure;
 use crate::output::{Output, print};

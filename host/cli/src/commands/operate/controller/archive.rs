@@ -16,7 +16,7 @@ use weft_api::{StoredRecord, StoredRecords};
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_engine::settings::artifact_len_max;
-use weft_host::admin::archive::{RECORDS_LEN_MAX, entries_of};
+use weft_host::admin::members::archive::{RECORDS_LEN_MAX, entries_of};
 
 /// The version of the format. Adding a field does not require a new version, but adding another kind of file does.
 const FORMAT: u32 = 1;

@@ -1,0 +1,287 @@
+//! `POST /v1/call`: calls an exported function, with values in WAVE.
+//!
+//! Owns the conversion of text to values and back. The call itself is a root call like any other: it is admitted,
+//! measured, logged and bounded like a request from outside.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use wasmtime::component::types::{ComponentFunc, Type};
+use wasmtime::component::wasm_wave::parser::ParserError;
+use wasmtime::component::wasm_wave::untyped::UntypedFuncCall;
+use wasmtime::component::{Val, wasm_wave};
+use weft_api::Called;
+use weft_compose::InterfacePattern;
+use weft_compose::fault::Suggestion;
+use weft_engine::component::description::{Description, Interface};
+use weft_engine::component::imports::exported_functions;
+use weft_engine::component::signature::Signature;
+use weft_observability::trace::{Kind, Name};
+use weft_runtime::artifact::lazy::LazyComponent;
+use weft_runtime::call::{ByValue, run};
+use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::group::RemoteActor;
+use weft_runtime::invocation::{Invocation, Metered};
+use weft_runtime::value::signature_of;
+
+use crate::admin::Admin;
+use crate::admin::security::access::Sender;
+use crate::admin::security::scope::Scope;
+use crate::admin::transport::lattice;
+use crate::admin::transport::problem::{JsonBody, Problem};
+
+/// Longest function name that an error repeats, in bytes.
+const FUNCTION_LEN_MAX: usize = 256;
+
+/// Passes the call on to a host that runs the actor.
+async fn forward(
+    remote: &RemoteActor,
+    sender: &Sender,
+    request: &weft_api::Call,
+) -> Result<Response, Problem> {
+    let unavailable = |detail: String| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
+    let reach = remote.reach().map_err(|error| unavailable(error.detail()))?;
+    let body = serde_json::to_vec(request).map_err(|error| unavailable(error.to_string()))?;
+    let asked = axum::http::Request::post("/v1/call")
+        .header("host", "localhost")
+        .header("content-type", "application/json")
+        .body(axum::body::Body::from(body))
+        .map_err(|error| unavailable(error.to_string()))?;
+    Ok(lattice::forward_to_host(&reach, remote.info.name.as_str(), sender.as_str(), asked).await)
+}
+
+/// Calls a function and returns its result.
+pub(crate) async fn call(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    headers: HeaderMap,
+    JsonBody(mut request): JsonBody<weft_api::Call>,
+) -> Result<Response, Problem> {
+    admin.refuse_when_draining()?;
+    let arrived = Instant::now();
+    let state = admin.services.state.load_full();
+    let here = state.actors().iter().map(|state| &state.actor.info.name);
+    let there = state.remotes().iter().map(|remote| &remote.info.name);
+    // An actor that has just left this host is in both lists.
+    let names: BTreeSet<_> = here
+        .chain(there)
+        .filter(|name| scope.has(name.namespace()))
+        .collect();
+    let name = scope.complete("actor", &request.actor, names.iter().copied())?;
+    // Another host might complete a short name differently.
+    request.actor = name.to_string();
+    if let Some(remote) = state.find_remote(&name) {
+        return forward(remote, &sender, &request).await;
+    }
+    let at = state.find(&name).ok_or_else(|| {
+        let detail = format!("{name} is not running on this host: GET /v1/conditions may say why");
+        Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
+    })?;
+    let actor = &state.actor(at).actor;
+    let revision = actor.revision;
+    let component = &actor.component.description;
+    let (interface, position) = find(component, &request.interface, &request.function)?;
+    let timeout = request
+        .timeout_ms
+        .map_or(actor.info.limits.timeout, Duration::from_millis);
+    let due = arrived + timeout.min(actor.info.limits.timeout);
+    let export = export(&actor.component, interface, &request.function, due).await?;
+    let step = ByValue {
+        params: arguments(&export, &request.function, &request.args)?,
+        has_result: export.results().next().is_some(),
+    };
+    let (parent, function) = (
+        admin.services.tracer.extract(&headers),
+        Name::function(interface, &request.function),
+    );
+    let span = admin
+        .services
+        .tracer
+        .start(parent, Kind::Server, &actor.info.caller, function, arrived);
+    let mut call = Invocation::root(state.clone(), at, span);
+    if let Some(call) = Arc::get_mut(&mut call) {
+        call.deadline = due;
+    }
+    tracing::debug!(by = sender.with_note(None), actor = name.as_str(), invocation = %call.id, function = request.function, "an operator called a function");
+    let result = within_deadline(&admin, &call, position, step).await;
+    match result {
+        Ok(result) => {
+            let answer = Called {
+                result: result.as_ref().map(as_wave).transpose()?,
+                actor: name.to_string(),
+                revision,
+                invocation: call.id.to_string(),
+                elapsed_ms: u64::try_from(arrived.elapsed().as_millis()).unwrap_or(u64::MAX),
+            };
+            Ok(Json(answer).into_response())
+        }
+        Err(error) => Err(failed(&error, &call)),
+    }
+}
+
+/// Runs the call until it ends, its deadline passes or the host aborts it. A client that disconnects ends it too.
+async fn within_deadline(
+    admin: &Admin,
+    call: &Arc<Invocation>,
+    function: usize,
+    step: ByValue,
+) -> Result<Option<Val>, CallError> {
+    // A drain waits for this call.
+    let _running = admin.shutdown.tasks.token();
+    let mut guest = pin!(Metered::new(call.clone(), run(call.clone(), function, step)));
+    tokio::select! {
+        ended = guest.as_mut() => ended,
+        () = tokio::time::sleep_until(call.deadline.into()) => {
+            call.expire();
+            Err(CallError::started(ErrorKind::Deadline))
+        }
+        () = admin.shutdown.abort.cancelled() => {
+            call.fail();
+            Err(CallError::started(ErrorKind::Unavailable))
+        }
+    }
+}
+
+/// The full name of the interface, and the [position](Description::position) of the function.
+fn find<'a>(
+    component: &'a Description,
+    interface: &InterfacePattern,
+    function: &str,
+) -> Result<(&'a str, usize), Problem> {
+    let unknown = |detail| Problem::new(StatusCode::NOT_FOUND, "unknown-function", detail);
+    let mut functions = Vec::new();
+    let named = |export: &&Interface| interface.matches(&export.interface);
+    for export in component.exports.iter().filter(named) {
+        if let Some(position) = component.position(&export.interface, function) {
+            return Ok((&export.interface, position));
+        }
+        functions.extend(export.functions.iter().map(|function| function.name.as_str()));
+    }
+    if functions.is_empty() {
+        let offered: Vec<_> = component
+            .exports
+            .iter()
+            .map(|export| export.interface.as_str())
+            .collect();
+        let offered = if offered.is_empty() {
+            "no interface".to_owned()
+        } else {
+            offered.join(", ")
+        };
+        return Err(unknown(format!(
+            "the actor exports no {interface}; it exports {offered}"
+        )));
+    }
+    let near = Suggestion::of(function, functions.iter().copied()).to_string();
+    let remedy = if near.is_empty() {
+        format!("; it has {}", functions.join(", "))
+    } else {
+        near
+    };
+    let function = &function[..function.floor_char_boundary(FUNCTION_LEN_MAX)];
+    Err(unknown(format!(
+        "{interface} has no function `{function}`{remedy}"
+    )))
+}
+
+/// Returns the function's type. This loads the component, because its stored description lacks the type.
+async fn export(
+    component: &Arc<LazyComponent>,
+    interface: &str,
+    function: &str,
+    due: Instant,
+) -> Result<ComponentFunc, Problem> {
+    let unavailable = |detail| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
+    let loaded = match tokio::time::timeout_at(due.into(), component.get()).await {
+        Ok(loaded) => loaded.map_err(|error| unavailable(error.to_string()))?,
+        Err(_) => {
+            return Err(unavailable(
+                "the actor's component is still being loaded: try again".to_owned(),
+            ));
+        }
+    };
+    exported_functions(loaded.pre.component(), interface)
+        .into_iter()
+        .find(|(name, _)| name == function)
+        .map(|(_, export)| export.ty)
+        .ok_or_else(|| {
+            unavailable(format!(
+                "{} does not match its stored description",
+                component.digest
+            ))
+        })
+}
+
+/// Parses the arguments. Trailing options may be left out.
+fn arguments(export: &ComponentFunc, function: &str, text: &str) -> Result<Vec<Val>, Problem> {
+    let refused = |code, detail| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, code, detail);
+    signature_of(export)
+        .map_err(|error| refused("type", format!("`{function}` can't be called: {error}")))?;
+    let types: Vec<Type> = export.params().map(|(_, ty)| ty).collect();
+    let text = text.trim();
+    let bare = format!("f({text})");
+    let parsed = if text.starts_with('(') && text.ends_with(')') {
+        // The parentheses enclose either the whole argument list or a single tuple argument.
+        parse(&format!("f{text}"), &types).or_else(|error| parse(&bare, &types).map_err(|_| error))
+    } else {
+        parse(&bare, &types)
+    };
+    parsed.map_err(|error| {
+        let expected = Signature::from(export).to_string();
+        refused(
+            "arguments",
+            format!("the arguments don't fit `{function}`: {error}; its signature is {expected}"),
+        )
+    })
+}
+
+fn parse(call: &str, types: &[Type]) -> Result<Vec<Val>, String> {
+    let described = |error: ParserError| {
+        let detail = error
+            .detail()
+            .map(|detail| format!(" ({detail})"))
+            .unwrap_or_default();
+        let place = match call.get(error.span()) {
+            Some(place) if !place.trim().is_empty() => {
+                format!(" at `{}`", place.chars().take(80).collect::<String>())
+            }
+            _ => String::new(),
+        };
+        format!("{}{detail}{place}", error.kind())
+    };
+    let call = UntypedFuncCall::parse(call).map_err(described)?;
+    call.to_wasm_params(types).map_err(described)
+}
+
+fn as_wave(result: &Val) -> Result<String, Problem> {
+    wasm_wave::to_string(result).map_err(|error| {
+        let detail = format!("the function ran, but its result can't be encoded: {error}");
+        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "result", detail)
+            .with(|document| document.may_have_started = Some(true))
+    })
+}
+
+fn failed(error: &CallError, call: &Invocation) -> Problem {
+    let status = match error.kind {
+        ErrorKind::Overloaded(_) | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorKind::Deadline => StatusCode::GATEWAY_TIMEOUT,
+        ErrorKind::RefusedByGuest => StatusCode::BAD_GATEWAY,
+        // This includes `not-found`, which refers to a target that the actor called and not to a name in this request.
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let detail = match error.detail() {
+        cause if cause.is_empty() => error.kind.to_string(),
+        cause => format!("{}: {cause}", error.kind),
+    };
+    Problem::new(status, error.kind.as_str(), detail).with(|document| {
+        document.may_have_started = Some(error.may_have_started);
+        document.invocation = Some(call.id.to_string());
+    })
+}

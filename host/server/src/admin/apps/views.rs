@@ -1,0 +1,614 @@
+//! Handlers for `GET`: the deployed objects, and their state on this host.
+//!
+//! All data in a response is consistent: it comes from the records that the reconciler applied last.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::Ordering::Relaxed;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use weft_api as api;
+use weft_api::ByName;
+use weft_compose::capability::is_single_host;
+use weft_compose::credentials::shown as shown_option;
+use weft_compose::record::LinkRecord;
+use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
+use weft_control_plane::mesh::Member;
+use weft_control_plane::progress::Progress;
+use weft_control_plane::reconcile::link_subject;
+use weft_lattice::envelope::Standing;
+use weft_operations::migration::Report;
+use weft_providers::health::HealthState;
+use weft_runtime::link::{Linked, linked};
+use weft_runtime::snapshot::{ActorState, Snapshot};
+
+use crate::admin::Admin;
+use crate::admin::security::access::Sender;
+use crate::admin::security::scope::Scope;
+use crate::admin::transport::other_hosts;
+use crate::admin::transport::problem::{Checked, Problem};
+
+type Answer<T> = Result<Json<T>, Problem>;
+type NameFilter = Checked<Query<ByName>>;
+
+pub(crate) async fn host(State(admin): State<Admin>) -> Json<api::Host> {
+    Json(admin.status.describe())
+}
+
+pub(crate) async fn hosts(
+    State(admin): State<Admin>,
+    Checked(Query(filter)): NameFilter,
+) -> Answer<api::Hosts> {
+    let progress = admin.services.deployer.progress();
+    let mut own = admin.status.describe();
+    let lattice = own.lattice.clone();
+    own.seen = Some(api::Seen {
+        name: own.host.clone(),
+        standing: "alive".to_owned(),
+        address: lattice.as_ref().and_then(|lattice| lattice.address.clone()),
+        controller: lattice.as_ref().map(|lattice| lattice.controller),
+        labels: lattice.map(|lattice| lattice.labels),
+        applied_index: progress.applied.0,
+        conditions: len(&progress.all_conditions()),
+        store: None,
+        refuses_store: None,
+        cordoned: false,
+    });
+    let mut hosts = vec![own];
+    if let Some(mesh) = &admin.status.mesh {
+        let own = mesh.address();
+        let members = mesh.members();
+        let others = members
+            .iter()
+            .filter(|member| Some(member.host.address.as_str()) != own.as_deref());
+        hosts.extend(others.filter(|member| !member.is_lost()).map(other_host));
+        if mesh.is_isolated() {
+            // This host keeps the last reports of the others, but cannot tell whether they still run.
+            for seen in hosts[1..].iter_mut().filter_map(|host| host.seen.as_mut()) {
+                "suspect".clone_into(&mut seen.standing);
+            }
+        }
+        hosts.sort_by(|a, b| a.host.cmp(&b.host));
+    }
+    let is_named = |host: &String| filter.name.as_ref().is_none_or(|name| host == name);
+    hosts.retain(|host| is_named(&host.host));
+    let desired = &progress.desired;
+    for seen in hosts.iter_mut().filter_map(|host| host.seen.as_mut()) {
+        seen.cordoned = seen
+            .name
+            .parse()
+            .is_ok_and(|name| desired.cordons.contains_key(&name));
+    }
+    let gone = desired.gone.iter().map(|(name, record)| api::GoneHost {
+        host: name.to_string(),
+        version: record.version.clone(),
+        labels: record.labels.clone(),
+        since: record.since,
+        actors: texts(record.actors.iter()),
+        drained: desired.cordons.get(name).is_some_and(|cordon| cordon.drain),
+    });
+    let silent = admin.status.mesh.iter().flat_map(|mesh| mesh.unrecorded_losses());
+    let silent =
+        silent.filter(|(member, _)| !desired.gone.keys().any(|name| name.as_str() == member.host.name));
+    let silent = silent.map(|(member, age)| api::GoneHost {
+        host: member.host.name,
+        version: member.details.version,
+        labels: member.details.labels,
+        since: weft_control_plane::mesh::seconds_now().saturating_sub(age.as_secs()),
+        actors: Vec::new(),
+        drained: false,
+    });
+    let gone = gone
+        .chain(silent)
+        .filter(|gone| is_named(&gone.host) && !hosts.iter().any(|host| host.host == gone.host))
+        .collect();
+    Ok(Json(api::Hosts { hosts, gone }))
+}
+
+/// Another host: what it reports about itself, and its state as seen by this host.
+fn other_host(member: &Member) -> api::Host {
+    let details = member.details.clone();
+    let state = match member.standing {
+        Standing::Leaving => "draining",
+        _ => "ready",
+    };
+    api::Host {
+        host: details.name.clone(),
+        version: details.version,
+        commit: details.commit,
+        state: state.to_owned(),
+        http: details.http,
+        seen: Some(api::Seen {
+            name: details.name,
+            standing: format!("{:?}", member.standing).to_lowercase(),
+            address: Some(member.host.address.as_str().to_owned()),
+            controller: Some(member.host.controller),
+            labels: Some(details.labels),
+            applied_index: details.applied,
+            conditions: details.conditions as u64,
+            store: details.store,
+            refuses_store: details.refuses,
+            cordoned: false,
+        }),
+        ..api::Host::default()
+    }
+}
+
+pub(crate) async fn apps(
+    State(admin): State<Admin>,
+    scope: Scope,
+    Checked(Query(filter)): NameFilter,
+) -> Answer<api::Apps> {
+    let progress = admin.progress(&scope);
+    let desired = &progress.desired;
+    let only = completed(&scope, "app", filter.name.as_deref(), desired.apps.keys())?;
+    let apps = desired
+        .apps
+        .iter()
+        .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
+    // Grouped by app first, so that each list is only iterated once.
+    let actors = by_app(desired.actors.keys(), |actor| actor.app_name());
+    let providers = by_app(desired.providers.keys(), |provider| provider.app_name());
+    let routes = desired.triggers.values().filter_map(|trigger| match &**trigger {
+        Trigger::Route(route) => Some(route),
+        _ => None,
+    });
+    let routes = by_app(routes, |route| route.app.clone());
+    let conditions = progress.all_conditions();
+    let conditions = by_app(conditions.iter(), |condition| condition.app.clone());
+    let slots = admin.services.pool_slots.report();
+    let slots: HashMap<_, _> = slots.iter().map(|slots| (&*slots.app, slots)).collect();
+    let apps = apps.map(|(name, record)| {
+        let slots = slots.get(name.as_str());
+        api::App {
+            name: name.to_string(),
+            revision: record.revision,
+            version: record.version.clone(),
+            description: record.description.clone(),
+            reserve: record.reserve,
+            reserved: slots.map(|slots| slots.root_reserved),
+            used: slots.map(|slots| slots.root_used),
+            manifest: record.manifest.clone(),
+            by: record.by.clone(),
+            at: record.at.clone(),
+            actors: texts(actors.get(name).into_iter().flatten()),
+            providers: texts(providers.get(name).into_iter().flatten()),
+            routes: shown(routes.get(name).map_or(&[][..], Vec::as_slice)),
+            conditions: conditions.get(&Some(name.clone())).map_or(0, |of| len(of)),
+        }
+    });
+    Ok(Json(api::Apps {
+        index: desired.index.of_store().0,
+        apps: apps.collect(),
+    }))
+}
+
+pub(crate) async fn actors(
+    State(admin): State<Admin>,
+    scope: Scope,
+    Checked(Query(filter)): NameFilter,
+) -> Answer<api::Actors> {
+    let progress = admin.progress(&scope);
+    let desired = &progress.desired;
+    let state = admin.services.state.load();
+    let only = completed(&scope, "actor", filter.name.as_deref(), desired.actors.keys())?;
+    let actors = desired
+        .actors
+        .iter()
+        .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
+    let actors = actors.map(|(name, record)| {
+        let running = running(&state, name).map(|state| &state.actor);
+        let links = desired.links_of(name).iter();
+        api::Actor {
+            name: name.to_string(),
+            revision: record.revision,
+            placed_on: desired.placements.get(name).map(|hosts| texts(hosts.iter())),
+            host_labels: record
+                .placement
+                .as_ref()
+                .map(|placement| placement.host_labels.clone())
+                .unwrap_or_default(),
+            planned: desired.plans.contains_key(name) && !desired.manual_placements.contains_key(name),
+            applied_revision: running.map(|actor| actor.revision),
+            component: record.component.clone(),
+            component_bytes: running.map(|actor| actor.component.description.len as u64),
+            loaded: running.map(|actor| actor.component.is_loaded()),
+            http: running.map(|actor| actor.component.description.http),
+            running: running.map(|actor| actor.admission.running().into()),
+            waiting: running.map(|actor| actor.admission.waiting().into()),
+            concurrency: record.limits.concurrency,
+            limits: record.limits.clone(),
+            idempotent: record.idempotent.clone(),
+            allow_from: texts(record.allow_from.iter()),
+            config: record.config.keys().cloned().collect(),
+            secrets: record.secrets.clone(),
+            links: links
+                .map(|link| api::ActorLink {
+                    interface: link.interface.to_string(),
+                    target: link.target.clone(),
+                })
+                .collect(),
+        }
+    });
+    Ok(Json(api::Actors {
+        index: progress.reconciled.0,
+        actors: actors.collect(),
+    }))
+}
+
+pub(crate) async fn providers(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    Checked(Query(filter)): Checked<Query<api::ProviderQuery>>,
+) -> Answer<api::Providers> {
+    let progress = admin.progress(&scope);
+    let desired = &progress.desired;
+    let only = completed(
+        &scope,
+        "provider",
+        filter.name.as_deref(),
+        desired.providers.keys(),
+    )?;
+    let providers = desired
+        .providers
+        .iter()
+        .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
+    let providers = providers.map(|(name, record)| {
+        let subject = format!("provider {name}");
+        let health = progress.guards.get(name).map(|guard| guard.health.state());
+        let state = health.as_ref().map(|health| health.as_str().to_owned());
+        let (since, reason) = match health {
+            Some(HealthState::Up(since)) => (Some(since), None),
+            Some(HealthState::Down { since, reason, .. }) => (Some(since), Some(reason)),
+            Some(HealthState::Unknown) | None => (None, None),
+        };
+        let links = desired.links.values().flat_map(|links| links.iter()).filter(
+            |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
+        );
+        let commands = admin.services.commands.as_ref();
+        // Passwords in clear text are hidden; references to secrets are shown.
+        let config = record.config.iter();
+        let config = config.map(|(key, text)| (key.clone(), shown_option(key, text)));
+        api::Provider {
+            name: name.to_string(),
+            revision: record.revision,
+            capability: record.capability,
+            exports: record
+                .exports
+                .interfaces()
+                .map(|(name, functions)| (name.clone(), functions.clone()))
+                .collect(),
+            backend: record.backend.clone(),
+            host: admin
+                .status
+                .mesh
+                .as_ref()
+                .filter(|_| is_single_host(&record.backend))
+                .and_then(|mesh| mesh.homes().home_of(record.host.as_ref()))
+                .map(|host| host.to_string()),
+            host_labels: desired
+                .home_labels
+                .get(name)
+                .map(|home| home.labels.clone())
+                .unwrap_or_default(),
+            allow_from: texts(record.allow_from.iter()),
+            command: record.command.clone().map(CommandRecord::without_secrets),
+            process: commands.and_then(|commands| commands.process(name)),
+            served_on: Vec::new(),
+            config: config.collect(),
+            open: !progress
+                .conditions
+                .iter()
+                .any(|condition| condition.subject == subject),
+            linked_by: texts(links.map(|link| &link.actor)),
+            state,
+            since,
+            reason,
+            backup: record.backup.as_ref().map(|policy| {
+                let results = desired.backups.get(name);
+                let now = weft_control_plane::mesh::seconds_now();
+                api::BackupStatus {
+                    every: policy.every.clone(),
+                    to: policy.to.to_string(),
+                    keep: policy.keep,
+                    last: results.and_then(|results| Some(results.last.as_ref()?.at)),
+                    error: results.and_then(|results| Some(results.failure.as_ref()?.reason.clone())),
+                    overdue: results.is_some_and(|results| policy.overdue_since(results, now).is_some()),
+                }
+            }),
+            moving: desired
+                .migrations
+                .get(name)
+                .map(|record| migration(record, admin.services.migrator.migrations.report(name))),
+        }
+    });
+    let mut providers: Vec<_> = providers.collect();
+    let has_commands = providers.iter().any(|provider| provider.command.is_some());
+    if let Some(mesh) = admin
+        .status
+        .mesh
+        .as_ref()
+        .filter(|_| filter.hosts && has_commands)
+    {
+        let served = |providers: &[api::Provider]| -> HashSet<String> {
+            let served = providers
+                .iter()
+                .filter(|provider| provider.process.as_ref().is_some_and(api::Process::serves));
+            served.map(|provider| provider.name.clone()).collect()
+        };
+        let others = other_hosts::ask::<api::Providers>(
+            mesh,
+            (&scope, sender.as_str()),
+            "/v1/providers",
+            other_hosts::FROM_MEMORY,
+        )
+        .await;
+        let others = others
+            .into_iter()
+            .filter_map(|(host, answer)| Some((host, served(&answer?.providers))));
+        let by_host: BTreeMap<_, _> = others
+            .chain([(mesh.name.to_string(), served(&providers))])
+            .collect();
+        for provider in &mut providers {
+            let hosts = by_host.iter().filter(|(_, names)| names.contains(&provider.name));
+            provider.served_on = hosts.map(|(host, _)| host.clone()).collect();
+        }
+    }
+    Ok(Json(api::Providers {
+        index: desired.index.of_store().0,
+        providers,
+    }))
+}
+
+pub(crate) async fn links(
+    State(admin): State<Admin>,
+    scope: Scope,
+    Checked(Query(filter)): NameFilter,
+) -> Answer<api::Links> {
+    let progress = admin.progress(&scope);
+    let desired = &progress.desired;
+    let state = admin.services.state.load();
+    let only = completed(&scope, "actor", filter.name.as_deref(), desired.actors.keys())?;
+    let links = desired
+        .links
+        .iter()
+        .filter(|(actor, _)| only.as_ref().is_none_or(|only| only == *actor));
+    let links = links.flat_map(|(_, links)| links.iter().map(move |link| (link, links)));
+    let links = links.map(|(link, all)| api::Link {
+        actor: link.actor.to_string(),
+        interface: link.interface.to_string(),
+        revision: link.revision,
+        target: link.target.clone(),
+        declared: link.declared.clone(),
+        drift: link.is_drift(),
+        options: (!link.options.is_empty()).then(|| link.options.to_string()),
+        served: served(&state, link, all),
+        condition: link_fault(&progress, link),
+        by: link.by.clone(),
+    });
+    Ok(Json(api::Links {
+        index: desired.index.of_store().0,
+        links: links.collect(),
+    }))
+}
+
+/// A migration, without the new backend's configuration, which may contain a password.
+fn migration(record: &MigrationRecord, report: Option<Report>) -> api::Move {
+    let copied = report.as_ref().map(|report| &report.copied);
+    api::Move {
+        step: record.step,
+        to: record.to.backend.clone(),
+        to_host: record.to.host.as_ref().map(ToString::to_string),
+        pass: record.pass,
+        reason: record.reason.clone(),
+        waiting: report.as_ref().and_then(|report| report.waiting.clone()),
+        keys: copied.map(|copied| copied.keys.load(Relaxed)),
+        changed: copied.map(|copied| copied.changed.load(Relaxed)),
+        bytes: copied.map(|copied| copied.bytes.load(Relaxed)),
+        by: record.by.clone(),
+        at: record.at.clone(),
+    }
+}
+
+fn texts<T: ToString>(all: impl Iterator<Item = T>) -> Vec<String> {
+    all.map(|one| one.to_string()).collect()
+}
+
+fn len<T>(all: &[T]) -> u64 {
+    all.len() as u64
+}
+
+/// Why calls through a link currently fail: the target does not allow it any more, or its provider does not answer.
+fn link_fault(progress: &Progress, link: &LinkRecord) -> Option<String> {
+    let subject = link_subject(link);
+    let denied = progress
+        .conditions
+        .iter()
+        .find(|condition| condition.subject == subject);
+    if let Some(denied) = denied {
+        return Some(denied.reason.clone());
+    }
+    let LinkTarget::Provider { name, .. } = &link.target else {
+        return None;
+    };
+    match progress.guards.get(name)?.health.state() {
+        HealthState::Down { reason, .. } => Some(format!("{name} does not answer: {reason}")),
+        _ => None,
+    }
+}
+
+pub(crate) async fn subscriptions(
+    State(admin): State<Admin>,
+    scope: Scope,
+    Checked(Query(filter)): NameFilter,
+) -> Answer<api::Subscriptions> {
+    let progress = admin.progress(&scope);
+    let listed = triggers(&admin, &scope, &filter, &progress)?;
+    let listed = listed.filter_map(|(trigger, served, reason)| match trigger {
+        Trigger::Subscription(record) => Some(api::Subscription {
+            actor: record.actor.to_string(),
+            provider: record.provider.to_string(),
+            subject: record.subject.clone(),
+            group: record.group.clone(),
+            shared: record.shared,
+            served,
+            reason,
+        }),
+        _ => None,
+    });
+    Ok(Json(api::Subscriptions {
+        index: progress.desired.index.of_store().0,
+        subscriptions: listed.collect(),
+    }))
+}
+
+pub(crate) async fn watches(
+    State(admin): State<Admin>,
+    scope: Scope,
+    Checked(Query(filter)): NameFilter,
+) -> Answer<api::Watches> {
+    let progress = admin.progress(&scope);
+    let listed = triggers(&admin, &scope, &filter, &progress)?;
+    let listed = listed.filter_map(|(trigger, served, reason)| match trigger {
+        Trigger::Watch(record) => Some(api::Watch {
+            actor: record.actor.to_string(),
+            provider: record.provider.to_string(),
+            bucket: record.bucket.clone(),
+            keys: record.keys.clone(),
+            shared: record.shared,
+            served,
+            reason,
+        }),
+        _ => None,
+    });
+    Ok(Json(api::Watches {
+        index: progress.desired.index.of_store().0,
+        watches: listed.collect(),
+    }))
+}
+
+/// Returns the triggers of the requested actor or of all actors, each with whether it runs here and, if not, why.
+fn triggers<'a>(
+    admin: &Admin,
+    scope: &Scope,
+    filter: &ByName,
+    progress: &'a Progress,
+) -> Result<impl Iterator<Item = (&'a Trigger, bool, Option<String>)>, Problem> {
+    let state = admin.services.state.load_full();
+    let known = progress.desired.actors.keys();
+    let only = completed(scope, "actor", filter.name.as_deref(), known)?;
+    let listed = progress.desired.triggers.values();
+    let listed = listed.filter(move |trigger| only.as_ref().is_none_or(|only| Some(only) == trigger.actor()));
+    Ok(listed.map(move |trigger| {
+        let subject = trigger.to_string();
+        let mut of_subject = progress.conditions.iter().filter(|one| one.subject == subject);
+        let reason = of_subject.next().map(|condition| condition.reason.clone());
+        let served = reason.is_none() && trigger.actor().and_then(|actor| running(&state, actor)).is_some();
+        (&**trigger, served, reason)
+    }))
+}
+
+fn completed<'a, N: Clone + std::fmt::Display + 'a>(
+    scope: &Scope,
+    kind: &str,
+    name: Option<&str>,
+    known: impl Iterator<Item = &'a N> + Clone,
+) -> Result<Option<N>, Problem> {
+    name.map(|name| scope.complete(kind, name, known)).transpose()
+}
+
+fn by_app<'a, T: 'a, A: Eq + std::hash::Hash>(
+    all: impl Iterator<Item = &'a T>,
+    app_of: impl Fn(&T) -> A,
+) -> HashMap<A, Vec<&'a T>> {
+    let mut by_app = HashMap::<A, Vec<&T>>::new();
+    for one in all {
+        by_app.entry(app_of(one)).or_default().push(one);
+    }
+    by_app
+}
+
+/// The distinct routes of an app.
+fn shown(all: &[&RouteRecord]) -> Vec<api::Route> {
+    let mut seen = HashSet::new();
+    let routes = all.iter().filter(|route| {
+        seen.insert((
+            &route.host,
+            &route.path,
+            &route.methods,
+            &route.headers,
+            &route.actor,
+            route.exact,
+        ))
+    });
+    let shown = routes.map(|route| api::Route {
+        actor: route.target_name(),
+        options: route.options.names(),
+        files: route.files_digest().cloned(),
+        redirect: route
+            .options
+            .redirect
+            .as_ref()
+            .map(|redirect| redirect.to.clone()),
+        host: route.host.clone(),
+        path: route.path.clone(),
+        methods: route.methods.clone(),
+        headers: route.headers.clone(),
+        strip_prefix: route.strip_prefix,
+        exact: route.exact,
+    });
+    shown.collect()
+}
+
+fn running<'a>(state: &'a Snapshot, name: &weft_compose::ActorName) -> Option<&'a ActorState> {
+    state.find(name).map(|index| state.actor(index))
+}
+
+/// Whether calls through the link reach its target.
+fn served(state: &Snapshot, link: &LinkRecord, all: &[LinkRecord]) -> bool {
+    let Some(ActorState { actor, links, .. }) = running(state, &link.actor) else {
+        return false;
+    };
+    let Some(links) = links.named(link.interface.name()) else {
+        return false;
+    };
+    match &link.target {
+        LinkTarget::Provider { name, .. } => {
+            let key_value = links.key_value.as_ref().map(|link| &link.provider.name);
+            let blob_store = links.blob_store.as_ref().map(|link| &link.provider.name);
+            let sql = links.sql.as_ref().map(|link| &link.provider.name);
+            let messaging = links.messaging.as_ref().map(|link| &link.provider.name);
+            let mut imports = actor.component.description.actor_imports.iter().enumerate();
+            [key_value, blob_store, sql, messaging].contains(&Some(name))
+                || imports.any(|(at, import)| {
+                    link.interface.interface.matches(&import.interface)
+                        && links
+                            .custom(at)
+                            .is_some_and(|custom| custom.provider.name == *name)
+                })
+        }
+        LinkTarget::Actor { name } if link.interface.is_http() => {
+            let mut actors = links.http_routes.iter().filter_map(|route| route.actor.as_ref());
+            actors.any(|actor| actor.name == *name && actor.callee.is_some())
+        }
+        LinkTarget::Actor { name } => {
+            let target = state.callee(name);
+            // An import that a more specific link matches is not counted here.
+            let mut imports = actor
+                .component
+                .description
+                .actor_imports
+                .iter()
+                .enumerate()
+                .filter(|(_, import)| {
+                    link.interface.interface.matches(&import.interface)
+                        && linked(all, link.interface.name(), &import.interface) == Some(&link.target)
+                });
+            target.is_some()
+                && imports.all(|(import, _)| links.function(import, 0).map(Linked::callee) == target)
+        }
+        LinkTarget::Http { .. } => links.http.is_some(),
+        LinkTarget::Removed => false,
+    }
+}

@@ -1,0 +1,7 @@
+//! The routes for the data of providers: backups, moves, stores, jobs and messages.
+
+pub(super) mod backups;
+pub(super) mod jobs;
+pub(super) mod messages;
+pub(super) mod migrations;
+pub(super) mod stores;

@@ -1,0 +1,482 @@
+//! Export and import of a whole lattice.
+//!
+//! This module returns raw records and components for an export, and decides which existing records an import may
+//! replace. The client reads and writes the archive file. To import, it pushes the components and then sends the
+//! records.
+
+pub(crate) mod homes;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::stream;
+use serde::de::IgnoredAny;
+use weft_api::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
+use weft_capabilities::error_chain;
+use weft_compose::encoding::decode;
+use weft_compose::key::{self, Key};
+use weft_compose::{HostName, SecretRecord};
+use weft_control::Store;
+use weft_control_plane::deploy::DeployError;
+use weft_control_plane::desired::{Desired, read_all};
+use weft_control_plane::mesh::{Details, FetchFromHosts, Member, Mesh};
+use weft_control_plane::secret::Vault;
+use weft_engine::digest::{Digest, DigestError};
+use weft_lattice::artifact::{ArtifactDigest, Store as ArtifactStore, Stored};
+use weft_lattice::control::{
+    ControlStore as _, Entry, Index, KEY_LEN_MAX, RANGE_LEN_MAX, ReadError, TakeOver, VALUE_LEN_MAX,
+};
+use weft_lattice::envelope::Standing;
+use weft_runtime::artifact::Fetch as _;
+use weft_secrets::SealError;
+
+use crate::admin::Admin;
+use crate::admin::security::access::Sender;
+use crate::admin::transport::body;
+use crate::admin::transport::problem::{Checked, Problem};
+
+/// Maximum size of an archive's records, in bytes. This allows more than 1,000 bytes for each of 100,000 records.
+pub const RECORDS_LEN_MAX: u64 = 128 << 20;
+/// Maximum size of an import request, in bytes: the records plus the request's other fields.
+const IMPORT_LEN_MAX: u64 = RECORDS_LEN_MAX + (64 << 10);
+/// Maximum index of an archive. The store continues counting from it, and supports indexes twice as large.
+const INDEX_MAX: u64 = 1 << 47;
+/// Bytes of keys and values in one response, unless its first record is longer.
+const PAGE_LEN_MAX: usize = 4 << 20;
+/// How long to wait for a majority of the controllers to confirm the latest commit.
+const SYNC_WAIT: Duration = Duration::from_secs(5);
+/// Bytes of a component that are read from disk at once.
+const PIECE_LEN: usize = 1 << 20;
+/// How long another host may take to send a component. Clients wait for 15 s until a response begins.
+const FETCH_WAIT: Duration = Duration::from_secs(10);
+
+/// An entry of the control store as the API and archives show it.
+fn record_of(entry: &Entry) -> StoredRecord {
+    let text = str::from_utf8(&entry.value).ok();
+    let json = text.filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
+    StoredRecord {
+        key: entry.key.clone(),
+        value: json.map_or_else(|| STANDARD.encode(&entry.value), str::to_owned),
+        base64: json.is_none(),
+        modified: entry.modified.0,
+    }
+}
+
+/// Decodes the archived `records` of the control store `store` at `index`.
+///
+/// # Errors
+/// Returns a message for the operator if the records cannot have come from a valid control store.
+pub fn entries_of(store: &str, index: u64, records: &[StoredRecord]) -> Result<Vec<Entry>, String> {
+    if !(1..=KEY_LEN_MAX).contains(&store.len()) || !(1..=INDEX_MAX).contains(&index) {
+        return Err("the store id or the index of the archive is invalid".to_owned());
+    }
+    let mut entries: Vec<Entry> = Vec::with_capacity(records.len());
+    for (at, record) in records.iter().enumerate() {
+        let wrong = |what: &str| Err(format!("archive record {}: {what}", at + 1));
+        let value = if record.base64 {
+            STANDARD.decode(&record.value).ok()
+        } else {
+            Some(record.value.as_bytes().to_vec())
+        };
+        let Some(value) = value else {
+            return wrong("its value is not in base64");
+        };
+        if !(1..=KEY_LEN_MAX).contains(&record.key.len()) {
+            return wrong(&format!("its key must be 1 to {KEY_LEN_MAX} bytes long"));
+        }
+        if value.len() > VALUE_LEN_MAX {
+            return wrong(&format!("its value exceeds the limit of {VALUE_LEN_MAX} bytes"));
+        }
+        if record.modified > index {
+            return wrong("its modification index is higher than the archive's index");
+        }
+        if entries.last().is_some_and(|last| last.key >= record.key) {
+            return wrong("its key is a duplicate or out of order");
+        }
+        entries.push(Entry {
+            key: record.key.clone(),
+            value: value.into(),
+            modified: Index(record.modified),
+        });
+    }
+    Ok(entries)
+}
+
+/// Returns a page of raw records, starting after the key `after`.
+pub(crate) async fn records(
+    State(admin): State<Admin>,
+    Checked(Query(RecordQuery { after })): Checked<Query<RecordQuery>>,
+) -> Result<Json<StoredRecords>, Problem> {
+    let control = admin.services.deployer.control();
+    if after.is_none() {
+        // Sync so that the archive includes every acknowledged change. Without a majority, export this host's copy.
+        let _ = tokio::time::timeout(SYNC_WAIT, control.sync()).await;
+    }
+    let read = control.range("", after.as_deref(), RANGE_LEN_MAX).await;
+    let (mut entries, index) = read.map_err(unreadable)?;
+    let mut len = 0;
+    let fits = entries
+        .iter()
+        .take_while(|entry| {
+            len += entry.key.len() + entry.value.len();
+            len <= PAGE_LEN_MAX
+        })
+        .count()
+        .max(1);
+    let more = entries.len() == RANGE_LEN_MAX || fits < entries.len();
+    entries.truncate(fits);
+    Ok(Json(StoredRecords {
+        store: control.origin().store.clone(),
+        index: index.of_store().0,
+        records: entries.iter().map(record_of).collect(),
+        more,
+    }))
+}
+
+fn unreadable(error: ReadError) -> Problem {
+    Problem::of_change(&DeployError::Read(error), "")
+}
+
+/// Returns a component's bytes.
+pub(crate) async fn component(
+    State(admin): State<Admin>,
+    Checked(Path(digest)): Checked<Path<String>>,
+) -> Result<Response, Problem> {
+    let digest: Digest = digest
+        .parse()
+        .map_err(|error: DigestError| Problem::new(StatusCode::BAD_REQUEST, "digest", error.to_string()))?;
+    let (components, artifact) = (
+        admin.services.deployer.components().clone(),
+        ArtifactDigest(digest.to_bytes()),
+    );
+    // `verify` deletes a damaged component, which is then fetched like a missing one.
+    if !ArtifactStore::verify(&*components, artifact).await {
+        fetch(&admin, digest).await?;
+    }
+    let pieces = stream::try_unfold(0, move |at| {
+        let read = ArtifactStore::read(&*components, artifact, at, PIECE_LEN);
+        async move {
+            // It may have been deleted meanwhile.
+            let Stored { data, .. } = read.await?.ok_or(io::ErrorKind::NotFound)?;
+            let next = at + data.len() as u64;
+            Ok::<_, io::Error>((!data.is_empty()).then_some((data, next)))
+        }
+    });
+    Ok(([(CONTENT_TYPE, "application/wasm")], Body::from_stream(pieces)).into_response())
+}
+
+/// Fetches a component from another host and stores it locally.
+async fn fetch(admin: &Admin, digest: Digest) -> Result<(), Problem> {
+    let missing = |reason: &str| {
+        let detail =
+            format!("no reachable host has the component {digest}{reason}: upload it again with `weft push`");
+        Problem::new(StatusCode::NOT_FOUND, "unknown-name", detail)
+    };
+    let Some(mesh) = &admin.status.mesh else {
+        return Err(missing(""));
+    };
+    let fetching = FetchFromHosts(mesh.clone()).fetch(digest);
+    match tokio::time::timeout(FETCH_WAIT, fetching).await {
+        Ok(fetched) => fetched.map_err(|error| missing(&format!(" ({})", error_chain(&*error)))),
+        Err(_) => {
+            let detail =
+                format!("the component {digest} is still being fetched from another host: try again later");
+            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail))
+        }
+    }
+}
+
+/// Replaces the records of the control store with the records from an archive.
+pub(crate) async fn import(
+    State(admin): State<Admin>,
+    sender: Sender,
+    body: Body,
+) -> Result<Json<Imported>, Problem> {
+    admin.refuse_when_draining()?;
+    let bytes = body::read(body, IMPORT_LEN_MAX).await?;
+    let vault = admin.services.vault.clone();
+    // Parsing a large archive would block the async runtime.
+    let parsed = tokio::task::spawn_blocking(move || {
+        let (import, entries) = parse(&bytes)?;
+        let missing_keys = missing_keys(&vault, &entries);
+        Ok::<_, Problem>((import, entries, missing_keys))
+    });
+    let (import, entries, missing_keys) = parsed.await.map_err(|error| {
+        let detail = format!("failed to read the archive's records: {error}");
+        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "control-store", detail)
+    })??;
+    let (mesh, store) = store_of(&admin).await?;
+    let (replaced, wanted) = plan(mesh, store, &import).await?;
+    let files = homes::ask_hosts(mesh, &admin.services.migrator.backups).await;
+    let now = admin.services.deployer.progress().desired;
+    let archived = Desired::of_entries(&entries, Index(import.index));
+    let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
+    let (entries, mut notes) =
+        adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
+    notes.extend(homes::place_warnings(mesh, &archived, &entries));
+    let records = entries.len() as u64;
+    let index = if import.dry_run {
+        store.index()
+    } else {
+        let entries = Some(entries);
+        let taken = store.take_over(TakeOver { entries, ..wanted }).await;
+        let index = taken.map_err(|error| Problem::of_change(&DeployError::Commit(error), ""))?;
+        let (by, from) = (sender.as_str(), import.store);
+        tracing::warn!(by, from, records, replaced, %index, "replaced the control store's records from an archive");
+        index
+    };
+    Ok(Json(Imported {
+        records,
+        replaced,
+        index: index.0,
+        missing_keys,
+        notes,
+    }))
+}
+
+fn parse(body: &[u8]) -> Result<(Import, Vec<Entry>), Problem> {
+    let wrong = |detail: String| Problem::new(StatusCode::BAD_REQUEST, "request", detail);
+    let import: Import = serde_json::from_slice(body).map_err(|error| {
+        // The parser's message is omitted because it may quote a record.
+        let (line, column) = (error.line(), error.column());
+        wrong(format!(
+            "the body does not match what this route accepts, at line {line}, column {column}: /v1/openapi.json describes it"
+        ))
+    })?;
+    let entries = entries_of(&import.store, import.index, &import.records).map_err(wrong)?;
+    Ok((import, entries))
+}
+
+/// The root keys that this host lacks for the secrets among `entries`. Blocks.
+fn missing_keys(vault: &Vault, entries: &[Entry]) -> Vec<MissingKey> {
+    let mut secrets = BTreeMap::<String, Vec<SecretRecord>>::new();
+    for Entry { key, value, .. } in entries {
+        if let Some(Key::Secret(_)) = key::parse(key)
+            && let Ok(record) = decode::<SecretRecord>(key, value)
+        {
+            secrets.entry(record.key.clone()).or_default().push(record);
+        }
+    }
+    secrets.retain(|_, records| {
+        let opened = records.first().map(|first| vault.open_record(&first.name, first));
+        matches!(opened, Some(Err(SealError::UnknownKey(_))))
+    });
+    let missing = secrets.into_iter().map(|(id, records)| MissingKey {
+        id,
+        secrets: records.iter().map(|record| record.name.to_string()).collect(),
+    });
+    missing.collect()
+}
+
+/// Returns the control store if this host is the only controller, which an import requires.
+async fn store_of(admin: &Admin) -> Result<(&Mesh, &Store), Problem> {
+    let refused = |code, detail: String| Err(Problem::new(StatusCode::CONFLICT, code, detail));
+    let Some(mesh) = admin.status.mesh.as_deref() else {
+        let detail = "this host is not in a lattice: start a controller with `weft host --controller`, and import the \
+            archive on that controller";
+        return refused("no-lattice", detail.to_owned());
+    };
+    // Right after its start, a host does not know yet which others have records.
+    let _ = mesh.records().settled_empty_store_fault().await;
+    let (Some(store), Some(status)) = (mesh.controllers().store(), mesh.controllers().status()) else {
+        return refused("records", "this host does not have the control store".to_owned());
+    };
+    if status.members.len() > 1 {
+        let mut names: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
+        names.sort_unstable();
+        let detail = format!(
+            "the control store has several controllers ({}), but an import requires a single controller: remove the \
+             others with `weft controller remove`, and restart them after the import",
+            names.join(", ")
+        );
+        return refused("controllers", detail);
+    }
+    let members = mesh.members();
+    if !status.is_member()
+        && let Some(other) = others_of(&members, &mesh.name).find(|other| other.details.is_member)
+    {
+        let name = &other.host.name;
+        let detail = format!("this controller has not joined {name} yet: try again in a moment");
+        return refused("controllers", detail);
+    }
+    Ok((mesh, store))
+}
+
+/// Returns the other hosts that are not leaving. A member named `own` is skipped, because it may be a previous run of
+/// this host whose exit has not been detected yet.
+fn others_of<'m>(members: &'m [Member], own: &HostName) -> impl Iterator<Item = &'m Member> + Clone {
+    members
+        .iter()
+        .filter(move |member| member.host.name != own.as_str() && member.standing != Standing::Leaving)
+}
+
+/// Returns the current number of records and the takeover to perform. Fails if records would be lost without `replace`.
+async fn plan(mesh: &Mesh, store: &Store, import: &Import) -> Result<(u64, TakeOver), Problem> {
+    let refused = |detail: String| Err(Problem::new(StatusCode::CONFLICT, "records", detail));
+    let (present, _) = read_all(store, &[""]).await.map_err(unreadable)?;
+    if !import.replace && !present.is_empty() {
+        return refused(format!(
+            "the control store already has {} records, so nothing was changed: `weft controller import --replace` \
+             replaces them with the archive's records",
+            present.len()
+        ));
+    }
+    let members = mesh.members();
+    let others = others_of(&members, &mesh.name);
+    let own = &store.origin().store;
+    let losing = others
+        .clone()
+        .find(|other| has_unarchived_records(&other.details, own, import));
+    if !import.replace
+        && let Some(Member { host, details, .. }) = losing
+    {
+        let name = &host.name;
+        return refused(format!(
+            "{name} has records that the archive lacks (commit {} of {}), so nothing was changed: either copy them to \
+             the controller with `weft controller restore --from {name}`, or discard them with `weft controller import \
+             --replace`",
+            details.applied,
+            details.store_text()
+        ));
+    }
+    let wanted = take_over(import, others.map(|other| &other.details));
+    Ok((present.len() as u64, wanted))
+}
+
+/// Whether a host has records that come neither from the archive nor from the store `own`.
+fn has_unarchived_records(host: &Details, own: &str, import: &Import) -> bool {
+    let store = host.store.as_deref();
+    let is_archived = store == Some(import.store.as_str()) && host.applied <= import.index;
+    host.applied > 0 && !is_archived && store != Some(own)
+}
+
+/// Builds a takeover that makes hosts with a copy of the archived store adopt the imported records. With `replace`, all
+/// `others` adopt them, whichever store their records come from.
+fn take_over<'h>(import: &Import, others: impl Iterator<Item = &'h Details> + Clone) -> TakeOver {
+    // Copies that are newer than the archive are discarded only with `replace`.
+    let last = if import.replace { u64::MAX } else { import.index };
+    let archived = (import.store.clone(), Index(last));
+    let applied = others.clone().map(|host| host.applied).max();
+    let given_up = others
+        .filter(|host| import.replace && host.applied > 0)
+        .filter_map(|host| Some((host.store.clone()?, Index(u64::MAX))));
+    TakeOver {
+        replaced: [archived].into_iter().chain(given_up).collect(),
+        entries: None,
+        beyond: Index(import.index.max(applied.unwrap_or_default())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(key: &str, value: &[u8], modified: u64) -> Entry {
+        Entry {
+            key: key.to_owned(),
+            value: value.to_vec().into(),
+            modified: Index(modified),
+        }
+    }
+
+    #[test]
+    fn every_value_is_the_same_after_an_export_and_an_import() {
+        let entries = [
+            entry("a", b"{ \"b\": 1,\n\"a\": \"\xc3\xa9\" }", 1),
+            entry("b", b"no json", 7),
+            entry("c", b"\xff\x00", 3),
+            entry("d", b"", 7),
+        ];
+        let records: Vec<_> = entries.iter().map(record_of).collect();
+        let in_base64: Vec<_> = records.iter().map(|record| record.base64).collect();
+        assert_eq!(in_base64, [false, true, true, true]);
+        assert_eq!(entries_of("s", 7, &records).unwrap(), entries);
+    }
+
+    #[test]
+    fn records_that_no_control_store_can_have_are_refused() {
+        let record = |key: &str, value: &str, modified| StoredRecord {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            base64: false,
+            modified,
+        };
+        let refused = |records: &[StoredRecord]| entries_of("s", 7, records).unwrap_err();
+        assert!(refused(&[record("a", "1", 8)]).starts_with("archive record 1: its modification"));
+        for second in ["a", "A"] {
+            let told = refused(&[record("a", "1", 1), record(second, "1", 1)]);
+            assert!(told.starts_with("archive record 2: its key"), "{told}");
+        }
+        assert!(refused(&[record("", "1", 1)]).contains("key must be"));
+        assert!(refused(&[record(&"k".repeat(KEY_LEN_MAX + 1), "1", 1)]).contains("key must be"));
+        assert!(refused(&[record("a", &"1".repeat(VALUE_LEN_MAX + 1), 1)]).contains("value exceeds"));
+        let damaged = StoredRecord {
+            base64: true,
+            ..record("a", "?", 1)
+        };
+        assert!(refused(&[damaged]).contains("base64"));
+        for (store, index) in [("", 1), ("s", 0), ("s", INDEX_MAX + 1)] {
+            assert!(entries_of(store, index, &[]).is_err(), "{store} {index}");
+        }
+    }
+
+    fn import(replace: bool) -> Import {
+        Import {
+            store: "archived".to_owned(),
+            index: 7,
+            records: Vec::new(),
+            replace,
+            dry_run: false,
+        }
+    }
+
+    fn host(store: Option<&str>, applied: u64) -> Details {
+        Details {
+            store: store.map(str::to_owned),
+            applied,
+            ..Details::default()
+        }
+    }
+
+    #[test]
+    fn only_records_that_are_neither_archived_nor_the_controllers_are_lost() {
+        for (store, applied, expected) in [
+            (Some("archived"), 7, false),
+            (Some("archived"), 8, true),
+            (Some("own"), 90, false),
+            (Some("other"), 1, true),
+            (Some("other"), 0, false),
+            (None, 0, false),
+            (None, 1, true),
+        ] {
+            let lost = has_unarchived_records(&host(store, applied), "own", &import(false));
+            assert_eq!(lost, expected, "{store:?} {applied}");
+        }
+    }
+
+    #[test]
+    fn copies_of_the_archives_store_follow_and_all_others_only_if_they_are_replaced() {
+        let hosts = [
+            host(Some("archived"), 5),
+            host(Some("other"), 90),
+            host(None, 1),
+            host(Some("empty"), 0),
+        ];
+        let archived = |last| ("archived".to_owned(), Index(last));
+        let kept = take_over(&import(false), hosts[..1].iter());
+        assert_eq!((kept.replaced, kept.beyond), (vec![archived(7)], Index(7)));
+        let all = take_over(&import(true), hosts.iter());
+        let given_up = ["archived", "other"].map(|store| (store.to_owned(), Index(u64::MAX)));
+        assert_eq!(all.replaced, [&[archived(u64::MAX)][..], &given_up].concat());
+        assert_eq!(all.beyond, Index(90));
+    }
+}

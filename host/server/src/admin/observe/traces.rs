@@ -1,0 +1,245 @@
+//! Lists and gathers the spans that hosts have in memory.
+
+mod tree;
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery};
+use weft_observability::trace::{InvocationId, SpanRecord};
+
+use super::logs::actor_of;
+use crate::admin::security::access::Sender;
+use crate::admin::security::scope::Scope;
+use crate::admin::transport::other_hosts;
+use crate::admin::transport::problem::{Checked, Problem, up_to};
+use crate::admin::{Admin, with_query};
+
+/// Limits on the requests in a list and the spans in a trace, which keep a response to about a megabyte.
+const LISTED_MAX: usize = 1_000;
+const SPANS_MAX: usize = 2_000;
+/// Fewer digits would match several of the requests in memory.
+const DIGITS_MIN: usize = 8;
+
+/// The start of an id.
+#[derive(Clone, Copy)]
+pub(crate) struct IdPattern {
+    bits: u128,
+    mask: u128,
+}
+
+impl IdPattern {
+    /// Parses an id or its prefix. Also accepts a whole `traceparent` header, and an id with the dashes of a UUID.
+    pub(crate) fn parse(text: &str) -> Result<Self, Problem> {
+        let text = text.trim();
+        let digits = text
+            .split('-')
+            .find(|part| part.len() == 32)
+            .unwrap_or(text)
+            .replace('-', "");
+        let is_id = (DIGITS_MIN..=32).contains(&digits.len())
+            && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let bits = u128::from_str_radix(&digits, 16)
+            .ok()
+            .filter(|_| is_id)
+            .ok_or_else(|| {
+                let detail = format!(
+                    "an id must be {DIGITS_MIN} to 32 hexadecimal digits: `weft get traces` lists recent \
+                        traces"
+                );
+                Problem::new(StatusCode::BAD_REQUEST, "request", detail)
+            })?;
+        let missing = 128 - 4 * digits.len();
+        Ok(Self {
+            bits: bits << missing,
+            mask: u128::MAX << missing,
+        })
+    }
+
+    /// Whether it names this trace, this request, or another of the request's invocations.
+    pub(crate) fn matches(self, root: InvocationId, trace_id: u128) -> bool {
+        trace_id & self.mask == self.bits || (root.0 & self.mask) >> 64 == self.bits >> 64
+    }
+}
+
+pub(crate) async fn list(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    Checked(Query(query)): Checked<Query<TracesQuery>>,
+) -> Result<Json<Traces>, Problem> {
+    let limit = up_to("limit", query.limit.unwrap_or(50), LISTED_MAX)?;
+    if query.control && query.actor.is_some() {
+        let detail = "the operations of the control plane can't be filtered by actor";
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
+    }
+    let actor = query
+        .actor
+        .map(|name| actor_of(&admin, &scope, &name))
+        .transpose()?
+        .map(String::from);
+    let over = Duration::from_micros(query.over_us.unwrap_or_default());
+    let traces = find(&admin, &scope, limit, |span| {
+        let is_listed = match actor.as_deref() {
+            Some(actor) => span.is_invocation() && *span.actor == *actor,
+            None => span.is_entry && span.is_step() == query.control,
+        };
+        is_listed && span.duration >= over && (span.is_error() || !query.failed)
+    });
+    let mut listed = Traces {
+        traces,
+        unanswered: Vec::new(),
+    };
+    if !query.local {
+        let path = with_query(
+            "/v1/traces",
+            &TracesQuery {
+                actor,
+                local: true,
+                ..query
+            },
+        );
+        let (others, unanswered) = other_hosts::gather::<Traces>(&admin, &scope, &sender, &path).await;
+        // A host of an older version ignores `control`, and lists its requests.
+        let others = others.into_iter().flat_map(|other| other.traces);
+        listed
+            .traces
+            .extend(others.filter(|span| span.actor.is_empty() == query.control));
+        // A forwarded request has a span on both hosts. Keep only the parent.
+        let ids: HashSet<_> = listed
+            .traces
+            .iter()
+            .map(|span| Some(span.span_id.clone()))
+            .collect();
+        listed.traces.retain(|span| !ids.contains(&span.parent_id));
+        listed.traces.sort_by_key(|span| std::cmp::Reverse(span.start_us));
+        listed.traces.truncate(limit);
+        listed.unanswered = unanswered;
+    }
+    Ok(Json(listed))
+}
+
+pub(crate) async fn gather(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    Checked(Query(query)): Checked<Query<TraceQuery>>,
+) -> Result<Json<Trace>, Problem> {
+    let id = IdPattern::parse(&query.id)?;
+    let mut spans = find(&admin, &scope, 2 * SPANS_MAX, |span| {
+        id.matches(span.at.root, span.trace_id)
+    });
+    if query.local {
+        return Ok(Json(Trace {
+            spans,
+            ..Trace::default()
+        }));
+    }
+    let path = with_query("/v1/trace", &TraceQuery { local: true, ..query });
+    let (others, unanswered) = other_hosts::gather::<Trace>(&admin, &scope, &sender, &path).await;
+    spans.extend(others.into_iter().flat_map(|other| other.spans));
+    let (mut spans, corrections) = tree::arrange(spans);
+    let is_truncated = spans.len() > SPANS_MAX;
+    spans.truncate(SPANS_MAX);
+    Ok(Json(Trace {
+        spans,
+        is_truncated,
+        corrections,
+        unanswered,
+    }))
+}
+
+/// Returns this host's spans that match `wanted` and are visible in `scope`.
+fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<Span> {
+    let mut found = admin.services.tracer.find(limit, |span| {
+        wanted(span) && (span.actor.is_empty() || scope.can_see_actor(Some(&span.actor)))
+    });
+    if scope.namespace().is_some() {
+        found = without_foreign_steps(found);
+    }
+    let now = (Instant::now(), SystemTime::now());
+    let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
+    let span = |record: &SpanRecord| Span {
+        trace_id: format!("{:032x}", record.trace_id),
+        root_id: record.at.root.to_string(),
+        span_id: format!("{:016x}", record.at.span_id),
+        parent_id: (record.parent_id != 0).then(|| format!("{:016x}", record.parent_id)),
+        depth: 0,
+        kind: record.kind.as_str().to_owned(),
+        host: admin.status.host_id.clone(),
+        actor: if record.is_step() {
+            String::new()
+        } else {
+            record.actor.to_string()
+        },
+        name: record.name.to_string(),
+        start_us: micros(
+            record
+                .started_at(now)
+                .duration_since(SystemTime::UNIX_EPOCH)
+                .unwrap_or_default(),
+        ),
+        duration_us: micros(record.duration),
+        outcome: record
+            .error_type()
+            .unwrap_or_else(|| record.outcome.as_str().to_owned()),
+        is_error: record.is_error(),
+        cause: record.cause().map(str::to_owned),
+        attributes: record
+            .attributes()
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value.to_string()))
+            .collect(),
+    };
+    found.iter().map(span).collect()
+}
+
+/// Removes the steps that name no namespace, unless they lie within a step of the reader's namespace. `spans` must
+/// contain no span that names another namespace, and must be sorted with the newest first.
+fn without_foreign_steps(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
+    let mut visible = HashSet::new();
+    for span in spans.iter().rev() {
+        if !span.actor.is_empty() || visible.contains(&span.parent_id) {
+            visible.insert(span.at.span_id);
+        }
+    }
+    spans.retain(|span| visible.contains(&span.at.span_id));
+    spans
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_found_as_people_copy_them() {
+        let (root, trace) = (
+            InvocationId(0x0123_4567_89ab_cdef_1111_1111_1111_1111),
+            0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c,
+        );
+        for (text, expected) in [
+            ("01234567", Some(true)),
+            (" 0123456789ABCDEF1111111111111111\n", Some(true)),
+            ("0123456789abcdef2222222222222222", Some(true)),
+            (
+                "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+                Some(true),
+            ),
+            ("0af76519-16cd-43dd-8448-eb211c80319c", Some(true)),
+            ("0af7651916cd43dd0000000000000000", Some(false)),
+            ("01234568", Some(false)),
+            ("0123", None),
+            ("+1234567", None),
+            ("000000000000000000000000000000000", None),
+        ] {
+            assert_eq!(
+                IdPattern::parse(text).ok().map(|id| id.matches(root, trace)),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Who may send which request, and the routes of tokens, secrets, policies and quotas.
+
+pub(super) mod access;
+pub(super) mod confinement;
+pub(super) mod policies;
+pub(super) mod quotas;
+pub(super) mod rights;
+pub(super) mod scope;
+pub(super) mod secrets;
+pub(super) mod tokens;

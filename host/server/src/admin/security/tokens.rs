@@ -1,0 +1,90 @@
+//! Creates, lists and revokes named tokens. [`super::access`] checks them.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
+use weft_compose::encoding::VERSION;
+use weft_compose::token::{Expiry, Role, TokenRecord};
+
+use super::access::Sender;
+use super::scope::Scope;
+use crate::admin::Admin;
+use crate::admin::apps::changes::{finish, parse_digest};
+use crate::admin::transport::problem::{Checked, JsonBody, Problem};
+
+type Answer<T> = Result<Json<T>, Problem>;
+
+pub(crate) async fn list(
+    State(admin): State<Admin>,
+    Checked(Query(filter)): Checked<Query<ByName>>,
+) -> Json<Tokens> {
+    let desired = admin.services.deployer.progress().desired;
+    let wanted = desired
+        .tokens
+        .iter()
+        .filter(|(name, _)| filter.name.as_ref().is_none_or(|only| only == *name));
+    let tokens = wanted.map(|(name, record)| Token {
+        name: name.clone(),
+        role: record.role.to_string(),
+        payloads: record.payloads || record.role == Role::Admin,
+        stores: record.stores || record.role == Role::Admin,
+        by: record.by.clone(),
+        at: record.at.clone(),
+        expires: record.expiry.as_ref().map(|expiry| expiry.at.clone()),
+    });
+    Json(Tokens {
+        index: desired.index.of_store().0,
+        tokens: tokens.collect(),
+    })
+}
+
+pub(crate) async fn put(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    JsonBody(request): JsonBody<PutToken>,
+) -> Answer<Changed> {
+    admin.refuse_when_draining()?;
+    let by = sender.with_note(request.by.as_deref());
+    let mut digest = parse_digest(&request.digest)?.to_string();
+    let expiry = request.expires_in_s.map(|seconds| {
+        let at = jiff::Timestamp::now()
+            .as_second()
+            .saturating_add_unsigned(seconds);
+        let at = jiff::Timestamp::from_second(at).ok().filter(|_| seconds > 0);
+        let wrong = "a token must expire after at least one second, and before the year 10000";
+        let at = at.ok_or_else(|| Problem::new(StatusCode::BAD_REQUEST, "request", wrong))?;
+        Ok::<_, Problem>(Expiry {
+            at: at.to_string(),
+            digest: std::mem::take(&mut digest),
+        })
+    });
+    let token = TokenRecord {
+        expiry: expiry.transpose()?,
+        v: VERSION,
+        role: request
+            .role
+            .parse()
+            .map_err(|error: String| Problem::new(StatusCode::BAD_REQUEST, "role", error))?,
+        payloads: request.payloads,
+        stores: request.stores,
+        digest,
+        by: by.clone(),
+        at: jiff::Timestamp::now().to_string(),
+    };
+    let changed = admin.services.deployer.put_token(&request.name, &token).await;
+    finish(&scope, &by, "token", changed.map_err(Into::into))
+}
+
+pub(crate) async fn delete(
+    State(admin): State<Admin>,
+    scope: Scope,
+    sender: Sender,
+    JsonBody(request): JsonBody<DeleteToken>,
+) -> Answer<Changed> {
+    admin.refuse_when_draining()?;
+    let by = sender.with_note(request.by.as_deref());
+    let changed = admin.services.deployer.delete_token(&request.name, &by).await;
+    finish(&scope, &by, "revocation of a token", changed.map_err(Into::into))
+}

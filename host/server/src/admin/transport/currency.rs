@@ -1,0 +1,132 @@
+//! Tells clients how current the records of hosts are.
+//!
+//! Any host answers a read from its own copy of the records. A host that has not read its records yet refuses the read,
+//! and a host that knows that its copy may be out of date says so in a header.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use futures::{StreamExt as _, stream};
+use http::{HeaderValue, Method, StatusCode};
+use tokio::time::{Instant, sleep};
+use weft_api::{Applied, AppliedQuery, Rollouts};
+use weft_compose::HostName;
+use weft_control_plane::mesh::Mesh;
+
+use super::problem::{Checked, Problem};
+use crate::admin::Admin;
+
+/// The header that says why the answer may be out of date.
+pub const STALE: &str = "weft-stale";
+/// The routes whose answers come from the records.
+const OF_RECORDS: [&str; 16] = [
+    "/v1/artifacts",
+    "/v1/capacity",
+    "/v1/rollouts",
+    "/v1/apps",
+    "/v1/actors",
+    "/v1/providers",
+    "/v1/links",
+    "/v1/subscriptions",
+    "/v1/watches",
+    "/v1/secrets",
+    "/v1/quotas",
+    "/v1/policies",
+    "/v1/tokens",
+    "/v1/revisions",
+    "/v1/manifest",
+    "/v1/schedules",
+];
+/// How long a request waits for a host to apply records. It is shorter than a client's timeout for a read.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(500);
+const HOSTS_AT_ONCE: usize = 32;
+
+/// Middleware that keeps a host from presenting incomplete records as complete.
+pub(crate) async fn qualify(State(admin): State<Admin>, request: Request, next: Next) -> Response {
+    if request.method() != Method::GET || !OF_RECORDS.contains(&request.uri().path()) {
+        return next.run(request).await;
+    }
+    let mesh = admin.status.mesh.as_deref();
+    let is_starting = || {
+        let progress = admin.services.deployer.progress();
+        let awaits_records = |mesh: &Mesh| {
+            progress.desired.index.0 == 0 && !mesh.has_caught_up() && mesh.staleness().is_none()
+        };
+        progress.rounds == 0 || mesh.is_some_and(awaits_records)
+    };
+    let until = Instant::now() + WAIT_MAX;
+    while is_starting() {
+        if Instant::now() >= until {
+            let detail =
+                "this host is starting, and has not applied the records yet: try again, or use another host";
+            return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "starting", detail).into_response();
+        }
+        sleep(POLL_MIN).await;
+    }
+    let mut response = next.run(request).await;
+    let reason = mesh.and_then(|mesh| Some(format!("host {}: {}", mesh.name, mesh.staleness()?)));
+    if let Some(reason) = reason.and_then(|reason| HeaderValue::try_from(reason).ok()) {
+        response.headers_mut().insert(STALE, reason);
+    }
+    response
+}
+
+/// Waits briefly until all running hosts serve a change, and lists those that do not.
+pub(crate) async fn applied(
+    State(admin): State<Admin>,
+    Checked(Query(query)): Checked<Query<AppliedQuery>>,
+) -> Json<Applied> {
+    let Some(mesh) = admin.status.mesh.as_deref() else {
+        return Json(Applied::default());
+    };
+    let (started, mut applied) = (Instant::now(), Vec::new());
+    loop {
+        let mut behind = Applied::default();
+        for member in mesh.members().iter().filter(|member| member.is_available()) {
+            let (name, details) = (&member.host.name, &member.details);
+            if details.applied >= query.index || applied.contains(name) {
+                continue;
+            }
+            let list = if details.is_impaired || details.refuses.is_some() {
+                &mut behind.unable
+            } else {
+                &mut behind.pending
+            };
+            list.push(name.clone());
+        }
+        behind.pending.dedup();
+        // Heartbeats would report the change up to a second later, so the hosts are asked.
+        let asked = stream::iter(behind.pending.clone()).map(|name| {
+            let admin = &admin;
+            async move { (index_of(admin, mesh, &name).await >= Some(query.index)).then_some(name) }
+        });
+        applied.extend(
+            asked
+                .buffered(HOSTS_AT_ONCE)
+                .collect::<Vec<_>>()
+                .await
+                .into_iter()
+                .flatten(),
+        );
+        behind.pending.retain(|name| !applied.contains(name));
+        if behind.pending.is_empty() || started.elapsed() >= WAIT_MAX {
+            return Json(behind);
+        }
+        sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;
+    }
+}
+
+/// The index of the records that the host `name` serves.
+async fn index_of(admin: &Admin, mesh: &Mesh, name: &str) -> Option<u64> {
+    let name: HostName = name.parse().ok()?;
+    if name == mesh.name {
+        return Some(admin.services.deployer.progress().reconciled.0);
+    }
+    let answer: Rollouts = mesh.peers().ask(&name, "/v1/rollouts?active=true").await?;
+    Some(answer.index)
+}

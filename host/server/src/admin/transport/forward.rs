@@ -1,0 +1,197 @@
+//! Forwards changes to the leader.
+//!
+//! The first host that receives a change gives it a request id, unless it has one. If the leader stops responding, that
+//! host resends the change to the next leader with the same id. The leader uses the id to apply the change only once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use tokio::time::{Instant, sleep};
+use weft_api::Changed;
+use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId, with_id};
+use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_control_plane::mesh::{Mesh, api_call, reach_soon};
+use weft_ingress::lattice_http::send;
+use weft_lattice::envelope::{Failure, FailureKind};
+use weft_runtime::group::HostGroup;
+
+use super::body;
+use super::lattice::{CONTROLLER, FORWARDED, FORWARDS_MAX, forward_to, unanswered};
+use super::problem::Problem;
+use crate::admin::Admin;
+use crate::admin::security::access::Sender;
+use crate::admin::security::scope::Scope;
+
+/// How long a change is retried after the leader stops responding. This covers several elections.
+const REPEAT_MAX: Duration = Duration::from_secs(15);
+/// How long the leader may take for a change that compiles and copies nothing. A leader from a released version cannot say
+/// whether it is still working on a request, so only this timeout reveals a request or response that NATS has lost.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between retries.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether requests to this route are deduplicated by request id, so that they are safe to resend.
+#[must_use]
+pub fn is_deduplicated(method: &Method, path: &str) -> bool {
+    let is_plain = [
+        "/v1/links",
+        "/v1/placements",
+        "/v1/secrets",
+        "/v1/quotas",
+        "/v1/faults",
+        "/v1/deploy",
+        "/v1/rollback",
+        "/v1/rollouts",
+        "/v1/cordons",
+        "/v1/hosts",
+        "/v1/tokens",
+        "/v1/policies",
+    ]
+    .contains(&path);
+    is_plain || *method == Method::DELETE && path.starts_with("/v1/apps/")
+}
+
+/// Whether the leader answers requests to this route without compiling a component or copying data.
+fn is_brief(method: &Method, path: &str) -> bool {
+    path == "/v1/providers/move"
+        || is_deduplicated(method, path) && !["/v1/deploy", "/v1/rollback"].contains(&path)
+}
+
+/// Whether a response with this body says that its host is starting or stopping, and has not begun the request.
+#[must_use]
+pub fn is_for_another_host(problem: &[u8]) -> bool {
+    serde_json::from_slice::<weft_api::Problem>(problem).is_ok_and(|problem| {
+        ["draining", "starting"].contains(&problem.code.as_str()) && problem.may_have_started != Some(true)
+    })
+}
+
+/// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
+pub(crate) async fn handle_locally(admin: &Admin, request: Request, next: Next) -> Response {
+    let id = RequestId::of(request.headers());
+    let Some(id) = id.filter(|_| is_deduplicated(request.method(), request.uri().path())) else {
+        return next.run(request).await;
+    };
+    let scope = match Scope::of(request.headers()) {
+        Ok(scope) => scope,
+        Err(problem) => return problem.into_response(),
+    };
+    match admin.services.deployer.previous_result(id).await {
+        Ok(None) => {}
+        Ok(Some(deployed)) => return Json(Changed::from(scope.shown(deployed))).into_response(),
+        Err(error) => return Problem::of_change(&error.into(), "").into_response(),
+    }
+    with_id(id, next.run(request)).await
+}
+
+/// Forwards a change to `leader`, and retries with the next leader if there is no response.
+pub(crate) async fn to_leader(
+    admin: &Admin,
+    mesh: &Mesh,
+    mut leader: Option<Arc<HostGroup>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let passed = request
+        .headers()
+        .get(FORWARDED)
+        .map_or(0, |value| value.as_bytes().len());
+    if passed >= FORWARDS_MAX {
+        return no_controller(mesh);
+    }
+    if let Ok(value) = HeaderValue::from_str(&"+".repeat(passed + 1)) {
+        request.headers_mut().insert(FORWARDED, value);
+    }
+    let sender = request.extensions().get::<Option<Sender>>().cloned().flatten();
+    let caller = format!("{} at {}", sender.as_ref().map_or("?", Sender::as_str), mesh.name);
+    // Components and archives are streamed instead of buffered, so only the client can retry them.
+    let path = request.uri().path();
+    let is_streamed = path.starts_with("/v1/artifacts/") || path.starts_with("/v1/controller/");
+    if passed > 0 || is_streamed {
+        let Some(reach) = reach(leader).await else {
+            return no_controller(mesh);
+        };
+        return forward_to(CONTROLLER, &reach, api_call(HOST_TARGET, &caller), request).await;
+    }
+
+    let is_deduplicated = is_deduplicated(request.method(), request.uri().path());
+    let (mut head, body) = request.into_parts();
+    if is_deduplicated && RequestId::of(&head.headers).is_none() {
+        head.headers.insert(REQUEST_ID, RequestId::random().header());
+    }
+    let body = match body::read(body, body::JSON_LEN_MAX).await {
+        Ok(body) => Bytes::from(body),
+        Err(problem) => return problem.into_response(),
+    };
+    let mut silent: Option<(Instant, Failure)> = None;
+    loop {
+        if let Some(reach) = reach(leader.take()).await {
+            let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
+            let mut call = api_call(HOST_TARGET, &caller);
+            if is_brief(&head.method, head.uri.path()) {
+                call.deadline = call.deadline.min(Instant::now() + BRIEF_TIMEOUT);
+            }
+            match send(&reach, call, false, request).await {
+                Ok((response, _)) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    let (head, problem) = response.map(Body::new).into_parts();
+                    let problem = body::read(problem, body::JSON_LEN_MAX).await.unwrap_or_default();
+                    if !is_for_another_host(&problem) {
+                        return Response::from_parts(head, problem.into());
+                    }
+                    let since = silent.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+                    let failure = Failure::not_started(FailureKind::Unavailable, "the leader is stopping");
+                    silent = Some((since, failure));
+                }
+                Ok((response, _)) => return response.map(Body::new),
+                Err(failure) if failure.may_have_started && !is_deduplicated => {
+                    return unanswered(CONTROLLER, &failure).into_response();
+                }
+                Err(failure) => {
+                    let since = silent.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+                    silent = Some((since, failure));
+                }
+            }
+        }
+        match &silent {
+            None => return no_controller(mesh),
+            Some((since, failure)) if since.elapsed() >= REPEAT_MAX => {
+                return unanswered(CONTROLLER, failure).into_response();
+            }
+            Some((_, failure)) => {
+                tracing::debug!(%failure, "a controller did not respond: sending the change to the next one");
+            }
+        }
+        sleep(REPEAT_INTERVAL).await;
+        leader = mesh.controllers().leader().await;
+        if mesh.controllers().leads() {
+            return handle_locally(admin, request_of(&head, &body).map(Body::new), next).await;
+        }
+    }
+}
+
+type Whole = http_body_util::Full<Bytes>;
+
+fn request_of(head: &Parts, body: &Bytes) -> http::Request<Whole> {
+    http::Request::from_parts(head.clone(), Whole::new(body.clone()))
+}
+
+async fn reach(leader: Option<Arc<HostGroup>>) -> Option<Arc<weft_runtime::group::GroupClient>> {
+    reach_soon(leader.as_deref()?).await
+}
+
+fn no_controller(mesh: &Mesh) -> Response {
+    let detail = mesh.fault().unwrap_or_else(|| {
+        "no controller can be reached, and changes need a controller: try again when a controller is \
+         available"
+            .to_owned()
+    });
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-controller", detail).into_response()
+}

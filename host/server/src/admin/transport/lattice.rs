@@ -1,0 +1,188 @@
+//! Decides which host handles a request to the admin API.
+//!
+//! Any host handles reads, because every host has a copy of the records. Changes are forwarded to the leader, so an
+//! operator can use any host.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use futures::FutureExt as _;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use wasmtime_wasi_http::Error;
+use weft_control_plane::mesh::service::{Api, HOST_TARGET};
+use weft_control_plane::mesh::{Mesh, api_call};
+use weft_ingress::lattice_http::{HostBody, send};
+use weft_lattice::envelope::Failure;
+use weft_lattice::rpc::Call;
+use weft_runtime::group::GroupClient;
+
+use super::forward;
+use super::problem::Problem;
+use crate::admin::Admin;
+use crate::admin::security::access::Sender;
+
+/// The length of this header's value counts how often a request was forwarded. The count stops loops during an
+/// election, when two controllers may each believe that the other is the leader.
+pub(crate) const FORWARDED: &str = "weft-forwarded";
+pub(crate) const FORWARDS_MAX: usize = 3;
+
+/// Serves requests that other hosts, or commands on other machines, send to this host.
+pub(crate) fn served(router: Router) -> Api {
+    Arc::new(move |request: http::Request<HostBody>, caller: &str| {
+        let sender = Some(Sender::of_lattice(caller));
+        let (router, request) = (TowerToHyperService::new(router.clone()), request.map(Body::new));
+        async move {
+            let mut request: Request = request;
+            request.extensions_mut().insert(sender);
+            let answered = router.call(request).await;
+            let response = answered.unwrap_or_else(|never| match never {});
+            response.map(|body| body.map_err(|_| Error::HttpResponseIncomplete).boxed_unsync())
+        }
+        .boxed()
+    })
+}
+
+/// Middleware that forwards a request to the leader or another controller if this host cannot handle it.
+pub(crate) async fn forward_to_controller(
+    State(admin): State<Admin>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(mesh) = admin.status.mesh.clone() else {
+        return forward::handle_locally(&admin, request, next).await;
+    };
+    let path = request.uri().path();
+    if path == "/v1/controllers" && *request.method() == Method::GET {
+        return controllers(&mesh, request, next).await;
+    }
+    let is_component = path.starts_with("/v1/artifacts/");
+    let is_stored = ["/v1/controller/records", "/v1/events", "/v1/schedules"].contains(&path);
+    if (is_component || is_stored) && *request.method() == Method::GET {
+        return read_from_controller(&mesh, request, next).await;
+    }
+    // Components are pushed to the leader, which deploys them. Requests about this host's disk are handled locally.
+    let of_controller = match path.strip_prefix("/v1/artifacts/") {
+        Some(rest) => rest != "gc",
+        None => {
+            !matches!(*request.method(), Method::GET | Method::HEAD)
+                && !["/v1/call", "/v1/stores", "/v1/schema"].contains(&path)
+                && !path.starts_with("/v1/recordings/")
+                && !crate::admin::data::backups::PATHS
+                    .iter()
+                    .any(|start| path.starts_with(start))
+        }
+    };
+    if !of_controller {
+        return next.run(request).await;
+    }
+    let is_of_records = path.starts_with("/v1/controller/");
+    // An import pushes components before records, so a controller that is waiting for records must accept components.
+    let restores = mesh.controllers().status().is_some()
+        && (is_of_records || is_component && mesh.records().empty_store_fault().is_some());
+    // Look up the leader before the check below, because this controller may be elected during the lookup.
+    let leader = if mesh.controllers().leads() || restores {
+        None
+    } else {
+        match mesh.controllers().leader().await {
+            None if is_of_records || is_component && mesh.controllers().status().is_none() => {
+                mesh.controllers().empty_controller()
+            }
+            leader => leader,
+        }
+    };
+    if mesh.controllers().leads() || restores {
+        // An empty control store blocks changes, except for the requests that an operator uses to restore it.
+        if !restores && let Some(reason) = mesh.records().settled_empty_store_fault().await {
+            return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "records", reason).into_response();
+        }
+        return forward::handle_locally(&admin, request, next).await;
+    }
+    forward::to_leader(&admin, &mesh, leader, request, next).await
+}
+
+/// Lists the controllers as the leader sees them. Falls back to this host's view if the leader does not respond.
+async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
+    let leader = match mesh.controllers().status() {
+        Some(_) if mesh.controllers().leads() => None,
+        Some(status) => status
+            .leader_name()
+            .and_then(|name| name.parse().ok())
+            .map(|name| mesh.host(&name)),
+        None => mesh.controller(),
+    };
+    let is_passed_on = request.headers().contains_key(FORWARDED);
+    if let Some(reach) = leader.filter(|_| !is_passed_on).and_then(|leader| leader.reach()) {
+        let mut asked = Request::builder()
+            .uri("/v1/controllers")
+            .header("host", "localhost");
+        // A plain host may reach a follower, which must forward once more. A controller's request is not forwarded
+        // again.
+        if mesh.controllers().status().is_some() {
+            asked = asked.header(FORWARDED, "+");
+        }
+        let asked = asked.body(Body::empty());
+        if let Ok(asked) = asked {
+            let answered = forward_to_host(&reach, HOST_TARGET, mesh.name.as_str(), asked).await;
+            if answered.status().is_success() {
+                return answered;
+            }
+        }
+    }
+    next.run(request).await
+}
+
+/// Forwards a read of data that only controllers are sure to have: components, the newest records and the journal. If
+/// no controller responds, this host answers from its local data.
+async fn read_from_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
+    let is_passed_on = request.headers().contains_key(FORWARDED);
+    let controller = match mesh.controllers().status() {
+        None if !is_passed_on => mesh.controller(),
+        _ => None,
+    };
+    let Some(reach) = controller.and_then(|controller| controller.reach()) else {
+        return next.run(request).await;
+    };
+    let (head, body) = request.into_parts();
+    let mut asked = Request::from_parts(head.clone(), Empty::new().map_err(|never| match never {}));
+    asked
+        .headers_mut()
+        .insert(FORWARDED, HeaderValue::from_static("+"));
+    match send(&reach, api_call(HOST_TARGET, mesh.name.as_str()), false, asked).await {
+        Ok((response, _)) => response.map(Body::new),
+        Err(_) => next.run(Request::from_parts(head, body)).await,
+    }
+}
+
+pub(crate) const CONTROLLER: &str = "the controller";
+
+/// Passes a request on to another host, and returns its response.
+pub(crate) async fn forward_to_host(
+    reach: &GroupClient,
+    target: &str,
+    caller: &str,
+    request: Request,
+) -> Response {
+    forward_to("the other host", reach, api_call(target, caller), request).await
+}
+
+/// Like [`forward_to_host`], but sends the given `call`. Error messages refer to the host as `whom`.
+pub(crate) async fn forward_to(whom: &str, reach: &GroupClient, call: Call, request: Request) -> Response {
+    let request = request.map(|body| Box::pin(body.map_err(|_| Error::HttpRequestDenied)));
+    match send(reach, call, false, request).await {
+        Ok((response, _)) => response.map(Body::new),
+        Err(failure) => unanswered(whom, &failure).into_response(),
+    }
+}
+
+pub(crate) fn unanswered(whom: &str, failure: &Failure) -> Problem {
+    let detail = format!("{whom} did not respond: {failure}");
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
+        .with(|document| document.may_have_started = Some(failure.may_have_started))
+}
