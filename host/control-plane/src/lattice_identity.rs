@@ -52,9 +52,21 @@ impl LatticeIdentity {
         self.record().salt
     }
 
-    /// Whether this host's data folder may be a copy, and the host has not learned yet which lattice it belongs to.
-    pub fn may_be_copy(&self) -> bool {
-        self.provenance.may_be_copy()
+    /// Whether this host's data folder may be a copy, and a leader will soon decide which lattice it belongs to.
+    pub fn is_settling(&self) -> bool {
+        self.provenance.may_be_copy() && !self.stands_alone()
+    }
+
+    /// Whether this host's data folder may be a copy, and the leader may run Weft 0.3, which never decides that. The host
+    /// then shares no origin of backups with other hosts.
+    fn stands_alone(&self) -> bool {
+        let has_released_controller = |mesh: &Arc<Mesh>| {
+            mesh.members().iter().any(|member| {
+                let details = &member.details;
+                member.is_available() && details.is_member && details.mount_id.is_empty()
+            })
+        };
+        self.provenance.may_be_copy() && self.mesh.as_ref().is_some_and(has_released_controller)
     }
 
     /// The origins of this lattice's backups, once this host knows them.
@@ -63,11 +75,20 @@ impl LatticeIdentity {
         let record = self.record();
         let ended = record.ended_series.iter();
         Some(Origins {
-            present: series_origin(&id, record.series),
+            present: if self.stands_alone() {
+                self.private_id(&id)
+            } else {
+                series_origin(&id, record.series)
+            },
             ended: ended
                 .map(|ended| (series_origin(&id, ended.series), ended.at))
                 .collect(),
         })
+    }
+
+    /// An id that only this host derives from `id`.
+    fn private_id(&self, id: &str) -> String {
+        nine_digits(&format!("{id} {}", self.provenance.mount_id()))
     }
 
     /// The origins that this lattice's backups may have had before an upgrade, or before its control store was replaced on
@@ -117,10 +138,14 @@ fn nine_digits(text: &str) -> String {
 impl HostLattice for LatticeIdentity {
     fn id(&self) -> Option<String> {
         let origin = self.control.origin();
-        let is_known = !origin.store.is_empty()
-            && self.progress.borrow().rounds > 0
-            && self.provenance.get() != Provenance::Copied;
-        is_known.then(|| self.id_of(&origin.store, self.salt()))
+        if origin.store.is_empty() || self.progress.borrow().rounds == 0 {
+            return None;
+        }
+        let id = self.id_of(&origin.store, self.salt());
+        match self.provenance.get() {
+            Provenance::Copied => self.stands_alone().then(|| self.private_id(&id)),
+            _ => Some(id),
+        }
     }
 
     fn id_before_upgrade(&self) -> Option<String> {

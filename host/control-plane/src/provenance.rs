@@ -69,9 +69,9 @@ impl FolderProvenance {
         *self.state.lock()
     }
 
-    /// Whether the folder is a copy or was remounted, and has not been adopted yet.
+    /// Whether the folder has not been adopted as an original yet.
     pub fn may_be_copy(&self) -> bool {
-        matches!(self.get(), Provenance::Copied | Provenance::Remounted)
+        self.get() != Provenance::Original
     }
 
     /// The mount id of the folder. It is empty if the host's data is disposable.

@@ -181,7 +181,7 @@ impl Backups {
     /// The origins of this lattice's backups, once it is certain that no twin writes the present series.
     async fn settled_origins(&self) -> io::Result<Origins> {
         let deadline = Instant::now() + ORIGINS_WAIT;
-        while self.0.lattice.may_be_copy() {
+        while self.0.lattice.is_settling() {
             if Instant::now() >= deadline {
                 return Err(refused(
                     "this host has not reached the leader since its machine was restarted or its data folder was copied: try again",

@@ -34,11 +34,8 @@ impl LatticeIdentity {
         }
         drop(self.progress.wait_for(|progress| progress.rounds > 0).await);
         loop {
-            let is_settled = if provenance == Provenance::Unknown {
-                self.salt().is_some()
-            } else {
-                self.follows_an_original()
-            };
+            let is_settled =
+                self.follows_an_original() || provenance == Provenance::Unknown && self.salt().is_some();
             if is_settled {
                 break;
             }
@@ -59,7 +56,8 @@ impl LatticeIdentity {
         drop(spawn_blocking(move || self.provenance.adopt()).await);
     }
 
-    /// Whether this host has applied the records of a controller whose folder is not a copy.
+    /// Whether this host has applied the records of a controller whose folder is not a copy. A controller of Weft 0.3 can't
+    /// tell that about its folder, and reports no mount id.
     fn follows_an_original(&self) -> bool {
         let (Some(mesh), origin) = (&self.mesh, self.control.origin()) else {
             return false;
@@ -71,6 +69,7 @@ impl LatticeIdentity {
                 && member.host.name != mesh.name.as_str()
                 && details.is_member
                 && !details.is_copy
+                && !details.mount_id.is_empty()
                 && details.store.as_ref() == Some(&origin.store)
                 && details.applied <= applied
         })

@@ -32,6 +32,8 @@ pub(super) struct Owner {
     is_own: bool,
     /// Since when the last report in the table has come from an unknown host with this lattice's id.
     unknown_host_since: Option<Instant>,
+    /// Whether that host has kept reporting, and so counts as another lattice.
+    has_twin: bool,
     /// The event of a takeover, until it is recorded.
     event: Option<String>,
 }
@@ -71,7 +73,7 @@ impl Owner {
                 id_before_upgrade: None,
                 mount_id: lattice.mount_id(),
                 other_mount_ids: Vec::new(),
-                has_twin: false,
+                succeeds_unknown_host: false,
                 name: lattice.name(),
                 is_lasting: lattice.is_lasting(),
             });
@@ -92,22 +94,16 @@ impl Owner {
             self.reported_at = None;
         }
         // An unknown host is soon known or silent, so the worker asks in each round until then.
-        if is_due(self.reported_at) || self.unknown_host_since.is_some() && !claimant.has_twin {
+        if is_due(self.reported_at) || self.unknown_host_since.is_some() && !self.has_twin {
             claimant.id_before_upgrade = lattice.id_before_upgrade();
             claimant.other_mount_ids = lattice.other_mount_ids();
-            let asked_at = Instant::now();
-            let ownership = jobs.report_alive(claimant).await?;
-            let is_unknown = ownership == Ownership::UnknownHost;
-            self.unknown_host_since = is_unknown.then(|| self.unknown_host_since.unwrap_or(asked_at));
-            // The host was not silent at `asked_at`, so it has reported since this worker first saw it.
-            claimant.has_twin = self
+            let watched = self
                 .unknown_host_since
-                .is_some_and(|since| asked_at - since > HOST_SILENCE_MAX + TWIN_MARGIN);
-            let ownership = if claimant.has_twin {
-                Ownership::Other(TWIN.to_owned())
-            } else {
-                ownership
-            };
+                .map(|since| since.elapsed())
+                .filter(|_| !is_due(self.reported_at));
+            claimant.succeeds_unknown_host = !self.has_twin && watched >= Some(HOST_SILENCE_MAX);
+            let ownership = jobs.report_alive(claimant).await?;
+            let ownership = self.watch_unknown_host(ownership, watched);
             self.note(ownership, queue);
             if let Some(event) = &self.event
                 && tokio::time::timeout(EVENT_WAIT, lattice.record_event(&queue.app, event)).await == Ok(true)
@@ -118,12 +114,30 @@ impl Owner {
         Ok(self.is_own)
     }
 
+    /// Counts an unknown host as another lattice if it is still not silent after this worker has `watched` it long enough.
+    fn watch_unknown_host(&mut self, ownership: Ownership, watched: Option<Duration>) -> Ownership {
+        let had_twin = self.has_twin;
+        let is_unknown = ownership == Ownership::UnknownHost;
+        self.has_twin = is_unknown && (had_twin || watched > Some(HOST_SILENCE_MAX + TWIN_MARGIN));
+        // If this worker could not ask for a while, the unknown host may have been unable to report.
+        let since = self.unknown_host_since.filter(|_| !is_due(self.reported_at));
+        self.unknown_host_since = is_unknown.then(|| since.unwrap_or_else(Instant::now));
+        match ownership {
+            Ownership::UnknownHost if self.has_twin => Ownership::Other(TWIN.to_owned()),
+            Ownership::Resumed if had_twin => Ownership::TakenFrom(TWIN.to_owned()),
+            other => other,
+        }
+    }
+
     fn note(&mut self, ownership: Ownership, queue: &QueueState) {
         let (mut other_owner, name) = (queue.other_owner.lock(), &queue.name);
         let since = other_owner.take().map(|(_, since)| since);
-        self.is_own = matches!(ownership, Ownership::Own | Ownership::TakenFrom(_));
+        self.is_own = matches!(
+            ownership,
+            Ownership::Own | Ownership::Resumed | Ownership::TakenFrom(_)
+        );
         match ownership {
-            Ownership::Own | Ownership::UnknownHost => {}
+            Ownership::Own | Ownership::Resumed | Ownership::UnknownHost => {}
             Ownership::TakenFrom(owner) => {
                 let event =
                     format!("took over the {name} from {owner}, whose workers were silent for five minutes");

@@ -13,7 +13,7 @@ use weft_control_plane::lattice_identity::Origins;
 /// data.
 const INHERITED_FOR: SignedDuration = SignedDuration::from_hours(14 * 24);
 /// How long after the end of a series one of the lattice's own hosts may still write to it, because its records or its
-/// clock are behind. A later backup shows that a twin continues the series.
+/// clock are behind. A later backup comes from another lattice.
 const LATE_BACKUP_MAX: SignedDuration = SignedDuration::from_hours(1);
 
 /// The name of a backup. Names sort like their times.
@@ -121,24 +121,30 @@ pub(super) fn surplus(
     since: Timestamp,
 ) -> Vec<BackupName> {
     let is_young = Timestamp::now().duration_since(since) < INHERITED_FOR;
+    let of_others = names.iter().filter(|name| !name.is_of(own));
+    let last_of_others = of_others.map(|name| name.at).max();
     let mut own = own.clone();
-    own.ended
-        .retain(|(origin, end)| is_abandoned(&names, origin, timestamp(*end), new.at));
+    own.ended.retain(|(origin, end)| {
+        let end = timestamp(*end);
+        // Any other lattice that writes here may be a twin, which needs the series too.
+        let is_alone = last_of_others.is_none_or(|at| at.duration_since(end) <= LATE_BACKUP_MAX);
+        is_alone && new.at.duration_since(end) >= twins_silence_max(&names, origin)
+    });
     // The new backup stays even if a clock that was ahead has given later names to others.
     names.retain(|name| name.is_of(&own) && name != new && !(is_young && name.at < since));
     names.truncate((names.len() + 1).saturating_sub(keep as usize));
     names
 }
 
-/// Whether no twin continues the series `origin`, which this lattice ended at `end`. A twin would have added a backup by
-/// `now`, unless it makes them much less often than before.
-fn is_abandoned(names: &[BackupName], origin: &str, end: Timestamp, now: Timestamp) -> bool {
-    let series = names.iter().filter(|name| name.has_origin(origin));
-    let times: Vec<_> = series.map(|name| name.at).collect();
-    let gaps = times.iter().zip(times.iter().skip(1));
-    let longest_gap = gaps.map(|(earlier, later)| later.duration_since(*earlier)).max();
-    let silence = INHERITED_FOR.max(longest_gap.unwrap_or_default().saturating_mul(2));
-    now.duration_since(end) >= silence && times.iter().all(|at| at.duration_since(end) <= LATE_BACKUP_MAX)
+/// The time within which a twin that continues the schedule of the series `origin` would make a backup.
+fn twins_silence_max(names: &[BackupName], origin: &str) -> SignedDuration {
+    let times = names
+        .iter()
+        .filter(|name| name.has_origin(origin))
+        .map(|name| name.at);
+    let gaps = times.clone().zip(times.skip(1));
+    let longest_gap = gaps.map(|(earlier, later)| later.duration_since(earlier)).max();
+    INHERITED_FOR.max(longest_gap.unwrap_or_default().saturating_mul(2))
 }
 
 fn timestamp(seconds: u64) -> Timestamp {
@@ -207,6 +213,10 @@ mod tests {
         assert_eq!(deleted("2026-03-16T00:00:00Z", &[]), names(&OF_OWN));
         let (of_twin, a_month_earlier) = ("20260302T130000.111111111Z", "20260201T110000.111111111Z");
         assert_eq!(deleted("2027-01-01T00:00:00Z", &[of_twin]), []);
+        assert_eq!(
+            deleted("2027-01-01T00:00:00Z", &["20260302T130000.444444444Z"]),
+            []
+        );
         assert_eq!(deleted("2026-04-16T00:00:00Z", &[a_month_earlier]), []);
         assert_eq!(deleted("2026-05-16T00:00:00Z", &[a_month_earlier]).len(), 3);
         assert!(!names(&[of_twin])[0].is_of(&own));

@@ -47,8 +47,9 @@ pub struct Claimant {
     pub mount_id: String,
     /// The mount ids of the other hosts that are known to belong to the lattice.
     pub other_mount_ids: Vec<String>,
-    /// Whether an unknown host has kept reporting under the lattice's id, and so counts as another lattice.
-    pub has_twin: bool,
+    /// Whether the worker takes the queue from an unknown host with the lattice's id that has been silent for
+    /// [`HOST_SILENCE_MAX`]. An outage of the database silences every host, so the worker must have watched that silence.
+    pub succeeds_unknown_host: bool,
     /// The name of the lattice, for people.
     pub name: String,
     /// Whether the lattice becomes the owner. One that does not only runs jobs while the queue has no live owner.
@@ -62,6 +63,8 @@ pub enum Ownership {
     Own,
     /// The claimant may, because it has just replaced the silent owner that is described.
     TakenFrom(String),
+    /// The claimant may, because an unknown host with its id has been silent for [`OWNER_SILENCE_MAX`].
+    Resumed,
     /// The owner that is described is alive.
     Other(String),
     /// An unknown host has just reported under the claimant's id. That host belongs to a twin, or it has ended, or the
@@ -102,7 +105,11 @@ impl Jobs<'_> {
         };
         if claimant.is_lasting {
             let has_ended = format!("seen_at <= {now} - {}", HOST_SILENCE_MAX.as_millis());
-            let is_gone = if claimant.has_twin { "FALSE" } else { &has_ended };
+            let is_gone = if claimant.succeeds_unknown_host {
+                &has_ended
+            } else {
+                "FALSE"
+            };
             let is_own = format!("lattice_id IN ($3, $6) AND (strpos($7, mount_id) > 0 OR {is_gone})");
             let known = format!("{mount_id} {}", claimant.other_mount_ids.join(" "));
             let insert = format!(
@@ -137,7 +144,9 @@ impl Jobs<'_> {
         }
         let owner = format!("the lattice `{owner_name}` with the id {owner_id}");
         let is_taken = was_silent && run(update(&is_silent), &[id, name, mount_id]).await?.is_some();
-        Ok(if is_taken {
+        Ok(if is_taken && owner_id == *id {
+            Ownership::Resumed
+        } else if is_taken {
             Ownership::TakenFrom(owner)
         } else {
             Ownership::Other(owner)

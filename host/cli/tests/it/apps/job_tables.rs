@@ -303,6 +303,10 @@ async fn snapshot_of_a_disk_runs_no_job_of_the_original_until_that_has_been_sile
     let reporter = "SELECT lattice_id || ' ' || mount_id FROM weft_jobs_owners";
     let of_original = database.text(reporter).await;
 
+    // An outage of the database makes the original look silent.
+    database
+        .run(&["UPDATE weft_jobs_owners SET seen_at = seen_at - 60000"])
+        .await;
     let twin = again(snapshot);
     twin.cli_until(&["get", "conditions"], "a lattice with the same id")
         .await;
@@ -323,9 +327,6 @@ async fn host_continues_with_its_queue_after_a_reboot() {
     enqueue(&host, "name=early").await;
     until_counts(&host, [0; 4]).await;
     let remounted = snapshot_of_folder(host.stop().path());
-    database
-        .run(&["UPDATE weft_jobs_owners SET seen_at = seen_at - 12000"])
-        .await;
 
     let host = again(remounted);
     enqueue(&host, "name=late").await;
