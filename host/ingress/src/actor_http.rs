@@ -15,6 +15,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_observability::trace::{Name, Span};
 use weft_runtime::actor_http::ActorHttp;
 use weft_runtime::callee::Callee;
+use weft_runtime::entry::{CallSource, Ending};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::Invocation;
 
@@ -39,24 +40,14 @@ impl ActorHttp for ActorRequests {
         request: Request<WasiBody>,
     ) -> BoxFuture<'a, Result<Response<WasiBody>, CallError>> {
         async move {
-            // A request into another app that is being rolled out may go to the new revision.
             let name = &caller.state.info(callee).name;
-            let split = caller
-                .state
-                .split(name)
-                .filter(|_| name.app_prefix() != caller.actor.name.app_prefix());
-            let canary = split.and_then(|split| split.choose(name));
-            let counted = split.map(|split| split.stats.begin(canary.is_some()));
-            let response = self
-                .deliver(caller, canary.unwrap_or(callee), span, request)
-                .await;
-            if let Some(counted) = counted {
-                counted.end(
-                    response
-                        .as_ref()
-                        .map_or(true, |response| response.status().is_server_error()),
-                );
-            }
+            let entry = caller.state.enter(name, CallSource::Actor(&caller.actor.name));
+            let callee = entry.canary().unwrap_or(callee);
+            let response = self.deliver(caller, callee, span, request).await;
+            entry.finish(match &response {
+                Ok(response) => Ending::of_status(response.status()),
+                Err(_) => Ending::Failed,
+            });
             Ok(response?.map(|body| body.boxed_unsync()))
         }
         .boxed()

@@ -20,6 +20,7 @@ use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{ActorMetrics, HostMetrics, Outcome};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::callee::{ActorIndex, Callee};
+use weft_runtime::entry::Ending;
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Invocation;
 use weft_runtime::routes::{Route, Routes};
@@ -89,8 +90,8 @@ impl<'s> Routed<'s> {
 
     /// Keeps the request out of the counts of a rollout.
     pub(super) fn uncounted(mut self) -> Self {
-        if let Some(counted) = self.choice.as_mut().and_then(|choice| choice.counted.take()) {
-            counted.discard();
+        if let Some(entry) = self.choice.as_mut().and_then(|choice| choice.entry.take()) {
+            entry.finish(Ending::Unrelated);
         }
         self
     }
@@ -433,15 +434,9 @@ impl<'a> RequestTarget<'a> {
     pub(super) fn of(state: &'a Snapshot, callee: Callee) -> Self {
         match callee {
             Callee::Remote(at) => Self::Remote(state.remote(at)),
-            Callee::Local(at) => {
-                let here = state.actor(at);
-                match &here.elsewhere {
-                    Some(there) if here.actor.admission.is_full() && there.hosts.reach().is_some() => {
-                        Self::Remote(there)
-                    }
-                    _ => Self::Local(at),
-                }
-            }
+            Callee::Local(at) => state
+                .other_hosts_for(callee)
+                .map_or(Self::Local(at), Self::Remote),
         }
     }
 

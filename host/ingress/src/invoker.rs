@@ -28,6 +28,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::call::remote::failure_of;
 use weft_runtime::call::{self, ByValue, command};
 use weft_runtime::callee::{ActorIndex, Callee};
+use weft_runtime::entry::{CallSource, Ending};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::Invocation;
@@ -91,10 +92,8 @@ impl Invoker {
     /// Runs a schedule on this host, or on a host that runs its actor. Returns a short description of the result.
     pub async fn run_schedule(&self, actor: &ActorName, what: &ActorCall) -> Result<String, Failure> {
         let (state, _running) = (self.state.load_full(), self.schedules.begin_run(actor));
-        let split = state.split(actor);
-        let callee = split.and_then(|split| split.choose_for_event(actor));
-        let counted = split.map(|split| split.stats.begin(callee.is_some()));
-        let result = match callee.or_else(|| state.callee(actor)) {
+        let entry = state.enter(actor, CallSource::Event);
+        let result = match entry.canary().or_else(|| state.callee(actor)) {
             None => Err(Failure::not_started(
                 FailureKind::NotFound,
                 format!("{actor} is not running"),
@@ -121,15 +120,7 @@ impl Invoker {
                 answer.map(|answer| plain(&String::from_utf8_lossy(&answer.body)))
             }
         };
-        // A run that never started is retried, so it does not count towards the rollout.
-        if let Some(counted) = counted.filter(|_| {
-            result
-                .as_ref()
-                .err()
-                .is_none_or(|failure| failure.may_have_started)
-        }) {
-            counted.end(result.is_err());
-        }
+        entry.finish(Ending::of_reply(&result));
         result
     }
 

@@ -4,7 +4,8 @@ use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use ipnet::IpNet;
 use weft_compose::rollout::Affinity;
-use weft_runtime::rollout::{CanaryCall, Split};
+use weft_runtime::entry::{Ending, Entry};
+use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
 
 use super::body::ResponseBody;
@@ -20,7 +21,7 @@ pub(super) struct Choice<'s> {
     /// The route of the new revision, if that gets the request.
     pub(super) route: Option<&'s Route>,
     split: &'s Split,
-    pub(super) counted: Option<CanaryCall<'s>>,
+    pub(super) entry: Option<Entry<'s>>,
     /// A header to add to the response.
     header: Option<(HeaderName, HeaderValue)>,
 }
@@ -43,7 +44,7 @@ impl<'s> Choice<'s> {
             return Self {
                 route,
                 split,
-                counted: None,
+                entry: None,
                 header: route.map(|_| (REVISION, named.into())),
             };
         }
@@ -67,7 +68,7 @@ impl<'s> Choice<'s> {
         Self {
             route: route.filter(|_| is_taken),
             split,
-            counted: route.map(|_| split.stats.begin(is_taken)),
+            entry: route.map(|_| Entry::of_request(split, is_taken)),
             header,
         }
     }
@@ -79,10 +80,11 @@ impl<'s> Choice<'s> {
 
     /// Counts the response for the rollout, and adds the affinity cookie or the revision header.
     pub(super) fn finish(self, response: &mut Response<ResponseBody>) {
-        if let Some(counted) = self.counted {
-            let (failed, stats) = (response.status().is_server_error(), self.split.stats.clone());
-            counted.end(failed);
-            if !failed && self.route.is_some() {
+        if let Some(entry) = self.entry {
+            let ending = Ending::of_status(response.status());
+            entry.finish(ending);
+            if ending == Ending::Served && self.route.is_some() {
+                let stats = self.split.stats.clone();
                 response.body_mut().on_error(move || stats.body_failed());
             }
         }

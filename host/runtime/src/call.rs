@@ -36,12 +36,12 @@ use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
 use crate::callee::Callee;
+use crate::entry::{CallSource, Ending, Entry};
 use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::{Invocation, Metered};
 use crate::link::{Import, Linked};
 use crate::record::{Answer, Record, classify};
-use crate::rollout::CanaryCall;
 use crate::spy::{Capture, json_of_val, json_of_value};
 use crate::step::Step;
 use crate::store::{InstanceState, current_call};
@@ -392,18 +392,8 @@ async fn resolve_and_run<'a, S: SerializableStep>(
     let state = &caller.state;
     observed.callee = Some(state.info(linked.callee()));
     caller.note_callee(&state.info(linked.callee()).name, &observed.span);
-    let (linked, canary) = choose_revision(caller, at, linked)?;
-    let remote = match linked {
-        Linked::Remote(at) => Some(state.remote(at)),
-        // Local actors are preferred, but if even the queue is full, another host may have free slots.
-        Linked::Local(at, _) => {
-            let here = state.actor(at);
-            here.elsewhere
-                .as_ref()
-                .filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
-        }
-    };
-    let ran = match (remote, linked) {
+    let (linked, entry) = enter(caller, at, linked)?;
+    let ran = match (state.other_hosts_for(linked.callee()), linked) {
         (Some(remote), _) => {
             let import = &caller.target().actor.component.description.actor_imports[at.import];
             let function = &import.functions[at.function].name;
@@ -438,31 +428,24 @@ async fn resolve_and_run<'a, S: SerializableStep>(
         }
         (None, Linked::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
-    if let Some(canary) = canary {
-        canary.end(ran.is_err());
-    }
+    entry.finish(Ending::of_call(&ran));
     ran
 }
 
 /// Chooses the target of a call. A call into another app that is being rolled out may go to the new revision, and then
 /// counts toward that revision's statistics.
-fn choose_revision(
+fn enter(
     caller: &Invocation,
     at: ImportedFunction,
     linked: Linked,
-) -> Result<(Linked, Option<CanaryCall<'_>>), CallError> {
+) -> Result<(Linked, Entry<'_>), CallError> {
     let state = &caller.state;
     let name = &state.info(linked.callee()).name;
-    let split = state
-        .split(name)
-        .filter(|_| name.app_prefix() != caller.actor.name.app_prefix());
-    let Some((split, callee)) = split.and_then(|split| Some((split, split.choose(name)?))) else {
-        return Ok((linked, split.map(|split| split.stats.begin(false))));
-    };
-    let counted = split.stats.begin(true);
-    let target = match callee {
-        Callee::Remote(target) => return Ok((Linked::Remote(target), Some(counted))),
-        Callee::Local(target) => target,
+    let entry = state.enter(name, CallSource::Actor(&caller.actor.name));
+    let target = match entry.canary() {
+        None => return Ok((linked, entry)),
+        Some(Callee::Remote(target)) => return Ok((Linked::Remote(target), entry)),
+        Some(Callee::Local(target)) => target,
     };
     let import = &caller.target().actor.component.description.actor_imports[at.import];
     let function = &import.functions[at.function];
@@ -474,10 +457,10 @@ fn choose_revision(
         .export(&import.interface, &function.name)
     {
         Some((position, export)) if export.types == function.types => {
-            Ok((Linked::Local(target, position), Some(counted)))
+            Ok((Linked::Local(target, position), entry))
         }
         _ => {
-            counted.end(true);
+            entry.finish(Ending::Failed);
             let cause = wasmtime::format_err!(
                 "the new revision of {name} does not export `{}` with the type that the caller imports",
                 function.name

@@ -12,6 +12,7 @@
 //! - [`loader`], [`artifact`]: components that can be instantiated, and their files.
 //! - [`instance`], [`service`]: the instance for an invocation, which `restore` resets afterwards.
 //! - [`actor`], [`snapshot`]: the actors of a host, and the snapshot that contains them.
+//! - [`entry`]: the revision of a call that enters an app, and how the call counts for a rollout.
 //! - [`call`]: runs an invocation, including calls between actors. [`reclaim`]: releases idle instances and memory.
 
 pub mod actor;
@@ -22,6 +23,7 @@ pub mod artifact;
 pub mod bindings;
 pub mod call;
 pub mod callee;
+pub mod entry;
 pub mod error;
 pub mod group;
 pub mod instance;

@@ -65,7 +65,7 @@ impl Split {
     }
 
     /// The new revision of an actor, if it gets a call.
-    pub fn choose(&self, actor: &ActorName) -> Option<Callee> {
+    pub(crate) fn choose(&self, actor: &ActorName) -> Option<Callee> {
         self.callees.get(actor).copied().filter(|_| self.takes(None))
     }
 
@@ -118,7 +118,7 @@ impl CanaryStats {
     }
 
     /// Begins to count a call of the new revision, or of the current revision.
-    pub fn begin(&self, is_new: bool) -> CanaryCall<'_> {
+    pub(crate) fn begin(&self, is_new: bool) -> CanaryCall<'_> {
         let counters = if is_new { &self.new } else { &self.current };
         counters.running.fetch_add(1, Relaxed);
         CanaryCall {
@@ -151,7 +151,7 @@ impl CanaryStats {
 }
 
 /// A call during a rollout. If its caller leaves early, it is counted only after [`ABANDONED_AFTER`].
-pub struct CanaryCall<'a> {
+pub(crate) struct CanaryCall<'a> {
     counters: &'a Counters,
     slow_after: Option<Duration>,
     started: Instant,
@@ -160,13 +160,13 @@ pub struct CanaryCall<'a> {
 
 impl CanaryCall<'_> {
     /// Ends the call without counting it, however long it has taken.
-    pub fn discard(self) {
+    pub(crate) fn discard(self) {
         self.counters.running.fetch_sub(1, Relaxed);
         std::mem::forget(self);
     }
 
     /// Counts the call.
-    pub fn end(mut self, failed: bool) {
+    pub(crate) fn end(mut self, failed: bool) {
         self.failed = Some(failed);
     }
 }

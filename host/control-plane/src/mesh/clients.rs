@@ -15,9 +15,8 @@ use weft_lattice::rpc::{CLIENT_CALLER, Call, CallOrigin, Invocation};
 use weft_observability::Outcome;
 use weft_observability::trace::{Name, Span};
 use weft_runtime::call::remote::{failed, failure_of, path};
-use weft_runtime::callee::Callee;
+use weft_runtime::entry::{CallSource, Ending};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::snapshot::Snapshot;
 use weft_runtime::trace_context::wire_trace;
 
 use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PARTS};
@@ -41,18 +40,14 @@ impl HostService {
         let state = self.state.load_full();
         let mesh = self.mesh.clone();
         let name = invocation.target.parse::<ActorName>().ok();
-        let canary = name.as_ref().and_then(|name| {
-            let split = state.split(name)?;
-            Some((split, split.choose(name)?))
-        });
+        let entry = name
+            .as_ref()
+            .map(|name| state.enter(name, CallSource::NatsClient));
+        let entry = entry.unwrap_or_default();
         // A client must not choose the revision.
-        invocation.revision = canary.map(|(split, _)| split.revision);
-        let split = name.as_ref().and_then(|name| state.split(name));
-        let counted = split.map(|split| split.stats.begin(canary.is_some()));
-        let callee = canary
-            .map(|(_, callee)| callee)
-            .or_else(|| state.callee(name.as_ref()?));
-        let answered = match callee.map(|callee| route(&state, callee)) {
+        invocation.revision = entry.canary_revision();
+        let callee = entry.canary().or_else(|| state.callee(name.as_ref()?));
+        let answered = match callee.map(|callee| state.other_hosts_for(callee)) {
             Some(Some(remote)) => {
                 let span = self.span_of(
                     &invocation,
@@ -75,10 +70,7 @@ impl HostService {
                 Err(Failure::not_started(FailureKind::NotFound, detail))
             }
         };
-        if let Some(counted) = counted {
-            // A malformed call is not the revision's fault.
-            counted.end(answered.as_ref().is_err_and(|failure| failure.may_have_started));
-        }
+        entry.finish(Ending::of_reply(&answered));
         mesh.clients.calls.count(answered.is_ok());
         answered
     }
@@ -157,18 +149,6 @@ impl HostService {
         }
         Ok(response_of(&head, Some(part)))
     }
-}
-
-/// The hosts that a call is passed on to; `None` if it runs here.
-fn route(state: &Snapshot, callee: Callee) -> Option<&Arc<RemoteActor>> {
-    let at = match callee {
-        Callee::Local(at) => at,
-        Callee::Remote(at) => return Some(state.remote(at)),
-    };
-    let here = state.actor(at);
-    // Running it here is a preference: if even the queue is full, another host may have room.
-    let elsewhere = here.elsewhere.as_ref();
-    elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
 }
 
 /// Forwards a call and keeps its id. The caller's name tells the next host that the call comes from a client.

@@ -16,6 +16,7 @@ use weft_observability::trace::{Kind, Name};
 use weft_remote::called_by;
 use weft_runtime::call::{self, RemoteStep};
 use weft_runtime::callee::{ActorIndex, Callee};
+use weft_runtime::entry::{CallSource, Ending};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::{CurrentJob, Invocation, RemoteCall};
 use weft_runtime::link::queue::QueueLink;
@@ -44,7 +45,7 @@ pub(super) struct Failed {
 }
 
 /// Why an attempt did not succeed.
-enum Problem {
+enum AttemptError {
     /// The job is not to blame, so the attempt does not count.
     NotStarted(String),
     /// Another attempt may have the job. This counts as a takeover.
@@ -52,7 +53,7 @@ enum Problem {
     Failed(String),
 }
 
-impl From<CallError> for Problem {
+impl From<CallError> for AttemptError {
     fn from(error: CallError) -> Self {
         let detail = error.source.as_ref().map_or_else(
             || error.kind.to_string(),
@@ -126,23 +127,24 @@ pub(super) async fn run(
     let is_last = job.attempt > retries;
     let attempt = async {
         if job.attempt > retries + 1 + TAKEOVERS_MAX {
-            return Err(Problem::Failed(
+            return Err(AttemptError::Failed(
                 "the hosts that ran the job stopped before it ended".to_owned(),
             ));
         }
         // The app can write any row into its table, so only its links decide what it may call.
         let options = options.ok_or_else(|| {
-            Problem::Failed("no link with this queue covers the job's interface".to_owned())
+            AttemptError::Failed("no link with this queue covers the job's interface".to_owned())
         })?;
-        let revision = revision.ok_or_else(|| Problem::NotStarted("the actor left this host".to_owned()))?;
-        let call = call(&context, (state, revision), &queue, &job, options, is_last);
+        let (at, _) =
+            revision.ok_or_else(|| AttemptError::NotStarted("the actor left this host".to_owned()))?;
+        let call = call(&context, (state, at), &queue, &job, options, is_last);
         lease_lost
             .run_until_cancelled(call)
             .await
-            .unwrap_or(Err(Problem::LeaseLost))
+            .unwrap_or(Err(AttemptError::LeaseLost))
     };
     let stopped = || {
-        Err(Problem::NotStarted(
+        Err(AttemptError::NotStarted(
             "the host stopped before the job ended".to_owned(),
         ))
     };
@@ -154,8 +156,8 @@ pub(super) async fn run(
         .unwrap_or_else(stopped)
     {
         Ok(()) => return Ok(()),
-        Err(Problem::NotStarted(reason)) => (Release::Postpone(POSTPONE_PAUSE), reason),
-        Err(Problem::LeaseLost) => {
+        Err(AttemptError::NotStarted(reason)) => (Release::Postpone(POSTPONE_PAUSE), reason),
+        Err(AttemptError::LeaseLost) => {
             let actor = queue.state.name.actor.as_str();
             tracing::warn!(
                 actor,
@@ -165,7 +167,7 @@ pub(super) async fn run(
             let reason = "the attempt lost its lease, and was stopped";
             (Release::Retry(RETRY_PAUSE_MIN), reason.to_owned())
         }
-        Err(Problem::Failed(reason)) if is_last => {
+        Err(AttemptError::Failed(reason)) if is_last => {
             let (actor, kind) = (queue.state.name.actor.as_str(), reason.split(':').next());
             tracing::warn!(
                 actor,
@@ -176,7 +178,7 @@ pub(super) async fn run(
             );
             (Release::Dead, reason)
         }
-        Err(Problem::Failed(reason)) => (Release::Retry(retry_pause(job.attempt)), reason),
+        Err(AttemptError::Failed(reason)) => (Release::Retry(retry_pause(job.attempt)), reason),
     };
     let reason = one_line(&reason, REASON_LEN_MAX);
     Err(Failed { release, reason })
@@ -213,17 +215,23 @@ fn choose(state: &Snapshot, actor: &ActorName, job: &Claimed) -> Option<(ActorIn
 
 async fn call(
     context: &Context,
-    (state, (at, is_new)): (Arc<Snapshot>, (ActorIndex, bool)),
+    (state, at): (Arc<Snapshot>, ActorIndex),
     queue: &QueueLink,
     job: &Claimed,
     options: &LinkOptions,
     is_last: bool,
-) -> Result<(), Problem> {
+) -> Result<(), AttemptError> {
     let name = &queue.state.name.actor;
     let (position, step) = step(&state, at, queue, job).await?;
+    let entry = state.enter(name, CallSource::Assigned(at));
     // The wait for the actor does not count towards the attempt's time limit.
-    let permit = state.actor(at).actor.admission.admit(true).await;
-    let permit = permit.map_err(CallError::shed)?;
+    let permit = match state.actor(at).actor.admission.admit(true).await {
+        Ok(permit) => permit,
+        Err(reason) => {
+            entry.finish(Ending::Failed);
+            return Err(CallError::shed(reason).into());
+        }
+    };
     let (info, now) = (&state.actor(at).actor.info, Instant::now());
     let span_name = Name::function(&job.interface, &job.function);
     let from = RemoteCall {
@@ -249,7 +257,6 @@ async fn call(
         ("weft.job.id", Value::from(job.id.as_str())),
         ("weft.job.attempt", Value::Int(job.attempt.into())),
     ]);
-    let counted = state.split(name).map(|split| split.stats.begin(is_new));
     let ran = context
         .tasks
         .run(
@@ -257,19 +264,19 @@ async fn call(
             call::run_admitted(call.clone(), position, step, Some(permit)),
         )
         .await;
-    let result = match (ran, call.jobs.take_failure()) {
+    let failure = call.jobs.take_failure();
+    entry.finish(Ending::of_call(&ran).or_reported(failure.is_some()));
+    match (ran, failure) {
         (Err(error), _) => Err(error.into()),
         (Ok(_), None) => Ok(()),
         (Ok(_), Some(reason)) => {
             call.span.set_cause(&"the job reported a failure");
             call.span.end(Outcome::RefusedByGuest, Instant::now());
-            Err(Problem::Failed(format!("the job reported a failure: {reason}")))
+            Err(AttemptError::Failed(format!(
+                "the job reported a failure: {reason}"
+            )))
         }
-    };
-    if let Some(counted) = counted {
-        counted.end(matches!(result, Err(Problem::Failed(_))));
     }
-    result
 }
 
 /// Finds the job's function, and decodes its arguments.
@@ -278,9 +285,9 @@ async fn step(
     at: ActorIndex,
     queue: &QueueLink,
     job: &Claimed,
-) -> Result<(usize, RemoteStep), Problem> {
+) -> Result<(usize, RemoteStep), AttemptError> {
     let component = &state.actor(at).actor.component;
-    let missing = || Problem::Failed("the actor no longer exports the job's function".to_owned());
+    let missing = || AttemptError::Failed("the actor no longer exports the job's function".to_owned());
     let (position, _) = component
         .description
         .export(&job.interface, &job.function)
@@ -298,11 +305,11 @@ async fn step(
             let read = called_by(queue.caller.clone(), read).await;
             read.ok()
                 .flatten()
-                .ok_or_else(|| Problem::NotStarted("the job's arguments could not be read".to_owned()))?
+                .ok_or_else(|| AttemptError::NotStarted("the job's arguments could not be read".to_owned()))?
         }
     };
     let mismatch = |error: &dyn std::fmt::Display| {
-        Problem::Failed(format!("the actor can't take the stored arguments: {error}"))
+        AttemptError::Failed(format!("the actor can't take the stored arguments: {error}"))
     };
     let args = types
         .get()

@@ -27,9 +27,9 @@ use weft_observability::trace::{Kind, Name, Parent, Tracer};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::call;
 use weft_runtime::callee::{ActorIndex, Callee};
+use weft_runtime::entry::{CallSource, Ending};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::Invocation;
-use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::step::Step;
 
@@ -436,18 +436,11 @@ impl Context {
             Instant::now(),
         );
         let call = Invocation::root(state.clone(), at, span);
-        let name = &call.actor.name;
-        let is_new = |split: &Split| split.callees.get(name) == Some(&Callee::Local(at));
-        let counted = state.split(name).map(|split| split.stats.begin(is_new(split)));
+        let entry = state.enter(&call.actor.name, CallSource::Assigned(at));
         let run = call::run(call.clone(), function, step);
         let result = self.tasks.run(&call, run).await;
-        let has_failed = ended(&call, result.as_ref().ok()) || result.is_err();
-        // An event that got no slot is retried, so it does not count towards the rollout.
-        if let Some(counted) =
-            counted.filter(|_| result.as_ref().err().is_none_or(|error| error.may_have_started))
-        {
-            counted.end(has_failed);
-        }
+        let has_failed = ended(&call, result.as_ref().ok());
+        entry.finish(Ending::of_call(&result).or_reported(has_failed));
         result
     }
 }

@@ -4,7 +4,6 @@
 //! measured, logged and bounded like a request from outside.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,7 +26,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::call::{ByValue, run};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::{Invocation, Metered};
+use weft_runtime::invocation::Invocation;
 use weft_runtime::value::signature_of;
 
 use crate::admin::Admin;
@@ -135,13 +134,9 @@ async fn within_deadline(
 ) -> Result<Option<Val>, CallError> {
     // A drain waits for this call.
     let _running = admin.shutdown.tasks.token();
-    let mut guest = pin!(Metered::new(call.clone(), run(call.clone(), function, step)));
+    let tasks = &admin.services.deployer.invoker.tasks;
     tokio::select! {
-        ended = guest.as_mut() => ended,
-        () = tokio::time::sleep_until(call.deadline.into()) => {
-            call.expire();
-            Err(CallError::started(ErrorKind::Deadline))
-        }
+        ended = tasks.run(call, run(call.clone(), function, step)) => ended,
         () = admin.shutdown.abort.cancelled() => {
             call.fail();
             Err(CallError::started(ErrorKind::Unavailable))

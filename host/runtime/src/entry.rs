@@ -1,0 +1,276 @@
+//! Every call enters an app here, which chooses its revision and counts it for a rollout.
+//!
+//! A source calls [`Snapshot::enter`], runs the call in the revision that the [`Entry`] names, and reports the [`Ending`].
+//! What counts as a failure is the same for all sources.
+
+use std::sync::Arc;
+
+use weft_compose::ActorName;
+use weft_lattice::envelope::{Failure, FailureKind};
+
+use crate::callee::{ActorIndex, Callee};
+use crate::error::CallError;
+use crate::group::RemoteActor;
+use crate::rollout::{CanaryCall, Split};
+use crate::snapshot::Snapshot;
+
+/// Where a call comes from.
+#[derive(Debug, Clone, Copy)]
+pub enum CallSource<'a> {
+    /// A call or an HTTP request from this actor. It enters an app only if the actor belongs to another app.
+    Actor(&'a ActorName),
+    /// A client that calls over NATS.
+    NatsClient,
+    /// A message, a changed key or a tick of a schedule.
+    Event,
+    /// An event or a job whose revision was chosen before it waited for a slot.
+    Assigned(ActorIndex),
+}
+
+/// How a call has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// The revision has served the call.
+    Served,
+    /// The revision has failed, or has rejected the call, for example because it is overloaded.
+    Failed,
+    /// The call says nothing about the revision, for example because it was malformed.
+    Unrelated,
+}
+
+impl Ending {
+    /// The ending of a call that this host has run or forwarded.
+    pub fn of_call<T>(result: &Result<T, CallError>) -> Self {
+        Self::failed_if(result.is_err())
+    }
+
+    /// The ending of a call whose result has the form of the wire protocol.
+    pub fn of_reply<T>(reply: &Result<T, Failure>) -> Self {
+        let Err(failure) = reply else {
+            return Self::Served;
+        };
+        match failure.kind {
+            _ if failure.may_have_started => Self::Failed,
+            FailureKind::Overloaded | FailureKind::Unavailable | FailureKind::Deadline => Self::Failed,
+            FailureKind::NotFound | FailureKind::Denied | FailureKind::Trap | FailureKind::RefusedByGuest => {
+                Self::Unrelated
+            }
+        }
+    }
+
+    /// The ending of an HTTP request. The host answers a request that it rejects with a status of 500 or more.
+    pub fn of_status(status: http::StatusCode) -> Self {
+        Self::failed_if(status.is_server_error())
+    }
+
+    /// Like `self`, but a served call has failed if the guest has reported a failure.
+    #[must_use]
+    pub fn or_reported(self, has_failed: bool) -> Self {
+        if self == Self::Served {
+            Self::failed_if(has_failed)
+        } else {
+            self
+        }
+    }
+
+    fn failed_if(has_failed: bool) -> Self {
+        if has_failed { Self::Failed } else { Self::Served }
+    }
+}
+
+/// A call that has entered an app. Without a rollout, it is empty and costs nothing.
+#[derive(Default)]
+#[must_use]
+pub struct Entry<'s> {
+    canary: Option<(Callee, u64)>,
+    counted: Option<CanaryCall<'s>>,
+}
+
+impl<'s> Entry<'s> {
+    /// The entry of a client's HTTP request. Its revision decides its route, so the listener chooses the revision.
+    pub fn of_request(split: &'s Split, is_new: bool) -> Self {
+        Self {
+            canary: None,
+            counted: Some(split.stats.begin(is_new)),
+        }
+    }
+
+    /// The actor of the new revision, if that revision gets the call.
+    pub fn canary(&self) -> Option<Callee> {
+        self.canary.map(|(callee, _)| callee)
+    }
+
+    /// The number of the new revision, if that revision gets the call.
+    pub fn canary_revision(&self) -> Option<u64> {
+        self.canary.map(|(_, revision)| revision)
+    }
+
+    /// Counts the call for the rollout.
+    #[inline]
+    pub fn finish(self, ending: Ending) {
+        match (self.counted, ending) {
+            (None, _) => {}
+            (Some(counted), Ending::Unrelated) => counted.discard(),
+            (Some(counted), ending) => counted.end(ending == Ending::Failed),
+        }
+    }
+}
+
+impl Snapshot {
+    /// Lets a call of `actor` enter its app.
+    #[inline]
+    pub fn enter(&self, actor: &ActorName, source: CallSource<'_>) -> Entry<'_> {
+        self.split(actor)
+            .map_or_else(Entry::default, |split| split.enter(actor, source))
+    }
+
+    /// The hosts to which a call of `callee` goes, unless it runs here. This host is preferred, but if even the actor's queue
+    /// is full, another host may have free slots.
+    #[inline]
+    pub fn other_hosts_for(&self, callee: Callee) -> Option<&Arc<RemoteActor>> {
+        let here = match callee {
+            Callee::Local(at) => self.actor(at),
+            Callee::Remote(at) => return Some(self.remote(at)),
+        };
+        let elsewhere = here.elsewhere.as_ref();
+        elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
+    }
+}
+
+impl Split {
+    fn enter(&self, actor: &ActorName, source: CallSource<'_>) -> Entry<'_> {
+        let canary = match source {
+            CallSource::Actor(caller) if caller.app_prefix() == actor.app_prefix() => {
+                return Entry::default();
+            }
+            CallSource::Actor(_) | CallSource::NatsClient => self.choose(actor),
+            CallSource::Event => self.choose_for_event(actor),
+            CallSource::Assigned(at) => {
+                Some(Callee::Local(at)).filter(|callee| self.callees.get(actor) == Some(callee))
+            }
+        };
+        Entry {
+            canary: canary.map(|callee| (callee, self.revision)),
+            counted: Some(self.stats.begin(canary.is_some())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{HashMap, HashSet};
+
+    use http::StatusCode;
+    use weft_compose::rollout::{Affinity, Percent};
+    use weft_observability::metrics::ShedReason;
+
+    use super::*;
+    use crate::call::failure::failure_of;
+    use crate::error::ErrorKind;
+    use crate::rollout::CanaryStats;
+    use crate::routes::Routes;
+
+    const CANARY: ActorIndex = ActorIndex(1);
+
+    fn name(text: &str) -> ActorName {
+        text.parse().unwrap()
+    }
+
+    /// A rollout that gives every call of `default/shop/api` to the new revision.
+    fn split() -> Split {
+        let stats = CanaryStats::new(None);
+        stats.set_ready();
+        Split {
+            revision: 2,
+            share: Percent::ALL,
+            affinity: Affinity::Cookie,
+            callees: HashMap::from([(name("default/shop/api"), Callee::Local(CANARY))]),
+            routes: Routes::default(),
+            changed_triggers: HashSet::new(),
+            stats,
+        }
+    }
+
+    #[test]
+    fn every_source_counts_each_outcome_alike() {
+        let (actor, caller) = (name("default/shop/api"), name("default/front/page"));
+        let sources = [
+            None,
+            Some(CallSource::Actor(&caller)),
+            Some(CallSource::NatsClient),
+            Some(CallSource::Event),
+            Some(CallSource::Assigned(CANARY)),
+        ];
+        let outcomes = [
+            (Ok(()), StatusCode::OK, 0),
+            (
+                Err(CallError::shed(ShedReason::QueueFull)),
+                StatusCode::SERVICE_UNAVAILABLE,
+                1,
+            ),
+            (
+                Err(CallError::refused(ErrorKind::Unavailable, None)),
+                StatusCode::SERVICE_UNAVAILABLE,
+                1,
+            ),
+            (
+                Err(CallError::started(ErrorKind::Trap)),
+                StatusCode::INTERNAL_SERVER_ERROR,
+                1,
+            ),
+            (
+                Err(CallError::started(ErrorKind::Deadline)),
+                StatusCode::GATEWAY_TIMEOUT,
+                1,
+            ),
+        ];
+        for source in sources {
+            for (result, status, errors) in &outcomes {
+                let reply = result.as_ref().map_err(failure_of);
+                for ending in [
+                    Ending::of_call(result),
+                    Ending::of_reply(&reply),
+                    Ending::of_status(*status),
+                ] {
+                    let split = split();
+                    let entry = source.map_or_else(
+                        || Entry::of_request(&split, true),
+                        |source| split.enter(&actor, source),
+                    );
+                    entry.finish(ending);
+                    let counts = split.stats.counts();
+                    assert_eq!(
+                        (counts.calls, counts.errors),
+                        (1, *errors),
+                        "{source:?}, {result:?}"
+                    );
+                    assert_eq!((split.stats.running(), split.stats.baseline().calls), (0, 0));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn malformed_calls_and_calls_within_the_app_do_not_count() {
+        let (split, actor) = (split(), name("default/shop/api"));
+        let malformed = Err::<(), _>(Failure::not_started(FailureKind::NotFound, "no such function"));
+        split
+            .enter(&actor, CallSource::NatsClient)
+            .finish(Ending::of_reply(&malformed));
+        let own = split.enter(&actor, CallSource::Actor(&name("default/shop/page")));
+        assert_eq!(own.canary(), None);
+        own.finish(Ending::Failed);
+        assert_eq!((split.stats.counts().calls, split.stats.baseline().calls), (0, 0));
+    }
+
+    #[test]
+    fn call_that_was_assigned_to_the_current_revision_counts_for_the_baseline() {
+        let split = split();
+        let entry = split.enter(&name("default/shop/api"), CallSource::Assigned(ActorIndex(0)));
+        entry.finish(Ending::Failed);
+        assert_eq!(
+            (split.stats.counts().calls, split.stats.baseline().errors),
+            (0, 1)
+        );
+    }
+}
