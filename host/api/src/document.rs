@@ -14,7 +14,10 @@ pub fn document() -> Value {
     let (mut request_schemas, mut response_schemas) = (generator(), response_generator());
     let mut paths = Map::new();
     for operation in operations() {
-        let operation_object = operation_object(&operation, &mut request_schemas, &mut response_schemas);
+        let mut operation_object = operation_object(operation, &mut request_schemas, &mut response_schemas);
+        operation_object["x-access"] = json!(operation.access);
+        operation_object["x-repeat"] = json!(operation.repeat);
+        operation_object["x-reads-records"] = json!(operation.reads_records);
         let path = paths
             .entry(operation.path)
             .or_insert_with(|| path_object(operation.path));

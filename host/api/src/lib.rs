@@ -66,7 +66,7 @@ pub use fault::{DeleteFault, InjectedFault, InjectedFaults, PutFault};
 pub use host::{Cordon, GoneHost, Host, Hosts, Lattice, LogQuery, NamedHost, Seen};
 pub use job::{ChangeJobs, ChangedJobs, Job, JobQuery, JobQueue, JobState, Jobs};
 pub use message::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
-pub use operation::{Operation, operations};
+pub use operation::{Access, AnsweredBy, Operation, Repeat, operations};
 pub use policy::{ChangePolicy, DeletePolicy, Policies, Policy, Signature};
 pub use problem::{Fault, Problem};
 pub use profile::{Profile, ProfileQuery};
@@ -85,16 +85,15 @@ pub use rollout::{
 };
 pub use schedule::{RunSchedule, Schedule, ScheduleRun, Schedules};
 pub use schema::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
+use schemars::JsonSchema;
 pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
 pub use sender::describe_sender;
+use serde::{Deserialize, Serialize};
 pub use spy::{SpiedCall, SpyQuery};
 pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample};
 pub use store::{StoreOperation, StoreRequest, StoreResult};
 pub use token::{DeleteToken, PutToken, Token, Tokens};
 pub use trace::{ClockCorrection, Span, Trace, TraceQuery, Traces, TracesQuery};
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 /// Filters a list by name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

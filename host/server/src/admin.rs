@@ -227,17 +227,13 @@ pub struct ServedRoute {
     pub method: Method,
     /// Its path, in the document's notation.
     pub path: &'static str,
-    /// Whether a sender that is restricted to one namespace may use the route.
-    pub is_of_namespace: bool,
 }
 
 /// All routes, for tests that compare them with the API's description.
 pub fn served_routes() -> impl Iterator<Item = ServedRoute> {
-    routes().into_iter().map(|(method, path, _)| ServedRoute {
-        is_of_namespace: scope::is_open(&method, path),
-        method,
-        path,
-    })
+    routes()
+        .into_iter()
+        .map(|(method, path, _)| ServedRoute { method, path })
 }
 
 /// All routes of the admin API.

@@ -17,11 +17,12 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
+use weft_api::{Operation, Repeat};
 use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId};
 use weft_control_plane::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
 use weft_control_plane::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
 use weft_control_plane::mesh::{LatticeSettings, api_call};
-use weft_host::admin::transport::forward::{is_deduplicated, is_for_another_host};
+use weft_host::admin::transport::forward::is_for_another_host;
 use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
 use weft_lattice::rpc::{Answer, Call, Candidate, Client, Locality, MonotonicClock, Targets};
@@ -156,10 +157,10 @@ fn wrong_namespace(error: impl std::fmt::Display) -> Failure {
     Failure::text(Exit::Usage, format!("--namespace: {error}"))
 }
 
-/// Whether the request has the same effect if it arrives twice. A PUT, such as the upload of a component, is idempotent.
+/// Whether the request has the same effect if it arrives twice.
 fn is_repeatable<B>(request: &Request<B>) -> bool {
-    let method = request.method();
-    method.is_safe() || *method == Method::PUT || is_deduplicated(method, request.uri().path())
+    Operation::find(request.method(), request.uri().path())
+        .is_some_and(|operation| operation.repeat != Repeat::Never)
 }
 
 /// Sends a request to a controller. If that controller stops responding, retries with another controller where that is

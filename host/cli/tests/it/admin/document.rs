@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use weft_api::Operation;
 use weft_host::admin::served_routes;
 
 const OPENAPI: &str = include_str!("../../../../../docs/openapi.json");
@@ -51,7 +52,12 @@ fn every_reference_in_the_openapi_document_resolves() {
 #[test]
 fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
     let open: Vec<_> = served_routes()
-        .filter(|route| route.is_of_namespace)
+        .filter(|route| {
+            Operation::find(&route.method, route.path)
+                .unwrap()
+                .access
+                .admits_namespace()
+        })
         .map(|route| format!("{} {}", route.method, route.path))
         .collect();
     assert_eq!(

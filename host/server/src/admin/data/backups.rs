@@ -32,9 +32,6 @@ use crate::admin::transport::lattice::{FORWARDED, forward_to_host};
 use crate::admin::transport::problem::{Checked, JsonBody, Problem};
 use crate::admin::transport::{body, names};
 
-/// The beginnings of these routes' paths. They are not forwarded to the leader.
-pub(crate) const PATHS: [&str; 4] = ["/v1/backups", "/v1/restores", "/v1/transfer", "/v1/files"];
-
 fn refused(detail: String) -> Problem {
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", detail)
 }

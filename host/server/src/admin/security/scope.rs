@@ -1,8 +1,8 @@
 //! Restricts clients to one namespace, one app, or reading: which routes they may use, and what they see.
 //!
 //! The host that receives a request decides whether it is restricted, and says so in a header, which is forwarded to
-//! the host that answers. A client that sets the header itself only sees less. Routes that are not listed here are
-//! refused, so that new routes are closed to restricted clients until they are added.
+//! the host that answers. A client that sets the header itself only sees less. Each [`Operation`] says who may
+//! use it, and a route that this version does not know is only for admins.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use axum::extract::{FromRequestParts, Request};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, request};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use weft_api::{Access, Operation};
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::token::Role;
 use weft_compose::{LinkTarget, Manifest};
@@ -48,7 +49,7 @@ pub(crate) async fn check(request: Request, next: Next) -> Response {
         Err(problem) => return problem.into_response(),
     };
     if let Some(namespace) = &scope.namespace
-        && !is_open(request.method(), request.uri().path())
+        && !access_of(&request).admits_namespace()
     {
         let detail = format!(
             "this request concerns the whole lattice, but these credentials are restricted to the namespace \
@@ -64,22 +65,12 @@ pub(crate) async fn check(request: Request, next: Next) -> Response {
 /// # Errors
 /// If the role does not allow the request at all.
 pub(crate) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Result<(), Problem> {
-    let (reads, path) = (request.method() == Method::GET, request.uri().path());
-    // Lattice-wide routes for readers. Raw records (which contain passwords), components and tokens are excluded.
-    let of_lattice = [
-        "/v1/host",
-        "/v1/hosts",
-        "/v1/controllers",
-        "/v1/quotas",
-        "/v1/artifacts",
-        "/v1/capacity",
-        "/v1/diagnostics",
-    ];
+    let reads = request.method() == Method::GET;
+    let access = access_of(request);
     let (namespace, app) = match role {
         Role::Admin => return Ok(()),
-        Role::Reader if reads && (is_open(&Method::GET, path) || of_lattice.contains(&path)) => return Ok(()),
-        // The handler of this route distinguishes reads from writes.
-        Role::Reader if path == "/v1/stores" && rights.reads_stores => return Ok(()),
+        Role::Reader if reads && access != Access::Admin => return Ok(()),
+        Role::Reader if access == Access::Stores && rights.reads_stores => return Ok(()),
         Role::Reader => {
             return Err(denied(
                 "the token has the role `reader`: this request requires the role `admin`, or `deployer` if it concerns one app"
@@ -100,36 +91,9 @@ pub(crate) fn restrict(request: &mut Request, role: &Role, rights: Rights) -> Re
     Ok(())
 }
 
-/// Whether restricted clients may use a route: it concerns one namespace, or filters by it.
-pub(crate) fn is_open(method: &Method, path: &str) -> bool {
-    match (method.as_str(), path) {
-        (
-            "GET",
-            "/v1/apps" | "/v1/actors" | "/v1/providers" | "/v1/links" | "/v1/subscriptions" | "/v1/watches"
-            | "/v1/secrets" | "/v1/conditions" | "/v1/logs" | "/v1/openapi.json" | "/v1/revisions"
-            | "/v1/manifest" | "/v1/rollouts" | "/v1/events" | "/v1/schedules" | "/v1/applied"
-            | "/v1/policies",
-        ) => true,
-        (
-            "POST",
-            "/v1/deploy" | "/v1/rollback" | "/v1/call" | "/v1/moves" | "/v1/rollouts" | "/v1/schedules/run",
-        ) => true,
-        // The handlers of these routes check the permissions for app data.
-        ("GET", "/v1/spy" | "/v1/messages/dead") | ("POST", "/v1/stores") => true,
-        ("GET", "/v1/recordings" | "/v1/recording" | "/v1/recording/artifact") | ("POST", "/v1/rehearse") => {
-            true
-        }
-        ("GET", "/v1/stats" | "/v1/traces" | "/v1/trace" | "/v1/profile")
-        | ("POST", "/v1/messages/retry") => true,
-        ("PUT" | "DELETE", "/v1/links" | "/v1/placements" | "/v1/secrets") => true,
-        ("GET", "/v1/jobs")
-        | ("POST", "/v1/jobs/retry" | "/v1/jobs/cancel")
-        | ("GET" | "PUT" | "DELETE", "/v1/faults") => true,
-        ("DELETE", path) => path == "/v1/moves" || path.starts_with("/v1/apps/"),
-        // These handlers hide the artifacts of other apps.
-        ("HEAD" | "PUT", path) => path.starts_with("/v1/artifacts/"),
-        _ => false,
-    }
+fn access_of(request: &Request) -> Access {
+    Operation::find(request.method(), request.uri().path())
+        .map_or(Access::Admin, |operation| operation.access)
 }
 
 pub(crate) fn denied(detail: String) -> Problem {

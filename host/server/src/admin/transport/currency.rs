@@ -10,9 +10,9 @@ use axum::extract::{Query, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, StatusCode};
 use tokio::time::{Instant, sleep};
-use weft_api::{Applied, AppliedQuery, Rollouts};
+use weft_api::{Applied, AppliedQuery, Operation, Rollouts};
 use weft_compose::HostName;
 use weft_control_plane::mesh::Mesh;
 
@@ -21,25 +21,6 @@ use crate::admin::Admin;
 
 /// The header that says why the answer may be out of date.
 pub const STALE: &str = "weft-stale";
-/// The routes whose answers come from the records.
-const OF_RECORDS: [&str; 16] = [
-    "/v1/artifacts",
-    "/v1/capacity",
-    "/v1/rollouts",
-    "/v1/apps",
-    "/v1/actors",
-    "/v1/providers",
-    "/v1/links",
-    "/v1/subscriptions",
-    "/v1/watches",
-    "/v1/secrets",
-    "/v1/quotas",
-    "/v1/policies",
-    "/v1/tokens",
-    "/v1/revisions",
-    "/v1/manifest",
-    "/v1/schedules",
-];
 /// How long a request waits for a host to apply records. It is shorter than a client's timeout for a read.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_MIN: Duration = Duration::from_millis(10);
@@ -48,7 +29,9 @@ const HOSTS_AT_ONCE: usize = 32;
 
 /// Middleware that keeps a host from presenting incomplete records as complete.
 pub(crate) async fn qualify(State(admin): State<Admin>, request: Request, next: Next) -> Response {
-    if request.method() != Method::GET || !OF_RECORDS.contains(&request.uri().path()) {
+    if !Operation::find(request.method(), request.uri().path())
+        .is_some_and(|operation| operation.reads_records)
+    {
         return next.run(request).await;
     }
     let mesh = admin.status.mesh.as_deref();

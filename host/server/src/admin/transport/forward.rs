@@ -10,13 +10,13 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep};
-use weft_api::Changed;
+use weft_api::{AnsweredBy, Changed, Operation, Repeat};
 use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId, with_id};
 use weft_control_plane::mesh::service::HOST_TARGET;
 use weft_control_plane::mesh::{Mesh, api_call, reach_soon};
@@ -40,30 +40,9 @@ const BRIEF_TIMEOUT: Duration = Duration::from_secs(30);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether requests to this route are deduplicated by request id, so that they are safe to resend.
-#[must_use]
-pub fn is_deduplicated(method: &Method, path: &str) -> bool {
-    let is_plain = [
-        "/v1/links",
-        "/v1/placements",
-        "/v1/secrets",
-        "/v1/quotas",
-        "/v1/faults",
-        "/v1/deploy",
-        "/v1/rollback",
-        "/v1/rollouts",
-        "/v1/cordons",
-        "/v1/hosts",
-        "/v1/tokens",
-        "/v1/policies",
-    ]
-    .contains(&path);
-    is_plain || *method == Method::DELETE && path.starts_with("/v1/apps/")
-}
-
-/// Whether the leader answers requests to this route without compiling a component or copying data.
-fn is_brief(method: &Method, path: &str) -> bool {
-    path == "/v1/providers/move"
-        || is_deduplicated(method, path) && !["/v1/deploy", "/v1/rollback"].contains(&path)
+fn is_deduplicated(request: &Request) -> bool {
+    Operation::find(request.method(), request.uri().path())
+        .is_some_and(|operation| operation.repeat == Repeat::ById)
 }
 
 /// Whether a response with this body says that its host is starting or stopping, and has not begun the request.
@@ -77,7 +56,7 @@ pub fn is_for_another_host(problem: &[u8]) -> bool {
 /// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
 pub(crate) async fn handle_locally(admin: &Admin, request: Request, next: Next) -> Response {
     let id = RequestId::of(request.headers());
-    let Some(id) = id.filter(|_| is_deduplicated(request.method(), request.uri().path())) else {
+    let Some(id) = id.filter(|_| is_deduplicated(&request)) else {
         return next.run(request).await;
     };
     let scope = match Scope::of(request.headers()) {
@@ -112,9 +91,8 @@ pub(crate) async fn to_leader(
     }
     let sender = request.extensions().get::<Option<Sender>>().cloned().flatten();
     let caller = format!("{} at {}", sender.as_ref().map_or("?", Sender::as_str), mesh.name);
-    // Components and archives are streamed instead of buffered, so only the client can retry them.
-    let path = request.uri().path();
-    let is_streamed = path.starts_with("/v1/artifacts/") || path.starts_with("/v1/controller/");
+    let operation = Operation::find(request.method(), request.uri().path());
+    let is_streamed = operation.is_some_and(|operation| operation.answered_by != AnsweredBy::Leader);
     if passed > 0 || is_streamed {
         let Some(reach) = reach(leader).await else {
             return no_controller(mesh);
@@ -122,7 +100,7 @@ pub(crate) async fn to_leader(
         return forward_to(CONTROLLER, &reach, api_call(HOST_TARGET, &caller), request).await;
     }
 
-    let is_deduplicated = is_deduplicated(request.method(), request.uri().path());
+    let is_deduplicated = is_deduplicated(&request);
     let (mut head, body) = request.into_parts();
     if is_deduplicated && RequestId::of(&head.headers).is_none() {
         head.headers.insert(REQUEST_ID, RequestId::random().header());
@@ -136,7 +114,7 @@ pub(crate) async fn to_leader(
         if let Some(reach) = reach(leader.take()).await {
             let request = request_of(&head, &body).map(|body| body.map_err(|never| match never {}));
             let mut call = api_call(HOST_TARGET, &caller);
-            if is_brief(&head.method, head.uri.path()) {
+            if operation.is_some_and(|operation| operation.is_brief) {
                 call.deadline = call.deadline.min(Instant::now() + BRIEF_TIMEOUT);
             }
             match send(&reach, call, false, request).await {

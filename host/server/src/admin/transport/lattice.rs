@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
@@ -16,6 +16,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use wasmtime_wasi_http::Error;
+use weft_api::{AnsweredBy, Operation};
 use weft_control_plane::mesh::service::{Api, HOST_TARGET};
 use weft_control_plane::mesh::{Mesh, api_call};
 use weft_ingress::lattice_http::{HostBody, send};
@@ -58,31 +59,20 @@ pub(crate) async fn forward_to_controller(
     let Some(mesh) = admin.status.mesh.clone() else {
         return forward::handle_locally(&admin, request, next).await;
     };
-    let path = request.uri().path();
-    if path == "/v1/controllers" && *request.method() == Method::GET {
-        return controllers(&mesh, request, next).await;
-    }
-    let is_component = path.starts_with("/v1/artifacts/");
-    let is_stored = ["/v1/controller/records", "/v1/events", "/v1/schedules"].contains(&path);
-    if (is_component || is_stored) && *request.method() == Method::GET {
-        return read_from_controller(&mesh, request, next).await;
-    }
-    // Components are pushed to the leader, which deploys them. Requests about this host's disk are handled locally.
-    let of_controller = match path.strip_prefix("/v1/artifacts/") {
-        Some(rest) => rest != "gc",
-        None => {
-            !matches!(*request.method(), Method::GET | Method::HEAD)
-                && !["/v1/call", "/v1/stores", "/v1/schema"].contains(&path)
-                && !path.starts_with("/v1/recordings/")
-                && !crate::admin::data::backups::PATHS
-                    .iter()
-                    .any(|start| path.starts_with(start))
-        }
+    let answered_by = match Operation::find(request.method(), request.uri().path()) {
+        Some(operation) => operation.answered_by,
+        None if request.method().is_safe() => AnsweredBy::AnyHost,
+        // The leader may run a later version that knows the route.
+        None => AnsweredBy::Leader,
     };
-    if !of_controller {
-        return next.run(request).await;
+    match answered_by {
+        AnsweredBy::AnyHost => return next.run(request).await,
+        AnsweredBy::Controller => return read_from_controller(&mesh, request, next).await,
+        AnsweredBy::LeaderIfReachable => return controllers(&mesh, request, next).await,
+        AnsweredBy::Leader | AnsweredBy::ComponentKeeper | AnsweredBy::RecordKeeper => {}
     }
-    let is_of_records = path.starts_with("/v1/controller/");
+    let is_component = answered_by == AnsweredBy::ComponentKeeper;
+    let is_of_records = answered_by == AnsweredBy::RecordKeeper;
     // An import pushes components before records, so a controller that is waiting for records must accept components.
     let restores = mesh.controllers().status().is_some()
         && (is_of_records || is_component && mesh.records().empty_store_fault().is_some());
@@ -120,7 +110,7 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
     if let Some(reach) = leader.filter(|_| !is_passed_on).and_then(|leader| leader.reach()) {
         let mut asked = Request::builder()
-            .uri("/v1/controllers")
+            .uri(request.uri().clone())
             .header("host", "localhost");
         // A plain host may reach a follower, which must forward once more. A controller's request is not forwarded
         // again.

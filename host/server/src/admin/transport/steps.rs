@@ -1,27 +1,23 @@
 //! Traces the admin requests that change something, on each host that they pass.
 
-use std::sync::LazyLock;
-
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use tracing::Instrument as _;
+use weft_api::Operation;
 use weft_control_plane::mesh::NAMESPACE;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, join};
 
 use super::problem::DETAIL;
-use crate::admin::served_routes;
 
-/// Routes that change nothing in the control plane. A call of an actor is traced as a request.
-const UNTRACED: [&str; 3] = ["/v1/call", "/v1/stores", "/v1/files/blocks"];
-
-/// Middleware that runs a request within a step. Reads are not traced, because the console repeats them constantly.
+/// Middleware that runs a request within a step.
 pub(crate) async fn trace(mut request: Request, next: Next) -> Response {
-    let route = (!request.method().is_safe())
-        .then(|| route_of(request.uri().path()))
-        .flatten();
-    let Some(route) = route.filter(|route| !UNTRACED.contains(route)) else {
+    let operation = Operation::find(request.method(), request.uri().path());
+    let Some(route) = operation
+        .filter(|operation| operation.is_traced)
+        .map(|operation| operation.path)
+    else {
         return next.run(request).await;
     };
     let method = request.method().as_str();
@@ -49,16 +45,4 @@ pub(crate) async fn trace(mut request: Request, next: Next) -> Response {
         fail(&step, detail.unwrap_or(status.as_str()));
     }
     response
-}
-
-/// The route of `path`, in which parameters are placeholders.
-fn route_of(path: &str) -> Option<&'static str> {
-    static ROUTES: LazyLock<Vec<&str>> = LazyLock::new(|| served_routes().map(|route| route.path).collect());
-    let has_parameter = |route: &&&str| {
-        route
-            .split_once('{')
-            .is_some_and(|(start, _)| path.starts_with(start))
-    };
-    let exact = ROUTES.iter().find(|route| **route == path);
-    exact.or_else(|| ROUTES.iter().find(has_parameter)).copied()
 }
