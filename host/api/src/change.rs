@@ -125,7 +125,8 @@ pub struct Changed {
     /// A summary of the change, with one line for each item.
     pub summary: Vec<String>,
     /// The parts of the desired state that this host failed to apply. The host retries automatically.
-    pub conditions: Vec<Condition>,
+    #[serde(deserialize_with = "crate::condition::released::typed")]
+    pub conditions: Vec<crate::Condition>,
     /// Warnings about side effects of the change. Missing if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -139,48 +140,6 @@ pub struct Changed {
     /// The rollout of the new revision; missing if there is none. `/v1/rollouts` reports its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<crate::StartedRollout>,
-}
-
-/// A difference between the desired and the actual state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Condition {
-    /// Full name of the app concerned; null if the condition is not about a single app.
-    pub app: Option<String>,
-    /// Kind and name of the object concerned.
-    #[schemars(extend("examples" = ["provider default/shop/goods"]))]
-    pub subject: String,
-    /// Why the desired state is not reached.
-    pub reason: String,
-    /// When the condition began, in seconds since 1970.
-    pub since: u64,
-    /// Number of attempts since the condition began; absent if the host is waiting instead of retrying.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub attempts: Option<u64>,
-    /// With `hosts`: names of the hosts that have the condition.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub hosts: Vec<String>,
-}
-
-/// Which conditions to list.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ConditionQuery {
-    /// Include the conditions of all hosts in the lattice.
-    #[serde(default)]
-    pub hosts: bool,
-    /// Only conditions whose subject contains this text.
-    pub name: Option<String>,
-}
-
-/// Conditions of a host.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct Conditions {
-    /// Index of the control store that the conditions refer to.
-    pub index: u64,
-    /// The conditions; empty if the desired state is reached.
-    pub conditions: Vec<Condition>,
-    /// With `hosts`: names of the hosts that did not respond.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unanswered: Vec<String>,
 }
 
 /// Replaces the records of the control store with another host's copy.

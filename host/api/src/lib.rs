@@ -13,6 +13,7 @@ mod backup;
 mod call;
 mod capacity;
 mod change;
+mod condition;
 mod controller;
 mod deployed;
 mod diagnostics;
@@ -25,6 +26,7 @@ mod message;
 mod operation;
 mod policy;
 mod problem;
+pub mod problems;
 mod profile;
 mod provider;
 mod quota;
@@ -51,9 +53,9 @@ pub use backup::{
 pub use call::{Call, Called};
 pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
 pub use change::{
-    Applied, AppliedQuery, Changed, Condition, ConditionQuery, Conditions, DeleteLink, Deploy, LinkTo,
-    Placement, PutLink, Reset, Restore, TakenOver,
+    Applied, AppliedQuery, Changed, DeleteLink, Deploy, LinkTo, Placement, PutLink, Reset, Restore, TakenOver,
 };
+pub use condition::{Cause, Condition, ConditionKind, ConditionQuery, Conditions};
 pub use controller::{Controller, ControllerName, Controllers, ReplaceController};
 pub use deployed::{
     Actor, ActorLink, Actors, App, Apps, Link, Links, Route, Subscription, Subscriptions, Target, Watch,

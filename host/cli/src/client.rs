@@ -4,4 +4,5 @@ pub(crate) mod admin;
 pub(crate) mod applied;
 pub(crate) mod lattice;
 pub(crate) mod lattice_args;
+pub(crate) mod problems;
 mod tcp;

@@ -39,10 +39,10 @@ use self::child::STOP_WAIT;
 use self::secrets::Records;
 use self::serving::Serving;
 use self::task::ProcessTask;
+use crate::condition::{Condition, ConditionKind};
 use crate::config::Purpose;
 use crate::desired::Desired;
 use crate::mesh::{LatticeSettings, Mesh, seconds_now};
-use crate::progress::Condition;
 use crate::secret::Vault;
 
 /// The target of log lines about the processes of providers begins with this string.
@@ -378,18 +378,12 @@ impl ProviderProcesses {
                 }
             }
             // Other processes may serve meanwhile. If none does, the provider's health check reports the outage.
-            let subject = if serving.is_some() {
-                format!("process of {name}")
+            let kind = if serving.is_some() {
+                ConditionKind::Process
             } else {
-                format!("provider {name}")
+                ConditionKind::Provider
             };
-            Some(Condition {
-                app: Some(name.app_name()),
-                subject,
-                reason,
-                since,
-                attempts: None,
-            })
+            Some(Condition::in_app(kind, name.app_name(), name, reason).since(since))
         });
         conditions.collect()
     }

@@ -63,12 +63,13 @@ pub use self::outcome::DeployError;
 use self::outcome::app_index;
 pub use self::outcome::{DeployOptions, Deployed, Planned};
 use crate::commit_trace;
+use crate::condition::{Condition, ConditionKind};
 use crate::config::{Deployment, SchemaFiles};
 use crate::desired::{Desired, read_all};
 use crate::events;
 use crate::locks::Locks;
 use crate::mesh::Mesh;
-use crate::progress::{Condition, Progress};
+use crate::progress::Progress;
 use crate::secret::Vault;
 
 /// Maximum number of attempts to commit a change that conflicts with concurrent changes. Each attempt sees a later
@@ -583,16 +584,13 @@ impl Deployer {
         let reached = progress.wait_for(|progress| progress.applied >= index);
         match traced(step!("wait until applied"), timeout(APPLY_TIMEOUT, reached)).await {
             Ok(Ok(progress)) => [progress.conditions.clone(), progress.unplaced()].concat(),
-            _ => vec![Condition {
-                app: None,
-                subject: "host".to_owned(),
-                reason: format!(
+            _ => vec![Condition::of_host(
+                ConditionKind::Host,
+                format!(
                     "this host has not applied the change within {} s",
                     APPLY_TIMEOUT.as_secs()
                 ),
-                since: 0,
-                attempts: None,
-            }],
+            )],
         }
     }
 

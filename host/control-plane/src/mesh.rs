@@ -82,6 +82,7 @@ pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_na
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
 pub use self::stand_in::follow_while_impaired;
+use crate::condition::ConditionKind;
 use crate::desired::Desired;
 
 /// How long after joining a host trusts its member list. By then, every other host has reported, and this host's
@@ -550,11 +551,15 @@ impl Mesh {
 
     /// Returns the [`fault`](Self::fault), or else a lesser problem such as an unreachable controller, with the Unix
     /// time in seconds at which it was first seen.
-    pub fn last_error(&self) -> Option<(String, u64)> {
+    pub fn last_error(&self) -> Option<(ConditionKind, String, u64)> {
         // A controller that can't write its store loses sight of the leader too, but the disk is the cause.
-        let fault = self
-            .controllers()
-            .full_disk()
+        let full_disk = self.controllers().full_disk();
+        let kind = match full_disk {
+            None if !self.is_connected() => ConditionKind::Nats,
+            None if self.controllers().is_electing() => ConditionKind::Election,
+            _ => ConditionKind::Lattice,
+        };
+        let fault = full_disk
             .or_else(|| self.fault())
             .or_else(|| self.controllers().oversized_message())
             .or_else(|| self.controllers().silent_controller());
@@ -563,7 +568,7 @@ impl Mesh {
             Some((before, since)) if before == fault => (before, since),
             _ => (fault, seconds_now()),
         });
-        last_error.clone()
+        last_error.clone().map(|(reason, since)| (kind, reason, since))
     }
 
     /// Messaging between the hosts, for the provider `name`.

@@ -21,9 +21,9 @@ use weft_providers::SecretValues;
 use weft_providers::reach::Reach;
 use weft_secrets::Secret;
 
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::mesh::seconds_now;
-use crate::progress::Condition;
 use crate::secret::opened::{
     Expanded, name_of, sources_in, sources_of, sources_of_actor, sources_of_command,
 };
@@ -431,17 +431,9 @@ pub fn conditions(desired: &Desired, reveal: Reveal<'_>, before: &[Condition]) -
             .map(move |(_, reason)| (app.clone(), reason))
     });
     let conditions = reasons.map(|(app, reason)| {
-        let subject = format!("policy of {app}");
-        let known = before
-            .iter()
-            .find(|known| known.subject == subject && known.reason == reason);
-        Condition {
-            since: known.map_or_else(seconds_now, |known| known.since),
-            app: Some(app),
-            subject,
-            reason,
-            attempts: None,
-        }
+        let condition = Condition::in_app(ConditionKind::Policy, app.clone(), app, reason);
+        let known = before.iter().find(|known| known.is_same(&condition));
+        condition.since(known.map_or_else(seconds_now, |known| known.since))
     });
     conditions.collect()
 }

@@ -1,7 +1,6 @@
 //! The reconciler's report to the other parts of a host: how far it has come, and what it could not apply.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -14,41 +13,8 @@ use weft_providers::Guard;
 use weft_providers::quota::Quotas;
 use weft_runtime::rollout::CanaryStats;
 
+use crate::condition::Condition;
 use crate::desired::Desired;
-
-/// A part of the desired state that this host could not apply.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
-    /// The app that it concerns, if it is only one.
-    pub app: Option<AppName>,
-    /// The object that it concerns, for example `actor default/shop/catalog`.
-    pub subject: String,
-    /// The reason.
-    pub reason: String,
-    /// When it began, in seconds since 1970.
-    pub since: u64,
-    /// How often it was tried since then.
-    pub attempts: Option<u64>,
-}
-
-impl From<Condition> for weft_api::Condition {
-    fn from(condition: Condition) -> Self {
-        Self {
-            app: condition.app.map(|app| app.to_string()),
-            subject: condition.subject,
-            reason: condition.reason,
-            hosts: Vec::new(),
-            since: condition.since,
-            attempts: condition.attempts,
-        }
-    }
-}
-
-impl fmt::Display for Condition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.subject, self.reason)
-    }
-}
 
 /// How far this host has applied the desired state.
 #[derive(Clone, Default)]

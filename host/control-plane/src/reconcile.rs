@@ -75,9 +75,11 @@ pub use self::scope::link_subject;
 pub use self::stores::StoreChecks;
 use crate::command::ProviderProcesses;
 use crate::commit_trace;
+use crate::condition::{Condition, ConditionKind};
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
-use crate::progress::{Condition, NewestBackups, Progress, Withheld};
+use crate::progress::{NewestBackups, Progress, Withheld};
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
 
@@ -89,23 +91,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long a starting host waits for the newest records before it serves its stored records. This is shorter than the
 /// time for which the HTTP listeners wait for the reconciler.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
-
-/// A condition found in the current round, without its start time.
-struct NewCondition {
-    app: Option<AppName>,
-    subject: String,
-    reason: String,
-}
-
-impl NewCondition {
-    fn of(app: AppName, subject: String, reason: String) -> Self {
-        Self {
-            app: Some(app),
-            subject,
-            reason,
-        }
-    }
-}
 
 /// The reconciler of a host.
 pub struct Reconciler {
@@ -374,11 +359,7 @@ impl Reconciler {
     async fn apply(&mut self, desired: Arc<Desired>) -> bool {
         let mut found = Vec::new();
         for (key, reason) in &desired.unreadable {
-            found.push(NewCondition {
-                app: None,
-                subject: format!("record {key}"),
-                reason: reason.clone(),
-            });
+            found.push(Condition::of_object(ConditionKind::Record, key, reason.clone()));
         }
         self.check_custody(&desired);
         self.follow_rollouts(&desired);
@@ -488,11 +469,21 @@ impl Reconciler {
         }
     }
 
-    async fn open_providers(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
+    async fn open_providers(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
         for (name, record) in &desired.providers {
             let record = &**record;
             let is_file = is_single_host(&record.backend);
-            let failed = |reason| NewCondition::of(name.app_name(), format!("provider {name}"), reason);
+            let is_pending = is_file
+                && self
+                    .mesh
+                    .as_ref()
+                    .is_some_and(|mesh| mesh.homes().is_home(record).is_none());
+            let kind = if is_pending {
+                ConditionKind::ProviderPending
+            } else {
+                ConditionKind::Provider
+            };
+            let failed = |reason| Condition::in_app(kind, name.app_name(), name, reason);
             let used = match self.secrets.of_provider(record) {
                 Ok(used) => used,
                 // An open provider continues with the values that it has.
@@ -717,7 +708,7 @@ impl Reconciler {
         }
     }
 
-    async fn load_actors(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
+    async fn load_actors(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
         for (name, record) in &desired.actors {
             // An actor that is moving away still runs here until its new hosts run it, so it needs the new revision
             // too.
@@ -737,7 +728,12 @@ impl Reconciler {
                         .insert(name.clone(), (record.clone(), Arc::new(actor)));
                 }
                 // The running revision stays in use.
-                Err(reason) => found.push(NewCondition::of(name.app_name(), format!("actor {name}"), reason)),
+                Err(reason) => found.push(Condition::in_app(
+                    ConditionKind::ActorNotLoaded,
+                    name.app_name(),
+                    name,
+                    reason,
+                )),
             }
         }
         if let Some(mesh) = &self.mesh {
@@ -800,23 +796,22 @@ impl Reconciler {
     }
 
     /// Returns the conditions of this round. A condition that already existed keeps its start time.
-    fn conditions(&self, found: Vec<NewCondition>) -> Vec<Condition> {
+    fn conditions(&self, found: Vec<Condition>) -> Vec<Condition> {
         let before = self.progress.borrow();
         let now = seconds_now();
-        let conditions = found.into_iter().map(|NewCondition { app, subject, reason }| {
-            let known = before
-                .conditions
-                .iter()
-                .find(|old| old.subject == subject && old.reason == reason);
+        let conditions = found.into_iter().map(|condition| {
+            let known = before.conditions.iter().find(|old| old.is_same(&condition));
             if known.is_none() {
-                tracing::error!(subject, reason, "reconciliation failed");
+                tracing::error!(
+                    subject = condition.subject,
+                    reason = condition.reason,
+                    "reconciliation failed"
+                );
             }
             Condition {
                 since: known.map_or(now, |known| known.since),
                 attempts: Some(known.and_then(|known| known.attempts).unwrap_or(0) + 1),
-                app,
-                subject,
-                reason,
+                ..condition
             }
         });
         conditions.collect()

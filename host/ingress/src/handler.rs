@@ -436,7 +436,7 @@ impl<'a> RequestTarget<'a> {
             Callee::Remote(at) => Self::Remote(state.remote(at)),
             Callee::Local(at) => state
                 .other_hosts_for(callee)
-                .map_or(Self::Local(at), Self::Remote),
+                .map_or(Self::Local(at), |there| Self::Remote(there)),
         }
     }
 

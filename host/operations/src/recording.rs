@@ -25,9 +25,9 @@ use tokio::sync::Notify;
 use weft_api::Rehearsal;
 use weft_compose::AppName;
 use weft_compose::deploy::rollout::Canary;
+use weft_control_plane::condition::{Condition, ConditionKind};
 use weft_control_plane::data::DataDir;
 use weft_control_plane::desired::Desired;
-use weft_control_plane::progress::Condition;
 use weft_control_plane::reconcile::RecordingStore;
 use weft_control_plane::secret::Vault;
 use weft_observability::metrics::Readings;
@@ -180,7 +180,7 @@ impl Recordings {
         let reason = format!("failed to store a recording ({error}): check the free space and the permissions of `recordings` in the data folder");
         if since.is_none() { tracing::warn!("{reason}"); }
         let since = since.unwrap_or_else(weft_os::clock::seconds_now);
-        (Condition { app: None, subject: "recordings".to_owned(), reason, since, attempts: None }, Instant::now())
+        (Condition::of_host(ConditionKind::Recordings, reason).since(since), Instant::now())
     });
     }
 

@@ -165,7 +165,7 @@ mod tests {
     use weft_observability::metrics::ShedReason;
 
     use super::*;
-    use crate::call::failure::failure_of;
+    use crate::call::remote::failure_of;
     use crate::error::ErrorKind;
     use crate::rollout::CanaryStats;
     use crate::routes::Routes;

@@ -26,7 +26,7 @@ use axum::handler::Handler;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::routing::{MethodFilter, MethodRouter, get, on};
-use axum::{Router, middleware};
+use axum::{Extension, Router, middleware};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
@@ -160,6 +160,9 @@ pub(crate) fn serve_admin(
     ));
     let router = router.layer(middleware::from_fn(steps::trace));
     let router = router.layer(middleware::from_fn(scope::check));
+    let router = router
+        .clone()
+        .layer(Extension(observe::problems::OwnRoutes(router)));
 
     let socket = data.admin_socket();
     let failed = |act| {
@@ -248,6 +251,7 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::GET, "/v1/subscriptions", views::subscriptions),
         route(Method::GET, "/v1/watches", views::watches),
         route(Method::GET, "/v1/conditions", conditions::list),
+        route(Method::GET, "/v1/problems", observe::problems::list),
         route(Method::GET, "/v1/logs", logs::read),
         route(Method::GET, "/v1/openapi.json", async || {
             ([(CONTENT_TYPE, "application/json")], DOCUMENT.as_str())

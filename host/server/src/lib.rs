@@ -5,6 +5,7 @@
 //!
 //! - [`host`]: the stages of a start and a stop. This is the only module that knows all others.
 //! - [`admin`]: the admin API. [`status`]: addresses and readiness. [`logs`]: the latest log lines.
+//! - [`problems`]: the evidence of what is wrong in the lattice.
 //! - `monitoring`: what is measured from time to time. `capacity`: how many hosts are needed.
 
 pub mod admin;
@@ -12,4 +13,5 @@ mod capacity;
 pub mod host;
 pub mod logs;
 mod monitoring;
+pub mod problems;
 pub mod status;

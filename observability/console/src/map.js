@@ -1,6 +1,7 @@
 // The call graph of an app: routes, actors and providers, with their statistics on the arrows.
 
 import { appOf, duration, percent, rate, short, isBuiltIn } from "./format.js";
+import { isDown } from "./problems.js";
 import { address, matches } from "./ui.js";
 import { Graph, layout } from "./vendor/dagre.esm.js";
 import { html, svg } from "./vendor/lit-html.js";
@@ -14,7 +15,7 @@ const FAILING_MS = 15_000;
 /** Below this width of the window, the map runs from top to bottom. */
 const NARROW = 860;
 
-/** @typedef {{ actors: Api["Actor"][], conditions: Api["Condition"][] }} State */
+/** @typedef {{ actors: Api["Actor"][], problems: Api["LatticeProblem"][] }} State */
 
 /** @param {Api["StatsRow"] | undefined} row */
 const fails = (row) => Boolean(row?.errors) && (row?.last_error_age_ms ?? 0) < FAILING_MS;
@@ -82,22 +83,20 @@ export function map(app, links, subscriptions, stats, state) {
 const figures = (row) => `${rate(row.rate)} · ${duration(row.p95_ms)}`;
 
 /** @param {string} id @param {Api["App"]} app @param {Api["Stats"]} stats @param {State} state */
-function nodeOf(id, app, stats, { actors, conditions }) {
+function nodeOf(id, app, stats, { actors, problems }) {
   const [kind, name] = id.split(" ");
   const label = short(name.replace(`${app.name}/`, "")).slice(-NAME_LEN_MAX);
   const row = (kind === "actor" ? stats.actors : stats.providers).find((row) => row.name === name);
-  const isDown = conditions.some(
-    ({ subject, reason }) => subject === id && (kind === "provider" || reason.includes("runs nowhere")),
-  );
+  const isUnavailable = isDown(problems, name);
   // The red box is the end of the chain of failures, so a caller is not red if its callees explain its errors.
   const ofCallees = stats.calls.filter((call) => call.name === name && call.target !== name && fails(call));
   const isFailing =
-    isDown || (fails(row) && 2 * ofCallees.reduce((sum, call) => sum + call.errors, 0) < Number(row?.errors));
+    isUnavailable || (fails(row) && 2 * ofCallees.reduce((sum, call) => sum + call.errors, 0) < Number(row?.errors));
   const hosts = actors.find((actor) => actor.name === name)?.placed_on;
   const place = hosts ? (hosts.length > 2 ? `on ${hosts.length} hosts` : `on ${hosts.join(", ")}`) : "on all hosts";
   const normal = kind === "actor" ? place : kind === "provider" && row ? figures(row) : kind;
   const down = kind === "actor" ? "runs nowhere" : "unavailable";
-  const detail = isDown ? down : row && isFailing ? `${percent(row)} errors` : normal;
+  const detail = isUnavailable ? down : row && isFailing ? `${percent(row)} errors` : normal;
   const width = Math.max(
     kind === "provider" ? 136 : 104,
     Math.max(label.length, 0.8 * normal.length) * CHARACTER_WIDTH + 24,

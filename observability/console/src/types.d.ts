@@ -17,20 +17,3 @@ type Column<Row> = [unknown, (row: Row) => unknown, string?];
 
 /** Reads what a page needs, and returns its content. */
 type View = (reader: import("./api.js").Reader, params: Record<string, string>) => Promise<unknown>;
-
-/** Something that is wrong. */
-interface Issue {
-  /** Its place in `ORDER` of issues.js. */
-  kind: string;
-  title: string;
-  reason: string;
-  remedy?: string;
-  /** When it began, in seconds since 1970. */
-  since?: number;
-  attempts?: number | null;
-  hosts?: string[];
-  /** The full names of the actors and providers that it affects. */
-  about?: string[];
-  /** The page with more about it. */
-  page?: Query;
-}

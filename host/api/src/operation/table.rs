@@ -207,6 +207,9 @@ pub(super) fn all() -> Vec<Operation> {
             .about("Lists the conditions of the responding host, or with `hosts` the conditions of all hosts.")
             .query::<ConditionQuery>()
             .answers::<Conditions>("The conditions; empty if the desired state is reached."),
+        get("/v1/problems", Namespace, AnyHost, Safe)
+            .summary("Lists what is wrong on all hosts, with causes before their effects")
+            .answers::<problems::Problems>("The problems."),
         get("/v1/artifacts", Reader, AnyHost, Safe).reading_records()
             .summary("Lists the components on this host's disk or on all hosts, most recently used first")
         .query::<ArtifactQuery>()

@@ -323,6 +323,18 @@ impl AdminClient {
         }
     }
 
+    /// What is wrong in the lattice.
+    pub(crate) fn problems(&self) -> Result<weft_api::problems::Problems, Failure> {
+        self.runtime.block_on(async {
+            let connection = OnceCell::new();
+            let problems = super::problems::fetch(&self.endpoint, &connection).await;
+            if let Some(connection) = connection.into_inner() {
+                connection.close().await;
+            }
+            problems
+        })
+    }
+
     /// Sends `body` as JSON and reads the response.
     pub(crate) fn send<B: Serialize, T: DeserializeOwned>(
         &self,
@@ -456,12 +468,7 @@ impl AdminClient {
     fn json_of<T: DeserializeOwned>(&self, request: Builder, body: Bytes) -> Result<T, Failure> {
         self.exchange_of(request, body, async |response| {
             let status = response.status();
-            let body = read_body(response).await?;
-            if status.is_success() {
-                serde_json::from_slice(&body).map_err(|error| unreadable(&error))
-            } else {
-                Err(refused(status, &body))
-            }
+            read_json(status, &read_body(response).await?)
         })
     }
 
@@ -623,6 +630,14 @@ pub(crate) async fn read_body(response: Response<Body>) -> Result<Bytes, Failure
     to_bytes(response.into_body(), ANSWER_LEN_MAX)
         .await
         .map_err(incomplete_response)
+}
+
+/// Reads the JSON of a successful response, or the problem document of any other response.
+pub(super) fn read_json<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T, Failure> {
+    if !status.is_success() {
+        return Err(refused(status, body));
+    }
+    serde_json::from_slice(body).map_err(|error| unreadable(&error))
 }
 
 /// The failure for a response body that does not have the expected type.

@@ -8,8 +8,8 @@ use weft_compose::{AppName, FaultKind, Faults, ProviderName};
 use weft_lattice::control::{CommitError, Index, ReadError};
 use weft_runtime::artifact::ArtifactError;
 
+use crate::condition::Condition;
 use crate::config::SchemaFiles;
-use crate::progress::Condition;
 
 /// The result of a change.
 #[derive(Debug, Clone)]

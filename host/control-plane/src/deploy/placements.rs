@@ -15,6 +15,7 @@ use weft_lattice::control::{CommitError, ReadError};
 use weft_lattice::envelope::Standing;
 
 use super::{DeployError, Deployed, Deployer};
+use crate::condition::ConditionKind;
 use crate::desired::Desired;
 use crate::mesh::{Member, seconds_now};
 
@@ -242,11 +243,10 @@ impl Deployer {
         let mut progress = self.progress.clone();
         let runs = progress.wait_for(|progress| !progress.pending_hosts.contains_key(actor));
         if tokio::time::timeout(PLACEMENT_TIMEOUT, runs).await.is_err() {
-            let subject = format!("actor {actor}");
             let conditions = self.progress().all_conditions().into_iter();
-            deployed
-                .conditions
-                .extend(conditions.filter(|condition| condition.subject == subject));
+            deployed.conditions.extend(
+                conditions.filter(|condition| condition.concerns(ConditionKind::is_of_actor, actor.as_str())),
+            );
         }
         Ok(deployed)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
-use weft_api::{Condition, Conditions};
+use weft_api::{Condition, ConditionKind, Conditions};
 use weft_compose::AppName;
 
 use super::{AT_ONCE, Leader};
@@ -105,19 +105,15 @@ struct Outage {
     is_recorded: bool,
 }
 
-fn is_outage(Condition { subject, reason, .. }: &Condition) -> bool {
-    subject.starts_with("provider ")
-        || subject.starts_with("process of ")
-        || subject.starts_with("actor ") && reason.contains("runs nowhere")
-        || subject == "lattice" && reason.contains("connection to NATS")
-}
-
 impl Outages {
     fn observe(&mut self, conditions: Vec<Condition>, now: u64) {
         for outage in self.0.values_mut() {
             outage.ended.get_or_insert(now);
         }
-        for condition in conditions.into_iter().filter(is_outage) {
+        for condition in conditions
+            .into_iter()
+            .filter(|condition| condition.kind.is_outage())
+        {
             let outage = self.0.entry(condition.subject.clone()).or_insert(Outage {
                 condition,
                 seen: now,
@@ -137,7 +133,11 @@ impl Outages {
     fn take_events(&mut self, now: u64) -> Vec<(Option<AppName>, String)> {
         let mut events = Vec::new();
         self.0.retain(|subject, outage| {
-            let subject = if subject == "lattice" { "NATS" } else { subject };
+            let subject = if outage.condition.kind == ConditionKind::Nats {
+                "NATS"
+            } else {
+                subject
+            };
             let (reason, lasted) = (
                 &outage.condition.reason,
                 outage.lasted(outage.ended.unwrap_or(now)),
@@ -173,15 +173,8 @@ impl Outage {
 mod tests {
     use super::*;
 
-    fn condition(subject: &str, reason: &str) -> Condition {
-        Condition {
-            app: None,
-            subject: subject.to_owned(),
-            reason: reason.to_owned(),
-            hosts: Vec::new(),
-            since: 0,
-            attempts: None,
-        }
+    fn condition(kind: ConditionKind, object: &str, reason: &str) -> Condition {
+        crate::condition::Condition::of_object(kind, object, reason.to_owned()).into()
     }
 
     /// The events for a condition that holds from second 0 until `end`, on a controller that leads from `leads_from`.
@@ -198,7 +191,7 @@ mod tests {
 
     #[test]
     fn an_outage_is_recorded_once_at_its_start_and_once_at_its_end() {
-        let store = condition("provider a/b/c", "refused");
+        let store = condition(ConditionKind::ProviderDown, "a/b/c", "refused");
         let ended = "provider a/b/c is available again after about 30 s; the reason was: refused";
         assert_eq!(
             events(&store, 30, 0),
@@ -208,6 +201,6 @@ mod tests {
         // Another controller has led in the meantime, and has recorded the outage.
         assert!(events(&store, 30, 60).is_empty());
         assert!(events(&store, 4, 0).is_empty());
-        assert!(events(&condition("quota a", "exceeded"), 30, 0).is_empty());
+        assert!(events(&condition(ConditionKind::Quota, "a", "exceeded"), 30, 0).is_empty());
     }
 }

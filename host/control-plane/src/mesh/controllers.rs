@@ -247,19 +247,7 @@ impl<'a> Controllers<'a> {
             ));
         }
         if status.leader.is_none() {
-            let voters = status
-                .members
-                .iter()
-                .filter(|member| member.role != weft_control::Role::Learner);
-            let is_running = |name: &str| {
-                self.mesh.name.as_str() == name
-                    || others
-                        .iter()
-                        .any(|other| other.host.name == name && other.standing == Standing::Alive)
-            };
-            if !self.mesh.is_isolated()
-                && 2 * voters.clone().filter(|voter| is_running(&voter.name)).count() > voters.count()
-            {
+            if self.is_electing() {
                 return Some(
                     "waiting for the controllers to elect a leader: changes are delayed until then"
                         .to_owned(),
@@ -273,6 +261,28 @@ impl<'a> Controllers<'a> {
             ));
         }
         None
+    }
+
+    /// Whether this controller knows no leader, although a majority of the voters is running.
+    pub(super) fn is_electing(self) -> bool {
+        let Some(status) = self
+            .status()
+            .filter(|status| status.is_member() && status.leader.is_none())
+        else {
+            return false;
+        };
+        let members = self.mesh.members();
+        let is_running = |name: &str| {
+            let mut alive = members.iter().filter(|member| member.standing == Standing::Alive);
+            self.mesh.name.as_str() == name
+                || alive.any(|member| member.host.controller && member.host.name == name)
+        };
+        let voters = status
+            .members
+            .iter()
+            .filter(|member| member.role != weft_control::Role::Learner);
+        !self.mesh.is_isolated()
+            && 2 * voters.clone().filter(|voter| is_running(&voter.name)).count() > voters.count()
     }
 
     /// Describes a recent failure to write the control store, which can still be read.

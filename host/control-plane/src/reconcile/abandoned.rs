@@ -18,9 +18,9 @@ use weft_compose::{HostName, ProviderName};
 use weft_providers::{has_data, room};
 
 use super::Reconciler;
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::mesh::seconds_now;
-use crate::progress::Condition;
 
 /// The extensions of the files and folders of embedded stores.
 const EXTENSIONS: [&str; 3] = ["redb", "sqlite3", "blobs"];
@@ -112,15 +112,9 @@ fn condition(
              --data SCRATCH`"
         )
     };
-    Condition {
-        app: Some(name.app_name()),
-        subject: format!("abandoned file of {name}"),
-        reason: format!(
+    Condition::in_app(ConditionKind::AbandonedFile, name.app_name(), name, format!(
             "{shown} on {own} may hold acknowledged writes that the provider lacks, because {home} became its home \
              without a copy of this file; its last write was {written}. To read it, {how_to_read}. When you have what \
              you need, rename or delete the file"
-        ),
-        since: seconds_now(),
-        attempts: None,
-    }
+        )).since(seconds_now())
 }

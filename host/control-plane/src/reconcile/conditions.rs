@@ -5,6 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
+use weft_api::Cause;
 use weft_compose::{HostName, LinkTarget, ProviderName};
 use weft_ingress::push::hub::Hub;
 use weft_ingress::schedule_state::ScheduleState;
@@ -17,9 +18,10 @@ use weft_runtime::snapshot::Snapshot;
 use super::abandoned::Abandoned;
 use super::{RecordingStore, link_subject, store_conditions};
 use crate::command::ProviderProcesses;
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::mesh::{Confirmer, Mesh, seconds_now};
-use crate::progress::{Condition, ConditionSource, NewestBackups, Progress};
+use crate::progress::{ConditionSource, NewestBackups, Progress};
 
 /// The parts of a host whose faults are conditions.
 pub(super) struct LiveConditions {
@@ -69,13 +71,7 @@ impl LiveConditions {
                 record.map(|record| store_conditions::newest_backup(record, &self.newest_backups, None)),
             );
         }
-        Some(Condition {
-            app: Some(name.app_name()),
-            subject: format!("provider {name}"),
-            reason,
-            since,
-            attempts: None,
-        })
+        Some(Condition::in_app(ConditionKind::Provider, name.app_name(), name, reason).since(since))
     }
 }
 
@@ -86,24 +82,13 @@ impl ConditionSource for LiveConditions {
         let mut conditions = Vec::from_iter(self.recordings.condition());
         let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
         let last_error = mesh.as_ref().and_then(|mesh| mesh.last_error());
-        conditions.extend(last_error.map(|(reason, since)| Condition {
-            app: None,
-            subject: "lattice".to_owned(),
-            reason,
-            since,
-            attempts: None,
-        }));
+        conditions
+            .extend(last_error.map(|(kind, reason, since)| Condition::of_host(kind, reason).since(since)));
         if mesh.as_ref().and_then(|mesh| mesh.exposure()) == Some(Exposure::Network) {
-            conditions.push(Condition {
-                app: None,
-                subject: "NATS login".to_owned(),
-                reason: "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
+            conditions.push(Condition::of_host(ConditionKind::NatsLogin, "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
                     admin of the lattice: require a login, for which `weft lattice init` writes the configuration, or \
                     let NATS listen only on 127.0.0.1"
-                    .to_owned(),
-                since: self.started,
-                attempts: None,
-            });
+                    .to_owned()).since(self.started));
         }
         conditions.extend(blocked_schedules(&self.schedules, &progress.desired));
         if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
@@ -111,60 +96,48 @@ impl ConditionSource for LiveConditions {
                 .as_ref()
                 .map(|mesh| mesh.check_level("`placement`, and therefore runs every actor"))
         {
-            conditions.push(Condition {
-                app: None,
-                subject: "placements".to_owned(),
-                reason,
-                since,
-                attempts: None,
-            });
+            conditions.push(Condition::of_host(ConditionKind::Placements, reason).since(since));
         }
         conditions.extend(self.unplaced(progress));
         conditions.extend(backup_conditions(progress));
         conditions.extend(super::web::conditions(&self.state.load()));
         conditions.extend(failed_loads(&self.state.load()));
-        conditions.extend(self.push.failures().map(|failure| Condition {
-            subject: format!("push of {}", failure.app),
-            app: Some(failure.app),
-            reason: format!("push failed within the last minute: {}", failure.reason),
-            since: failure.since,
-            attempts: None,
+        conditions.extend(self.push.failures().map(|failure| {
+            Condition::in_app(
+                ConditionKind::Push,
+                failure.app.clone(),
+                &failure.app,
+                format!("push failed within the last minute: {}", failure.reason),
+            )
+            .since(failure.since)
         }));
         conditions.extend(super::handling::conditions(&self.state.load()));
         conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
             let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
-            Condition {
-                app: Some(name.app_name()),
-                subject: format!("actor {name}"),
-                reason: format!(
+            Condition::in_app(ConditionKind::ActorPending, name.app_name(), name, format!(
                     "the actor is placed on {}, but does not run there yet: calls go to the hosts that already run \
                      the actor; if this persists, check the log of the new host",
                     hosts.join(", ")
-                ),
-                since: pending_hosts.since,
-                attempts: None,
-            }
+                )).since(pending_hosts.since)
         }));
         for (namespace, quota) in &*progress.quotas {
             let refusals = quota.refusals().into_iter();
-            conditions.extend(refusals.map(|(reason, since)| Condition {
-                app: None,
-                subject: format!("quota {namespace}"),
-                reason,
-                since,
-                attempts: None,
+            conditions.extend(refusals.map(|(reason, since)| {
+                Condition::of_object(ConditionKind::Quota, namespace, reason).since(since)
             }));
         }
         conditions.extend(self.commands.iter().flat_map(|commands| commands.conditions()));
         let unstarted = mesh
             .iter()
             .flat_map(|mesh| mesh.providers().without_host(&progress.desired));
-        conditions.extend(unstarted.map(|(name, since)| Condition {
-            app: Some(name.app_name()),
-            subject: format!("process of {name}"),
-            reason: crate::mesh::NO_HOST_FOR_COMMAND.to_owned(),
-            since,
-            attempts: None,
+        conditions.extend(unstarted.map(|(name, since)| {
+            Condition::in_app(
+                ConditionKind::Process,
+                name.app_name(),
+                &name,
+                crate::mesh::NO_HOST_FOR_COMMAND.to_owned(),
+            )
+            .since(since)
         }));
         let unreachable = mesh
             .as_ref()
@@ -172,29 +145,26 @@ impl ConditionSource for LiveConditions {
             .unwrap_or_default();
         conditions.extend(unreachable.iter().filter_map(|((name, home), since)| {
             Some(Condition {
-                app: Some(name.app_name()),
-                subject: format!("provider {name}"),
-                reason: self.lost_home(mesh.as_ref()?, &progress.desired, name, home),
-                since: *since,
-                attempts: None,
+                cause: Some(Cause::Host(home.to_string())),
+                ..Condition::in_app(
+                    ConditionKind::LostHome,
+                    name.app_name(),
+                    name,
+                    self.lost_home(mesh.as_ref()?, &progress.desired, name, home),
+                )
+                .since(*since)
             })
         }));
         let abandoned = self.abandoned.iter().filter(|(path, _)| has_data(path));
         conditions.extend(abandoned.map(|(_, condition)| condition.clone()));
         conditions.extend(progress.breaches.iter().cloned());
         for (name, guard) in &*progress.guards {
-            conditions.extend(guard.health.full_since().map(|since| Condition {
-                app: Some(name.app_name()),
-                subject: format!("disk limit of {name}"),
-                reason: format!(
+            conditions.extend(guard.health.full_since().map(|since| Condition::in_app(ConditionKind::DiskLimit, name.app_name(), name, format!(
                     "the stores of the namespace have reached their disk limit on this host, so writes that add data are \
                      rejected: an admin can raise the limit with `weft policy limit {} disk SIZE`; deleting objects frees space, \
                      but deleting keys or rows does not",
                     name.namespace()
-                ),
-                since,
-                attempts: None,
-            }));
+                )).since(since)));
             if let Some(trouble) = self.store_trouble(mesh.as_deref(), progress, name) {
                 conditions.push(trouble);
                 continue;
@@ -204,38 +174,47 @@ impl ConditionSource for LiveConditions {
             };
             if !unreachable.keys().any(|(provider, _)| provider == name) {
                 conditions.push(Condition {
-                    app: Some(name.app_name()),
-                    subject: format!("provider {name}"),
-                    reason: format!(
-                        "the provider's backend does not answer: {}: {reason}",
-                        guard.health.peer().backend_text()
-                    ),
-                    since,
                     attempts: Some(guard.health.failed_checks()),
+                    ..Condition::in_app(
+                        ConditionKind::ProviderDown,
+                        name.app_name(),
+                        name,
+                        format!(
+                            "the provider's backend does not answer: {}: {reason}",
+                            guard.health.peer().backend_text()
+                        ),
+                    )
+                    .since(since)
                 });
             }
             let links = progress.desired.links.values().flat_map(|links| links.iter());
             let to_it = links.filter(
                 |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
             );
-            conditions.extend(to_it.map(|link| Condition {
-                app: Some(link.actor.app_name()),
-                subject: link_subject(link),
-                reason: format!("the provider {name} does not answer: {reason}"),
-                since,
-                attempts: Some(guard.health.failed_checks()),
+            conditions.extend(to_it.map(|link| {
+                Condition {
+                    attempts: Some(guard.health.failed_checks()),
+                    cause: Some(Cause::Provider(name.to_string())),
+                    ..Condition::in_app(
+                        ConditionKind::LinkDown,
+                        link.actor.app_name(),
+                        &link.actor,
+                        format!("the provider {name} does not answer: {reason}"),
+                    )
+                    .named(link_subject(link))
+                    .since(since)
+                }
             }));
         }
         conditions
     }
 
     fn advice(&self, progress: &Progress, condition: &Condition) -> String {
-        let subject = condition.subject.strip_prefix("provider ");
         let lost = progress
             .withheld
             .lost
             .iter()
-            .find(|name| Some(name.as_str()) == subject);
+            .find(|name| condition.concerns(ConditionKind::is_of_provider, name.as_str()));
         let record = lost.and_then(|name| progress.desired.providers.get(name));
         let advice = record.map(|record| store_conditions::newest_backup(record, &self.newest_backups, None));
         advice.unwrap_or_default()
@@ -249,32 +228,34 @@ impl ConditionSource for LiveConditions {
         let unplaced = mesh.unplaced(placements).into_iter();
         let unplaced =
             unplaced.filter(|(name, _)| placements.get(name).is_some_and(|hosts| !hosts.is_empty()));
-        let unmet = progress.desired.plans_in_effect().filter_map(|(name, plan)| {
-            Some(Condition {
-                app: Some(name.app_name()),
-                subject: format!("placement of {name}"),
-                reason: format!(
+        let unmet =
+            progress.desired.plans_in_effect().filter_map(|(name, plan)| {
+                // The planner leaves an actor on a drained host only if no other host is eligible.
+                let is_drained = |host| {
+                    progress
+                        .desired
+                        .cordons
+                        .get(host)
+                        .is_some_and(|cordon| cordon.drain)
+                };
+                let kind = if plan.hosts.iter().all(is_drained) {
+                    ConditionKind::NoEligibleHost
+                } else {
+                    ConditionKind::TooFewHosts
+                };
+                Some(Condition::in_app(kind, name.app_name(), name, format!(
                     "{}: start or uncordon a host that matches the placement, or change the placement",
                     plan.unmet.as_ref()?
-                ),
-                since: plan.at,
-                attempts: None,
-            })
-        });
+                )).since(plan.at))
+            });
         let conditions = unplaced.map(|(name, since)| {
             let hosts = placements.get(&name).into_iter().flat_map(|hosts| hosts.iter());
             let hosts: Vec<&str> = hosts.map(HostName::as_str).collect();
-            Condition {
-                app: Some(name.app_name()),
-                subject: format!("actor {name}"),
-                reason: format!(
+            Condition::in_app(ConditionKind::ActorUnplaced, name.app_name(), &name, format!(
                     "none of the hosts that the actor is placed on ({}) is available, so it runs nowhere: start one \
                      of those hosts, or place the actor on a host that `weft get hosts` shows",
                     hosts.join(", ")
-                ),
-                since,
-                attempts: None,
-            }
+                )).since(since)
         });
         conditions.chain(unmet).collect()
     }
@@ -283,32 +264,28 @@ impl ConditionSource for LiveConditions {
 /// Schedules whose last tick lies in the future.
 fn blocked_schedules(schedules: &ScheduleState, desired: &Desired) -> impl Iterator<Item = Condition> {
     let blocked = schedules.blocked(desired.schedules().map(|schedule| &schedule.name));
-    blocked.into_iter().map(|(name, (until, since))| Condition {
-        app: Some(name.app_name()),
-        subject: format!("schedule {name}"),
-        reason: format!(
+    blocked.into_iter().map(|(name, (until, since))| Condition::in_app(ConditionKind::Schedule, name.app_name(), &name, format!(
             "the schedule last ran for {until}, which is in the future on this host, and it does not run again before \
              then: check this host's clock; if that is right, a clock was ahead earlier, and `weft schedule run \
              {name}` runs the schedule now and resumes it"
-        ),
-        since,
-        attempts: None,
-    })
+        )).since(since))
 }
 
 /// Actors whose component could not be loaded for a call.
 fn failed_loads(state: &Snapshot) -> impl Iterator<Item = Condition> {
     state.actors().iter().filter_map(|state| {
         let ((reason, since), name) = (state.actor.component.failure()?, &state.actor.info.name);
-        Some(Condition {
-            app: Some(name.app_name()),
-            subject: format!("actor {name}"),
-            reason: format!(
-                "calls on this host fail, and the next call tries again to load the component: {reason}"
-            ),
-            since: since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
-            attempts: None,
-        })
+        Some(
+            Condition::in_app(
+                ConditionKind::ActorUnloadable,
+                name.app_name(),
+                name,
+                format!(
+                    "calls on this host fail, and the next call tries again to load the component: {reason}"
+                ),
+            )
+            .since(since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()),
+        )
     })
 }
 
@@ -327,12 +304,6 @@ fn backup_conditions(progress: &Progress) -> impl Iterator<Item = Condition> {
                 policy.overdue_since(record, now)?,
             ),
         };
-        Some(Condition {
-            app: Some(record.provider.app_name()),
-            subject: format!("backup of {}", record.provider),
-            reason,
-            since,
-            attempts: record.failure.as_ref().map(|failure| failure.count.into()),
-        })
+        Some(Condition { attempts: record.failure.as_ref().map(|failure| failure.count.into()), ..Condition::in_app(ConditionKind::Backup, record.provider.app_name(), &record.provider, reason).since(since) })
     })
 }

@@ -7,7 +7,8 @@ use weft_compose::ProviderName;
 use weft_compose::record::ProviderRecord;
 use weft_providers::connections;
 
-use super::{NewCondition, Reconciler};
+use super::Reconciler;
+use crate::condition::{Condition, ConditionKind};
 
 impl Reconciler {
     /// Returns the reason if opening the provider would exceed its namespace's quota of connections.
@@ -35,21 +36,17 @@ impl Reconciler {
     }
 
     /// Reports namespaces that have more connections than their quota allows. Open ones stay open.
-    pub(super) fn check_connections(&self, found: &mut Vec<NewCondition>) {
+    pub(super) fn check_connections(&self, found: &mut Vec<Condition>) {
         for (namespace, quota) in &*self.quotas {
             let Some(max) = quota.record().connections else {
                 continue;
             };
             let open = self.connections_of(namespace, None);
             if open > max {
-                found.push(NewCondition {
-                    app: None,
-                    subject: format!("quota {namespace}"),
-                    reason: format!(
+                found.push(Condition::of_object(ConditionKind::Quota, namespace, format!(
                         "the namespace's providers may open up to {open} connections on this host, but their quota is \
                          {max}: lower their `connections`, or raise the quota with `weft quota put`"
-                    ),
-                });
+                    )));
             }
         }
     }

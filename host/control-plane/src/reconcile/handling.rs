@@ -19,8 +19,8 @@ use weft_runtime::snapshot::Snapshot;
 
 use super::Reconciler;
 use super::rollouts::SideRevision;
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::progress::Condition;
 
 /// How long the reconciler waits for a database in [`hand_over_jobs`].
 const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
@@ -255,13 +255,6 @@ fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
 
 /// Reports open circuits, injected faults, queues that can't be used, are exposed or have another owner, and jobs that are dead or have no link.
 pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
-    let condition = |app, subject, reason, since| Condition {
-        app: Some(app),
-        subject,
-        reason,
-        since,
-        attempts: None,
-    };
     let mut found = Vec::new();
     for link in &state.link_states {
         found.extend(link.breaker.open_circuits(Instant::now()).into_iter().map(|open| {
@@ -270,7 +263,8 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                  resume automatically when a trial call succeeds; `weft get traces --actor {}` shows the calls",
                 open.destination, open.cause, link.actor
             );
-            condition(link.actor.app_name(), format!("circuit {} {}", link.actor, link.link), reason, open.since)
+            let condition = Condition::in_app(ConditionKind::Circuit, link.actor.app_name(), &link.actor, reason);
+            condition.named(format!("circuit {} {}", link.actor, link.link)).since(open.since)
         }));
     }
     for record in state
@@ -289,19 +283,24 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
             record.actor,
             record.interface
         );
-        found.push(condition(
+        let condition = Condition::in_app(
+            ConditionKind::Fault,
             record.actor.app_name(),
-            record.subject(),
+            &record.actor,
             reason,
-            record.since,
-        ));
+        );
+        found.push(condition.named(record.subject()).since(record.since));
     }
     for link in state.queues.values() {
         let (queue, counts) = (&link.state, link.state.counts.lock().unwrap_or_default());
         let (app, actor) = (&queue.app, &queue.name.actor);
+        let condition = |reason, since| {
+            let condition = Condition::in_app(ConditionKind::Queue, app.clone(), actor, reason);
+            condition.named(queue.name.to_string()).since(since)
+        };
         if let Some((error, since)) = queue.error.lock().clone() {
             let reason = format!("jobs do not run, because the table of jobs can't be used: {error}");
-            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+            found.push(condition(reason, since));
         }
         if let Some((owner, since)) = queue.other_owner.lock().clone() {
             let reason = format!(
@@ -309,14 +308,14 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                  each lattice a database of its own; if the other lattice has stopped, or was this lattice before a recovery, \
                  this one takes the queue over after five minutes"
             );
-            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+            found.push(condition(reason, since));
         }
         if let Some((remedy, since)) = queue.unguarded.lock().clone() {
             let reason = format!(
                 "these jobs run, but another lattice on the same database could run them too, because the database's user can't \
                  use the table of owners: as an admin of the database, run `{remedy}`"
             );
-            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+            found.push(condition(reason, since));
         }
         if let Some((
             Exposure {
@@ -331,7 +330,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                 "default privileges give {roles} access to these jobs and their arguments: if no app stores jobs through that \
                  access, run `{revoke}` as an admin of the database; if the access is intended, run `{accept}`"
             );
-            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+            found.push(condition(reason, since));
         }
         if let Some(FormerTable {
             name,
@@ -345,7 +344,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                  INSERT INTO {successor} SELECT * FROM moved ON CONFLICT DO NOTHING` once nothing uses the other user, and then \
                  `COMMENT ON TABLE {name} IS 'Jobs of:'`"
             );
-            found.push(condition(app.clone(), queue.name.to_string(), reason, since));
+            found.push(condition(reason, since));
         }
         if link.links.is_empty() && !counts.is_empty() {
             let reason = format!(
@@ -353,24 +352,14 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
                  restore this app in the target's `allowFrom` if it was removed, \
                  or list the jobs with `weft get jobs {actor}` and delete them with `weft jobs cancel`"
             );
-            found.push(condition(
-                app.clone(),
-                queue.name.to_string(),
-                reason,
-                queue.attention_since.load(Relaxed),
-            ));
+            found.push(condition(reason, queue.attention_since.load(Relaxed)));
         } else if counts.dead > 0 {
             let reason = format!(
                 "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why, \
                  if you are an admin or may see payloads; after you have \
                  fixed the cause, run `weft jobs retry {actor} --dead`"
             );
-            found.push(condition(
-                app.clone(),
-                queue.name.to_string(),
-                reason,
-                queue.attention_since.load(Relaxed),
-            ));
+            found.push(condition(reason, queue.attention_since.load(Relaxed)));
         }
     }
     found

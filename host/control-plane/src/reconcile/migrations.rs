@@ -16,7 +16,8 @@ use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
 use weft_compose::record::ProviderRecord;
 use weft_providers::{Gate, Provider, blob_store, data_path, key_value};
 
-use super::{NewCondition, Reconciler, is_same_store};
+use super::{Reconciler, is_same_store};
+use crate::condition::{Condition, ConditionKind};
 use crate::copy::PAUSE_TIMEOUT;
 use crate::copy::keys::{Copied, copy_keys};
 use crate::copy::objects::{CopyError, copy_tracked};
@@ -111,17 +112,14 @@ async fn end_orphans(database: &dyn Sql) -> Result<(), String> {
 
 impl Reconciler {
     /// Applies the current step of each migration. `false` if one could not be applied yet.
-    pub(super) async fn apply_migrations(
-        &mut self,
-        desired: &Desired,
-        found: &mut Vec<NewCondition>,
-    ) -> bool {
+    pub(super) async fn apply_migrations(&mut self, desired: &Desired, found: &mut Vec<Condition>) -> bool {
         let mut all = true;
         for (name, record) in desired.migrations.iter().filter(|(_, record)| record.is_active()) {
             if let Err(reason) = self.apply_step(desired, name, record).await {
-                found.push(NewCondition::of(
+                found.push(Condition::in_app(
+                    ConditionKind::Move,
                     name.app_name(),
-                    format!("migration of {name}"),
+                    name,
                     reason,
                 ));
                 all = false;
@@ -137,9 +135,10 @@ impl Reconciler {
         });
         for (open, wanted, target) in late.collect::<Vec<_>>() {
             if let Err(reason) = self.switch(&open, &wanted, &target) {
-                found.push(NewCondition::of(
+                found.push(Condition::in_app(
+                    ConditionKind::Move,
                     open.name.app_name(),
-                    format!("migration of {}", open.name),
+                    &open.name,
                     reason,
                 ));
             }

@@ -17,8 +17,8 @@ use weft_secrets::Secret;
 
 use super::Reconciler;
 use super::scope::allowed_links;
+use crate::condition::Condition;
 use crate::desired::Desired;
-use crate::progress::Condition;
 use crate::secret::opened::{secret_name, sources_of, sources_of_actor};
 
 type Secrets = Arc<[(String, Secret)]>;

@@ -16,10 +16,11 @@ use weft_ingress::invoker::Invoker;
 use weft_runtime::actor::Actor;
 use weft_runtime::snapshot::Snapshot;
 
+use super::Reconciler;
 use super::placing::Hosts;
 use super::probes::probe;
 use super::servers::NewServers;
-use super::{NewCondition, Reconciler};
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::progress::CanaryStatus;
 
@@ -190,7 +191,7 @@ impl Reconciler {
     }
 
     /// Loads the actors of new revisions wherever the current ones run.
-    pub(super) async fn load_canaries(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
+    pub(super) async fn load_canaries(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
         let mut canaries = std::mem::take(&mut self.rollouts.canaries);
         for (app, running) in &mut canaries {
             running.is_loaded = running
@@ -222,8 +223,9 @@ impl Reconciler {
                             running.is_loaded = false;
                             running.probes = None;
                             running.status.set_waiting(format!("{}: {reason}", name.name()));
-                            let subject = format!("actor {name} in revision {}", running.canary.revision);
-                            found.push(NewCondition::of(app.clone(), subject, reason));
+                            let condition =
+                                Condition::in_app(ConditionKind::ActorNotLoaded, app.clone(), name, reason);
+                            found.push(condition.in_revision(running.canary.revision));
                         }
                     }
                 }

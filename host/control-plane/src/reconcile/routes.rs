@@ -8,7 +8,8 @@ use weft_compose::{ActorName, RouteRecord, Trigger};
 use weft_runtime::callee::Callee;
 use weft_runtime::routes::{Route, Routes};
 
-use super::{NewCondition, Reconciler, triggers};
+use super::{Reconciler, triggers};
+use crate::condition::Condition;
 use crate::desired::Desired;
 
 impl Reconciler {
@@ -17,7 +18,7 @@ impl Reconciler {
         desired: &Desired,
         triggers: impl Iterator<Item = &'t Trigger>,
         actors: &HashMap<ActorName, Callee>,
-        found: &mut Vec<NewCondition>,
+        found: &mut Vec<Condition>,
     ) -> Routes {
         let routes = triggers.filter_map(|trigger| Some((trigger.as_route()?, trigger)));
         let mut routes: Vec<(&RouteRecord, &Trigger)> = routes.collect();

@@ -21,7 +21,8 @@ use super::placing::Hosts;
 use super::recorders::Recorders;
 use super::rollouts::SideRevision;
 use super::scope::allowed_links;
-use super::{NewCondition, Reconciler, link_subject};
+use super::{Reconciler, link_subject};
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 
 impl Reconciler {
@@ -30,7 +31,7 @@ impl Reconciler {
         &self,
         desired: &Desired,
         replaced: &BTreeMap<ProviderName, Arc<Provider>>,
-        found: &mut Vec<NewCondition>,
+        found: &mut Vec<Condition>,
     ) -> Snapshot {
         let remote = |record: &ActorRecord, here: Option<&Actor>| {
             let name = &record.name;
@@ -99,7 +100,7 @@ impl Reconciler {
         state: &mut Snapshot,
         desired: &Desired,
         current: &Targets<'_>,
-        found: &mut Vec<NewCondition>,
+        found: &mut Vec<Condition>,
     ) {
         for (app, record) in &desired.apps {
             // Other hosts may know of a rollout before this one does.
@@ -147,10 +148,7 @@ impl Reconciler {
             running
                 .status
                 .set_missing(faults.first().map(|fault| fault.reason.clone()));
-            found.extend(faults.into_iter().map(|fault| NewCondition {
-                subject: format!("{} in revision {}", fault.subject, record.revision),
-                ..fault
-            }));
+            found.extend(faults.into_iter().map(|fault| fault.in_revision(record.revision)));
         }
     }
 
@@ -162,7 +160,7 @@ impl Reconciler {
         desired: &Desired,
         revision: &SideRevision,
         current: &Targets<'_>,
-        found: &mut Vec<NewCondition>,
+        found: &mut Vec<Condition>,
     ) -> HashMap<ActorName, Callee> {
         let here = || {
             revision
@@ -231,17 +229,15 @@ impl Reconciler {
         (record, links): (&ActorRecord, &[LinkRecord]),
         actor: &Arc<Actor>,
         targets: &Targets<'_>,
-        found: &mut Vec<NewCondition>,
+        found: &mut Vec<Condition>,
     ) -> ActorState {
         let name = &record.name;
-        let failed = |subject, reason| NewCondition::of(name.app_name(), subject, reason);
+        let failed = |kind, reason| Condition::in_app(kind, name.app_name(), name, reason);
         let (open, denied) = allowed_links(desired, name, links);
         for link in &denied {
             let target = link.target.name().unwrap_or_default();
-            found.push(failed(
-                link_subject(link),
-                FaultKind::not_allowed(name, target).to_string(),
-            ));
+            let reason = FaultKind::not_allowed(name, target).to_string();
+            found.push(failed(ConditionKind::Link, reason).named(link_subject(link)));
         }
         let (mut links, faults) = LinkTable::resolve(
             name,
@@ -254,18 +250,18 @@ impl Reconciler {
         found.extend(
             faults
                 .into_iter()
-                .map(|fault| failed(format!("links of {name}"), fault)),
+                .map(|fault| failed(ConditionKind::Links, fault)),
         );
         links.secrets = self.secrets.of_actor(record);
         for (variable, text) in &record.env {
             match self.secrets.expand(&name.app_name(), text) {
                 Ok(value) => links.env.push((variable.clone(), value)),
-                Err(fault) => found.push(failed(format!("secrets of {name}"), fault)),
+                Err(fault) => found.push(failed(ConditionKind::Secrets, fault)),
             }
         }
         links.args = command::arguments(record, &actor.component.description);
         let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
-        found.extend(missing.map(|fault| failed(format!("secrets of {name}"), fault.clone())));
+        found.extend(missing.map(|fault| failed(ConditionKind::Secrets, fault.clone())));
         ActorState {
             actor: actor.clone(),
             app_revision: app_revision(desired, name),

@@ -8,7 +8,8 @@ use weft_ingress::triggers;
 use weft_providers::Provider;
 use weft_runtime::snapshot::Snapshot;
 
-use super::{NewCondition, Reconciler};
+use super::Reconciler;
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 
 impl Reconciler {
@@ -17,7 +18,7 @@ impl Reconciler {
         &mut self,
         desired: &Desired,
         before: &Arc<Snapshot>,
-        found: &mut Vec<NewCondition>,
+        found: &mut Vec<Condition>,
     ) {
         let mut listeners = BTreeMap::new();
         for (key, trigger) in &desired.triggers {
@@ -58,6 +59,13 @@ impl Reconciler {
 }
 
 /// The condition of a trigger that can't run.
-pub(super) fn failed(trigger: &Trigger, reason: String) -> NewCondition {
-    NewCondition::of(trigger.app(), trigger.to_string(), reason)
+pub(super) fn failed(trigger: &Trigger, reason: String) -> Condition {
+    let app = trigger.app();
+    let (kind, object) = match trigger {
+        Trigger::Route(_) => (ConditionKind::Route, app.to_string()),
+        Trigger::Subscription(record) => (ConditionKind::Subscription, record.actor.to_string()),
+        Trigger::Watch(record) => (ConditionKind::Watch, record.actor.to_string()),
+        Trigger::Schedule(record) => (ConditionKind::Schedule, record.name.to_string()),
+    };
+    Condition::in_app(kind, app, object, reason).named(trigger.to_string())
 }

@@ -21,9 +21,9 @@ use weft_web::files::{FileServer, Site};
 use weft_web::jwt::KeySet;
 use weft_web::rate_limit::Limiter;
 
-use super::{NewCondition, Reconciler};
+use super::Reconciler;
+use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::progress::Condition;
 
 /// How long the hashed assets of replaced files stay available, which covers a page that stays open overnight.
 const REPLACED_FILES_GRACE: Duration = Duration::from_secs(24 * 3_600);
@@ -65,7 +65,7 @@ fn replaced_files<'d>(
 
 impl Reconciler {
     /// Creates the state that the routes in `desired` lack, and drops the state that no route needs.
-    pub(super) async fn load_routes(&mut self, desired: &Desired, found: &mut Vec<NewCondition>) {
+    pub(super) async fn load_routes(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
         let mut next = WebState::default();
         let routes: Vec<_> = desired
             .all_routes()
@@ -97,11 +97,10 @@ impl Reconciler {
                 .filter(|digest| !next.sites.contains_key(*digest))
             {
                 let site = self.load_site(digest).await.map_err(|reason| {
-                    found.push(NewCondition::of(
-                        route.app.clone(),
-                        route.to_string(),
-                        format!("the route's files can't be loaded: {reason}"),
-                    ));
+                    let reason = format!("the route's files can't be loaded: {reason}");
+                    let condition =
+                        Condition::in_app(ConditionKind::Route, route.app.clone(), &route.app, reason);
+                    found.push(condition.named(route.to_string()));
                 });
                 next.sites.insert(digest.clone(), site.ok());
             }
@@ -260,12 +259,6 @@ pub(super) fn conditions(state: &Snapshot) -> impl Iterator<Item = Condition> {
         let (keys, url) = (keys.as_ref()?, &record.options.jwt.as_ref()?.jwks);
         let failure = keys.failure()?;
         let effect = if keys.has_keys() { "the last keys stay in use for 24 hours" } else { "requests with a token get 503" };
-        Some(Condition {
-            app: Some(record.app.clone()),
-            subject: format!("keys of {record} in {}", record.app),
-            reason: format!("failed to fetch the keys at {url}, so {effect}: {}; check the route's `jwt.jwks` and that server", failure.reason),
-            since: failure.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs(),
-            attempts: None,
-        })
+        Some(Condition::in_app(ConditionKind::Keys, record.app.clone(), &record.app, format!("failed to fetch the keys at {url}, so {effect}: {}; check the route's `jwt.jwks` and that server", failure.reason)).named(format!("keys of {record} in {}", record.app)).since(failure.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()))
     })
 }

@@ -5,6 +5,7 @@ pub(super) mod diagnostics;
 pub(super) mod events;
 pub(super) mod logs;
 pub(super) mod payloads;
+pub(super) mod problems;
 pub(super) mod profile;
 pub(super) mod recordings;
 pub(super) mod spy;

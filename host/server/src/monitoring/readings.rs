@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use weft_capabilities::sql::jobs::JobState;
 use weft_compose::AppName;
+use weft_control_plane::condition::{Condition, ConditionKind};
 use weft_control_plane::mesh::{LEVEL, Mesh, seconds_now};
 use weft_control_plane::progress::Progress;
 use weft_engine::system::SystemFacts;
@@ -119,23 +120,26 @@ fn report_process(system: &SystemFacts, disk: Option<Disk>, out: &mut Readings) 
 }
 
 fn report_conditions(progress: &Progress, out: &mut Readings) {
+    let series = |condition: Condition| (condition.kind.label(), condition.subject, condition.app);
     // The alert for backups uses these series, so they exist before a backup fails.
     let backups = progress.desired.scheduled_backups();
     let backups = backups.map(|(_, record)| {
-        (
-            format!("backup of {}", record.provider),
-            Some(record.provider.app_name()),
-        )
+        let name = &record.provider;
+        series(Condition::in_app(
+            ConditionKind::Backup,
+            name.app_name(),
+            name,
+            String::new(),
+        ))
     });
     let mut counts: BTreeMap<_, u64> = backups.map(|key| (key, 0)).collect();
     for condition in progress.all_conditions() {
-        *counts.entry((condition.subject, condition.app)).or_default() += 1;
+        *counts.entry(series(condition)).or_default() += 1;
     }
-    for ((subject, app), count) in &counts {
-        let kind = subject.split(' ').next().unwrap_or_default();
+    for ((kind, subject, app), count) in &counts {
         out.add(
             &CONDITION_ACTIVE,
-            [kind, subject, app.as_ref().map_or("", AppName::as_str)],
+            [*kind, subject, app.as_ref().map_or("", AppName::as_str)],
             *count,
         );
     }

@@ -2,7 +2,7 @@
 
 import { appOf, clock, count, percent, seconds, sender, short, size, span } from "../format.js";
 import { map } from "../map.js";
-import { problemsOf } from "../problems.js";
+import { findProblems, isDown, problemsOf } from "../problems.js";
 import { charts } from "../charts.js";
 import { recordingsOf } from "./recordings.js";
 import {
@@ -124,7 +124,7 @@ export async function app(reader, params) {
     { providers },
     { revisions },
     { rollouts },
-    { conditions },
+    allProblems,
     changes,
     { actors },
     problems,
@@ -138,7 +138,7 @@ export async function app(reader, params) {
     reader.get("/v1/providers"),
     reader.get("/v1/revisions", { name }),
     reader.get("/v1/rollouts", { name, hosts: true }),
-    reader.get("/v1/conditions", { hosts: true }),
+    findProblems(reader),
     reader.optional("/v1/events", { name, tail: 200 }, 4),
     reader.get("/v1/actors", {}, 4),
     problemsOf(reader, name),
@@ -156,7 +156,7 @@ export async function app(reader, params) {
     html`<p class="muted">${app.description}</p>`,
     problems,
     charts(history, changes?.events ?? []),
-    map(app, links, subscriptions, stats, { actors, conditions }),
+    map(app, links, subscriptions, stats, { actors, problems: allProblems }),
     section("Releases", [
       rollouts.map(rollout),
       rollouts.map(({ revision, rehearsal }) =>
@@ -191,7 +191,7 @@ export async function app(reader, params) {
           ],
           "wide",
         ],
-        ["State", (row) => health(row, conditions)],
+        ["State", (row) => health(row, allProblems)],
         ["Backup", backup, "wide"],
         ...FIGURES,
       ]),
@@ -227,13 +227,12 @@ function backup({ backup }) {
 }
 
 /**
- * The provider's health. Conditions are checked first, because `state` reflects only the host that answered.
+ * The provider's health. Problems are checked first, because `state` reflects only the host that answered.
  * @param {Api["Provider"]} provider
- * @param {Api["Condition"][]} conditions
+ * @param {Api["LatticeProblem"][]} problems
  */
-export function health({ name, state }, conditions) {
-  if (conditions.some((one) => one.subject === `provider ${name}`))
-    return link({ view: "overview" }, badge("down", "bad"));
+export function health({ name, state }, problems) {
+  if (isDown(problems, name)) return link({ view: "overview" }, badge("down", "bad"));
   return badge(state ?? "closed", state === "up" ? "good" : "");
 }
 

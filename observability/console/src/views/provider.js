@@ -2,7 +2,7 @@
 
 import { charts } from "../charts.js";
 import { appOf } from "../format.js";
-import { problemsOf } from "../problems.js";
+import { findProblems, problemsOf } from "../problems.js";
 import { facts, FIGURES, figuresOf, heading, named, section, table, windows, windowS } from "../ui.js";
 import { health } from "./apps.js";
 
@@ -10,11 +10,11 @@ import { health } from "./apps.js";
 export async function provider(reader, params) {
   const [own] = (await reader.get("/v1/providers", { name: params.name, hosts: true })).providers;
   const [{ name }, app] = [own, appOf(own.name)];
-  const [problems, history, stats, { conditions }, changes] = await Promise.all([
+  const [problems, history, stats, allProblems, changes] = await Promise.all([
     problemsOf(reader, name),
     reader.history(name, { providers: true }),
     reader.stats(windowS()),
-    reader.get("/v1/conditions", { hosts: true }),
+    findProblems(reader),
     reader.optional("/v1/events", { name: app, tail: 200 }, 4),
   ]);
   const users = own.linked_by.map((actor) => figuresOf(stats.actors, actor));
@@ -22,7 +22,7 @@ export async function provider(reader, params) {
     heading([named("app", app), name.slice(app.length)], windows()),
     problems,
     facts([
-      ["State", health(own, conditions)],
+      ["State", health(own, allProblems)],
       ["Capability", own.capability],
       ["Backend", own.backend],
       ["Interfaces", own.exports && Object.keys(own.exports).join(", ")],

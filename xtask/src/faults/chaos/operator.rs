@@ -173,6 +173,7 @@ impl Operator {
             .iter()
             .filter(|problem| problem["needs_person"] == true)
             .map(Value::to_string);
+        // The run also tests released binaries, whose problems have no kind.
         Ok(problems
             .filter(|problem| !problem.contains(ABANDONED) && !problem.contains("is slow"))
             .collect())

@@ -1,6 +1,6 @@
 //! Reports the hosts that failed to load a change.
 
-use weft_api::{Condition, Conditions};
+use weft_api::{Condition, ConditionKind, Conditions};
 
 use crate::client::admin::AdminClient;
 use crate::failure::Exit;
@@ -30,8 +30,7 @@ pub(crate) fn report_failed_loads(client: &AdminClient, app: &str, shown: &[Cond
             hosts,
             ..
         } = &condition;
-        // The other conditions of actors have no attempts, because the host is only waiting.
-        let is_failed_load = subject.starts_with("actor ") && condition.attempts.is_some();
+        let is_failed_load = condition.kind == ConditionKind::ActorNotLoaded;
         let is_shown = hosts.len() <= 1
             && shown
                 .iter()

@@ -21,6 +21,7 @@ use http::{Method, Request, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::OnceCell;
+use weft_api::problems::Problems;
 use weft_control_plane::shutdown::Signals;
 use weft_host::admin::transport::problem::Problem;
 use weft_host::admin::transport::server::serve_until;
@@ -88,6 +89,7 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
                 "/v1/{*path}",
                 get(pass_on).post(pass_on).with_state(upstream.clone()),
             )
+            .route("/v1/problems", get(problems).with_state(upstream.clone()))
             .route("/v1/cordons", put(pass_on).delete(pass_on).with_state(upstream))
             .route_layer(from_fn_with_state(access.clone(), access::require_session))
             .route("/session", post(access::sign_in).with_state(access.clone()))
@@ -126,7 +128,16 @@ async fn pass_on(
         .endpoint
         .exchange(request, body, shared, for_browser)
         .await;
-    answered.map_err(|failure| Problem::new(StatusCode::BAD_GATEWAY, "unreachable", failure.message))
+    answered.map_err(unreachable)
+}
+
+async fn problems(State(upstream): State<Arc<Upstream>>) -> Result<axum::Json<Problems>, Problem> {
+    let found = crate::client::problems::fetch(&upstream.endpoint, &upstream.for_reads).await;
+    found.map(axum::Json).map_err(unreachable)
+}
+
+fn unreachable(failure: Failure) -> Problem {
+    Problem::new(StatusCode::BAD_GATEWAY, "unreachable", failure.message)
 }
 
 async fn for_browser(response: Response<Body>) -> Result<Response, Failure> {

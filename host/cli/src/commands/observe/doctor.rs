@@ -2,19 +2,17 @@
 //! a lattice.
 
 use serde_json::json;
-use weft_api::{Diagnostics, Finding};
+use weft_api::Diagnostics;
+use weft_api::problems::{LatticeProblem, ProblemKind, Problems};
 use weft_engine::engine::Engine;
 use weft_engine::system::{SystemFacts, raise_open_files};
 
-use super::problems::{self, Problem};
+use super::problems;
 use crate::args::ProfileArg;
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
 use crate::table::text;
-
-/// The checks whose findings are only advice. A missing login is also a condition, unless NATS listens on loopback.
-const ADVISORY_CHECKS: [&str; 3] = ["swap", "builds", "login"];
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -25,7 +23,7 @@ pub(crate) struct Doctor {
     /// Memory profile of the Wasm engine that the host would use.
     #[arg(long, value_enum, default_value_t = ProfileArg::Fast)]
     profile: ProfileArg,
-    /// Exit with 1 if a problem needs a person, or if no host could be checked.
+    /// Exit with 1 if a problem needs a person, or if not everything could be checked.
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]
@@ -41,26 +39,28 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
     let report = engine.report();
     // An unreachable host is not an error, because this command is also run before any host is started.
     let lattice = check(&args.host).map_err(|failure| failure.message);
-    let needs_person = |(diagnostics, problems): &(Diagnostics, Vec<Problem>)| {
-        let is_urgent = |finding: &Finding| !ADVISORY_CHECKS.contains(&finding.check.as_str());
-        diagnostics.findings.iter().any(is_urgent) || problems.iter().any(|problem| problem.needs_person)
-    };
+    let needs_person = |found: &Problems| found.problems.iter().any(|problem| problem.needs_person);
     let verdict = match &lattice {
         Err(_) if args.exit_code => Err(Failure::text(Exit::Failed, "no host could be checked")),
-        Ok(checked) if args.exit_code && needs_person(checked) => {
+        Ok((_, found)) if args.exit_code && needs_person(found) => {
             Err(Failure::text(Exit::Failed, "a problem needs attention"))
+        }
+        Ok((_, found)) if args.exit_code && !found.unchecked.is_empty() => {
+            Err(Failure::text(Exit::Failed, "not everything could be checked"))
         }
         _ => Ok(()),
     };
     if output == Output::Json {
         let error = lattice.as_ref().err();
-        let (lattice, problems) = lattice
+        let (lattice, found) = lattice
             .as_ref()
             .ok()
-            .map(|(lattice, problems)| (lattice, problems))
+            .map(|(lattice, found)| (lattice, found))
             .unzip();
+        let (problems, unchecked) = (found.map(current), found.map(|found| &found.unchecked));
         print_json(&json!({
-            "system": facts, "engine": report, "lattice": lattice, "problems": problems, "lattice_error": error,
+            "system": facts, "engine": report, "lattice": lattice, "problems": problems, "unchecked": unchecked,
+            "lattice_error": error,
         }))?;
         return verdict;
     }
@@ -108,10 +108,16 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
     }
     match lattice {
         Err(error) => lines.push(format!("\nno lattice was checked: {error}")),
-        Ok((Diagnostics { hosts, findings }, problems)) => {
+        Ok((Diagnostics { hosts, findings }, found)) => {
+            let problems = current(&found);
             lines.push(format!("\nhosts checked        {}", hosts.len()));
             lines.push(format!("current problems     {}", problems.len()));
-            lines.extend(problems.iter().map(|problem| format!("  - {}", problem.line())));
+            lines.extend(
+                problems
+                    .iter()
+                    .map(|problem| format!("  - {}", problems::line(problem))),
+            );
+            lines.extend(problems::unchecked(&found));
             lines.push(format!("findings             {}", findings.len()));
             for finding in findings {
                 lines.push(text(&format!(
@@ -128,10 +134,17 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
 }
 
 /// Checks the environment of all hosts, and collects their current problems.
-fn check(host: &HostArgs) -> Result<(Diagnostics, Vec<Problem>), Failure> {
+fn check(host: &HostArgs) -> Result<(Diagnostics, Problems), Failure> {
     let client = host.client()?;
-    let diagnostics = client.get("/v1/diagnostics")?;
-    let mut found = problems::of_hosts(&client)?;
-    found.extend(problems::of_calls(&client.get("/v1/stats?limit=5000")?));
-    Ok((diagnostics, found))
+    Ok((client.get("/v1/diagnostics")?, client.problems()?))
+}
+
+/// The problems that have not ended, except for the findings, which the report lists separately.
+fn current(found: &Problems) -> Vec<&LatticeProblem> {
+    let is_listed = |kind| !matches!(kind, ProblemKind::Disk | ProblemKind::Advice | ProblemKind::Ended);
+    found
+        .problems
+        .iter()
+        .filter(|problem| is_listed(problem.kind))
+        .collect()
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event;
+use weft_api::problems::ProblemKind;
 use weft_api::{Stats, StatsQuery};
 use weft_host::admin::with_query;
 
@@ -70,17 +71,11 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
     }
     let fetch = move |query: &StatsQuery| -> Result<Report, Failure> {
         let stats: Stats = client.get(&with_query("/v1/stats", query))?;
-        let mut found = problems::of_hosts(&client)?;
-        // Each further request would wait for the hosts that do not answer.
-        if stats.unanswered.is_empty() {
-            found.extend(problems::of_disks(&client));
-        }
-        found.extend(
-            problems::of_calls(&stats)
-                .into_iter()
-                .filter(|problem| problem.subject.starts_with("provider ")),
-        );
-        Ok((stats, found.iter().map(problems::Problem::line).collect()))
+        let found = client.problems()?;
+        let is_current = |kind| !matches!(kind, ProblemKind::Advice | ProblemKind::Ended);
+        let current = found.problems.iter().filter(|problem| is_current(problem.kind));
+        let lines = current.map(problems::line).chain(problems::unchecked(&found));
+        Ok((stats, lines.collect()))
     };
     let (stats, found) = fetch(&query)?;
     if !is_live {

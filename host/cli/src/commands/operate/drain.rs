@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde::Serialize;
 use weft_api::{
-    Actor, Actors, Changed, Conditions, ControllerName, Controllers, Cordon, Host, Hosts, MoveToHost,
-    Placement, Provider, Providers,
+    Actor, Actors, Changed, Condition, ConditionKind, Conditions, ControllerName, Controllers, Cordon, Host,
+    Hosts, MoveToHost, Placement, Provider, Providers,
 };
 use weft_compose::HostName;
 use weft_compose::placement::has_labels;
@@ -268,25 +268,25 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
     loop {
         let known: Actors = client.get_with_retries("/v1/actors")?;
         let Conditions { conditions, .. } = client.get_with_retries("/v1/conditions?hosts=true")?;
-        let reason = |subject: String| {
-            conditions
-                .iter()
-                .find(|one| one.subject == subject)
-                .map(|one| one.reason.as_str())
+        let reason = |is_wanted: &dyn Fn(&Condition) -> bool| {
+            let found = conditions.iter().find(|condition| is_wanted(condition));
+            found.map(|condition| condition.reason.as_str())
         };
         let (mut waiting, mut is_final) = (Vec::new(), true);
         for actor in known.actors {
             let (name, stays) = (actor.name.clone(), is_there(&actor));
             if stays {
                 // The planner leaves an actor on a drained host if no other one fits.
-                let stuck = reason(format!("placement of {name}")).filter(|reason| reason.starts_with("0 "));
+                let stuck = reason(&|one| one.kind == ConditionKind::NoEligibleHost && one.object == name);
                 is_final &= stuck.is_some() && started.elapsed() >= DETECTION_DELAY;
                 waiting.push(format!(
                     "{name} has no other host to run on: {}",
                     stuck.unwrap_or("no host has been chosen yet")
                 ));
                 left.insert(name);
-            } else if let Some(reason) = reason(format!("actor {name}")).filter(|_| left.contains(&name)) {
+            } else if let Some(reason) =
+                reason(&|one| one.is_of_actor(&name)).filter(|_| left.contains(&name))
+            {
                 is_final = false;
                 waiting.push(format!("{name}: {reason}"));
             } else if left.remove(&name) {
@@ -362,12 +362,11 @@ fn place(client: &AdminClient, method: Method, actor: &str, host: &str) -> Resul
 }
 
 fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> {
-    let subject = format!("actor {actor}");
     let path = format!("/v1/conditions?name={}", percent_encoded(actor));
     let until = Instant::now() + START_MAX;
     loop {
         let Conditions { conditions, .. } = client.get(&path)?;
-        let Some(condition) = conditions.iter().find(|condition| condition.subject == subject) else {
+        let Some(condition) = conditions.iter().find(|condition| condition.is_of_actor(actor)) else {
             return Ok(());
         };
         if Instant::now() >= until {
@@ -421,10 +420,9 @@ fn stores<'p>(providers: &'p [Provider], drain: &Drain, drained: &mut Drained) -
 
 /// Returns a reason for each file on the host that may be the only copy of some writes. Only that host reports such a file.
 fn abandoned_files(client: &AdminClient, own: &str) -> Result<Vec<String>, Failure> {
-    let Conditions { conditions, .. } =
-        client.get_with_retries("/v1/conditions?hosts=true&name=abandoned")?;
+    let Conditions { conditions, .. } = client.get_with_retries("/v1/conditions?hosts=true")?;
     let abandoned = conditions.into_iter().filter(|condition| {
-        condition.subject.starts_with("abandoned file of ") && condition.hosts.iter().any(|host| host == own)
+        condition.kind == ConditionKind::AbandonedFile && condition.hosts.iter().any(|host| host == own)
     });
     let reasons = abandoned.map(|found| format!("{}; add --keep-data if the host will return", found.reason));
     Ok(reasons.collect())

@@ -70,6 +70,7 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "GET /v1/subscriptions",
             "GET /v1/watches",
             "GET /v1/conditions",
+            "GET /v1/problems",
             "GET /v1/logs",
             "GET /v1/openapi.json",
             "HEAD /v1/artifacts/{digest}",

@@ -13,6 +13,7 @@ use weft_compose::capability::is_single_host;
 use weft_compose::credentials::shown as shown_option;
 use weft_compose::record::LinkRecord;
 use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
+use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::mesh::Member;
 use weft_control_plane::progress::Progress;
 use weft_control_plane::reconcile::link_subject;
@@ -255,7 +256,6 @@ pub(crate) async fn providers(
         .iter()
         .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
     let providers = providers.map(|(name, record)| {
-        let subject = format!("provider {name}");
         let health = progress.guards.get(name).map(|guard| guard.health.state());
         let state = health.as_ref().map(|health| health.as_str().to_owned());
         let (since, reason) = match health {
@@ -300,7 +300,7 @@ pub(crate) async fn providers(
             open: !progress
                 .conditions
                 .iter()
-                .any(|condition| condition.subject == subject),
+                .any(|condition| condition.concerns(ConditionKind::is_of_provider, name.as_str())),
             linked_by: texts(links.map(|link| &link.actor)),
             state,
             since,

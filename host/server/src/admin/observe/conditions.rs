@@ -80,12 +80,9 @@ mod tests {
 
     fn condition(subject: &str, since: u64) -> Condition {
         Condition {
-            app: None,
             subject: subject.to_owned(),
-            reason: "it fails".to_owned(),
             since,
-            attempts: None,
-            hosts: Vec::new(),
+            ..Condition::default()
         }
     }
 

@@ -14,9 +14,10 @@ use weft_api::{Access, Operation};
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_compose::token::Role;
 use weft_compose::{LinkTarget, Manifest};
+use weft_control_plane::condition::Condition;
 use weft_control_plane::deploy::Deployed;
 use weft_control_plane::mesh::NAMESPACE;
-use weft_control_plane::progress::{Condition, Progress};
+use weft_control_plane::progress::Progress;
 
 use super::rights::Rights;
 use crate::admin::Admin;

@@ -214,10 +214,9 @@ impl LocalHost {
             });
             let Some(provider) = starting else { break };
             let Conditions { conditions, .. } = self.client.get("/v1/conditions")?;
-            let subject = format!("process of {}", provider.name);
-            let own = conditions
-                .into_iter()
-                .find(|condition| condition.subject == subject);
+            let own = conditions.into_iter().find(|condition| {
+                condition.kind == weft_api::ConditionKind::Process && condition.object == provider.name
+            });
             let late = || {
                 provider
                     .reason

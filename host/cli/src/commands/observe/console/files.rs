@@ -16,7 +16,6 @@ const FILES: &[(&str, &str)] = files![
     "/format.js",
     "/icon.svg",
     "/index.html",
-    "/issues.js",
     "/main.js",
     "/map.js",
     "/problems.js",

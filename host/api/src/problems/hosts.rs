@@ -1,0 +1,109 @@
+//! The problems of hosts and of their environment.
+
+use super::{Evidence, LatticeProblem, ProblemKind, distinct, some_of};
+use crate::{Cause, Finding, GoneHost};
+
+/// The checks whose findings are only advice. A missing login is also a condition, unless NATS listens on loopback.
+const ADVISORY_CHECKS: [&str; 3] = ["swap", "builds", "login"];
+
+pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
+    let conditions = &evidence.conditions.conditions;
+    let gone = evidence.gone.iter().filter(|host| evidence.is_recent(host.since));
+    let mut all: Vec<_> = gone.map(of_gone_host).collect();
+    // Without a leader, no host is recorded as gone, so unreachable hosts are also taken from the conditions.
+    let homes = conditions.iter().filter_map(|condition| match &condition.cause {
+        Some(Cause::Host(host)) => Some(host.clone()),
+        _ => None,
+    });
+    let findings = &evidence.diagnostics.findings;
+    let unchecked = findings.iter().filter(|finding| finding.check == "host");
+    let unchecked = unchecked.flat_map(|finding| finding.hosts.clone());
+    for host in distinct(evidence.unanswered().into_iter().chain(homes).chain(unchecked)) {
+        if all.iter().all(|known| known.object != host) {
+            all.push(of_silent_host(&host));
+        }
+    }
+    for problem in &mut all {
+        let cause = Some(Cause::Host(problem.object.clone()));
+        let effects = conditions.iter().filter(|condition| condition.cause == cause);
+        problem.effects = distinct(effects.map(|condition| condition.subject.clone()));
+    }
+    let findings = findings.iter().filter(|finding| finding.check != "host");
+    all.extend(findings.map(|finding| of_finding(evidence, finding)));
+    all
+}
+
+fn of_host(kind: ProblemKind, name: &str) -> LatticeProblem {
+    LatticeProblem {
+        hosts: vec![name.to_owned()],
+        ..LatticeProblem::new(kind, "host", name)
+    }
+}
+
+fn of_gone_host(gone: &GoneHost) -> LatticeProblem {
+    let name = &gone.host;
+    if gone.drained {
+        return LatticeProblem {
+            title: format!("Host {name} was drained and has stopped"),
+            reason: "the host was drained and has stopped".to_owned(),
+            remedy: Some(format!(
+                "after you have started it again, run `weft uncordon {name}`"
+            )),
+            needs_person: false,
+            since: Some(gone.since),
+            ..of_host(ProblemKind::Drained, name)
+        };
+    }
+    let mut reason = "the host is gone, because its heartbeats have stopped".to_owned();
+    if !gone.actors.is_empty() {
+        reason += &format!(". Actors placed there: {}", some_of(&gone.actors));
+    }
+    let remedy = "restart the host; if it is permanently lost, first check with `weft get controllers` and \
+        `weft get providers` whether it was a controller or had data";
+    LatticeProblem {
+        title: format!("Host {name} is gone"),
+        reason,
+        remedy: Some(remedy.to_owned()),
+        affects: gone.actors.clone(),
+        since: Some(gone.since),
+        ..of_host(ProblemKind::Host, name)
+    }
+}
+
+fn of_silent_host(name: &str) -> LatticeProblem {
+    LatticeProblem {
+        title: format!("Host {name} does not answer"),
+        reason: "the host does not answer, so its state is unknown".to_owned(),
+        remedy: Some("check its process and its connection to NATS".to_owned()),
+        ..of_host(ProblemKind::Host, name)
+    }
+}
+
+fn of_finding(evidence: &Evidence, finding: &Finding) -> LatticeProblem {
+    let (check, hosts) = (finding.check.as_str(), some_of(&finding.hosts));
+    let is_full = evidence.diagnostics.hosts.iter().any(|facts| {
+        let disk = facts.disk_available_bytes.zip(facts.disk_bytes);
+        finding.hosts.contains(&facts.host) && disk.is_some_and(|(available, size)| available < size / 100)
+    });
+    let title = match check {
+        "disk" if is_full => format!("Disk of {hosts} is full"),
+        "disk" => format!("Disk of {hosts} is nearly full"),
+        "nats" => format!("Check the NATS servers of {hosts}"),
+        "login" => format!("NATS requires no login from {hosts}"),
+        _ => format!("Check the {check} of {hosts}"),
+    };
+    let kind = if check == "disk" {
+        ProblemKind::Disk
+    } else {
+        ProblemKind::Advice
+    };
+    LatticeProblem {
+        subject: format!("{check} of {hosts}"),
+        title,
+        reason: finding.problem.clone(),
+        remedy: Some(finding.remedy.clone()),
+        needs_person: !ADVISORY_CHECKS.contains(&check),
+        hosts: finding.hosts.clone(),
+        ..LatticeProblem::new(kind, check, "")
+    }
+}

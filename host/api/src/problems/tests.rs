@@ -1,0 +1,225 @@
+use serde_json::json;
+
+use super::*;
+use crate::{Condition, Finding, Load, StatsRow};
+
+const NOW: u64 = 1_800_000_000;
+const API: &str = "default/shop/api";
+const PAGE: &str = "default/shop/page";
+const STORE: &str = "default/shop/goods";
+
+/// A lattice with the app `shop`, whose revision 2 was deployed `age_s` seconds ago.
+fn shop(age_s: u64) -> Evidence {
+    let at = jiff::Timestamp::from_second((NOW - age_s).try_into().unwrap()).unwrap();
+    let app = json!({
+        "name": "default/shop", "revision": 2, "manifest": "", "by": "uid:0", "at": at.to_string(),
+        "actors": [], "providers": [], "routes": [], "conditions": 0,
+    });
+    Evidence {
+        now: NOW,
+        apps: vec![serde_json::from_value(app).unwrap()],
+        ..Evidence::default()
+    }
+}
+
+/// A row of 600 calls in the last minute, whose last error is recent.
+fn row(name: &str, errors: u64) -> StatsRow {
+    StatsRow {
+        name: name.to_owned(),
+        calls: 600,
+        rate: 10.0,
+        errors,
+        last_error_age_ms: Some(100),
+        ..StatsRow::default()
+    }
+}
+
+fn call(from: &str, to: &str, errors: u64) -> StatsRow {
+    StatsRow {
+        target: Some(to.to_owned()),
+        ..row(from, errors)
+    }
+}
+
+fn condition(kind: ConditionKind, object: &str, cause: Option<Cause>) -> Condition {
+    Condition {
+        kind,
+        object: object.to_owned(),
+        subject: format!("{} {object}", kind.subject_start()),
+        app: Some("default/shop".to_owned()),
+        needs_person: kind.needs_person(),
+        cause,
+        ..Condition::default()
+    }
+}
+
+fn found(evidence: &Evidence) -> Vec<(ProblemKind, String, bool)> {
+    let all = problems(evidence).into_iter();
+    all.map(|problem| (problem.kind, problem.object, problem.needs_person))
+        .collect()
+}
+
+#[test]
+fn effects_are_grouped_under_their_cause_which_comes_first() {
+    let mut evidence = shop(9_000);
+    evidence.conditions.conditions = vec![
+        condition(
+            ConditionKind::LinkDown,
+            API,
+            Some(Cause::Provider(STORE.to_owned())),
+        ),
+        condition(ConditionKind::ActorPending, PAGE, None),
+        condition(ConditionKind::LostHome, STORE, Some(Cause::Host("h2".to_owned()))),
+    ];
+    assert_eq!(
+        found(&evidence),
+        [
+            (ProblemKind::Host, "h2".to_owned(), true),
+            (ProblemKind::Store, STORE.to_owned(), true),
+            (ProblemKind::Condition, PAGE.to_owned(), false),
+        ]
+    );
+    let all = problems(&evidence);
+    assert_eq!(all[0].effects, [format!("provider {STORE}")]);
+    assert_eq!(all[1].effects, [format!("link {API}")]);
+    assert_eq!(all[1].affects, [API, STORE]);
+}
+
+#[test]
+fn effect_whose_cause_the_client_may_not_see_still_names_that_cause() {
+    let mut evidence = shop(9_000);
+    let cause = Cause::Provider("other/stores/db".to_owned());
+    evidence.conditions.conditions = vec![condition(ConditionKind::LinkDown, API, Some(cause))];
+    assert_eq!(
+        found(&evidence),
+        [(ProblemKind::Store, "other/stores/db".to_owned(), true)]
+    );
+}
+
+#[test]
+fn actor_is_failing_or_saturated_only_above_the_thresholds() {
+    let queueing = Some(Load {
+        in_flight: 1,
+        queued: 2,
+        instances: 1,
+    });
+    for (row, expected) in [
+        (row(API, 5), None),
+        (
+            StatsRow {
+                calls: 2,
+                ..row(API, 2)
+            },
+            None,
+        ),
+        (row(API, 6), Some((ProblemKind::Failing, true))),
+        (
+            StatsRow {
+                last_error_age_ms: Some(50_000),
+                ..row(API, 60)
+            },
+            Some((ProblemKind::Ended, false)),
+        ),
+        (
+            StatsRow {
+                shed: 1,
+                ..row(API, 1)
+            },
+            None,
+        ),
+        (
+            StatsRow {
+                shed: 60,
+                ..row(API, 60)
+            },
+            Some((ProblemKind::Saturated, true)),
+        ),
+        (
+            StatsRow {
+                load: queueing,
+                ..row(API, 0)
+            },
+            Some((ProblemKind::Saturated, false)),
+        ),
+        (row("default/deleted/api", 600), None),
+    ] {
+        for window in 0..2 {
+            let mut evidence = shop(9_000);
+            evidence.windows[window].actors = vec![row.clone()];
+            let expected = expected.map(|(kind, needs_person)| (kind, API.to_owned(), needs_person));
+            assert_eq!(found(&evidence), Vec::from_iter(expected), "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn only_the_end_of_a_chain_of_failures_is_listed_unless_it_is_a_cycle() {
+    let mut evidence = shop(9_000);
+    evidence.windows[0].actors = vec![row(PAGE, 60), row(API, 60)];
+    evidence.windows[0].routes = vec![call(PAGE, "/", 60)];
+    evidence.windows[0].calls = vec![call(PAGE, API, 60)];
+    assert_eq!(actors_to_examine(&evidence), [API]);
+    evidence.windows[0].calls.push(call(API, PAGE, 60));
+    assert_eq!(actors_to_examine(&evidence), [API, PAGE]);
+}
+
+#[test]
+fn deploy_is_blamed_only_for_failures_that_began_soon_after_it() {
+    for (deploy_age_s, failing_for_s, kind) in [
+        (100, 90, ProblemKind::Release),
+        (100, 300, ProblemKind::Failing),
+        (3_000, 90, ProblemKind::Failing),
+    ] {
+        let mut evidence = shop(deploy_age_s);
+        evidence.windows[0].actors = vec![row(API, 60)];
+        // An earlier period of failures does not count.
+        let ends = [NOW - 2_990]
+            .into_iter()
+            .chain((NOW - failing_for_s..=NOW).step_by(10));
+        let samples = ends.map(|end| StatsSample {
+            end,
+            errors: 1,
+            ..StatsSample::default()
+        });
+        let history = ActorHistory {
+            samples: samples.collect(),
+            last_failure: None,
+        };
+        evidence.histories.insert(API.to_owned(), history);
+        assert_eq!(found(&evidence), [(kind, API.to_owned(), true)]);
+    }
+}
+
+#[test]
+fn advice_and_drained_hosts_need_no_person() {
+    let mut evidence = shop(9_000);
+    let finding = |check: &str| Finding {
+        check: check.to_owned(),
+        ..Finding::default()
+    };
+    evidence.diagnostics.findings = ["swap", "clock", "disk"].map(finding).into();
+    let gone = |host: &str, age_s, drained| GoneHost {
+        host: host.to_owned(),
+        version: String::new(),
+        labels: BTreeMap::new(),
+        since: NOW - age_s,
+        actors: Vec::new(),
+        drained,
+    };
+    evidence.gone = vec![
+        gone("drained", 10, true),
+        gone("lost", 10, false),
+        gone("old", 4_000, false),
+    ];
+    evidence.conditions.unanswered = vec!["lost".to_owned()];
+    assert_eq!(
+        found(&evidence),
+        [
+            (ProblemKind::Host, "lost".to_owned(), true),
+            (ProblemKind::Disk, String::new(), true),
+            (ProblemKind::Advice, String::new(), false),
+            (ProblemKind::Advice, String::new(), true),
+            (ProblemKind::Drained, "drained".to_owned(), false),
+        ]
+    );
+}

@@ -1,0 +1,116 @@
+//! The problems of work that runs in the background: rollouts, moves, schedules and subscriptions.
+
+use std::collections::BTreeSet;
+
+use weft_compose::rollout::Phase;
+
+use super::{Evidence, LatticeProblem, ProblemKind, seconds, short};
+use crate::{DeadMessage, Provider, Rollout, Schedule};
+
+pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
+    let rollouts = evidence
+        .rollouts
+        .iter()
+        .filter_map(|rollout| of_rollout(evidence, rollout));
+    let moves = evidence.providers.iter().filter_map(of_move);
+    let schedules = evidence.schedules.iter().filter_map(of_schedule);
+    let mut actors = BTreeSet::new();
+    let dead = evidence
+        .dead_messages
+        .iter()
+        .filter(|message| actors.insert(&message.actor));
+    rollouts
+        .chain(moves)
+        .chain(schedules)
+        .chain(dead.map(of_dead_message))
+        .collect()
+}
+
+fn of_rollout(evidence: &Evidence, rollout: &Rollout) -> Option<LatticeProblem> {
+    // A later deploy makes a rollout irrelevant.
+    if evidence
+        .apps
+        .iter()
+        .any(|app| app.name == rollout.app && app.revision > rollout.revision)
+    {
+        return None;
+    }
+    let title = format!("Revision {} of {}", rollout.revision, short(&rollout.app));
+    let problem = LatticeProblem {
+        app: Some(rollout.app.clone()),
+        needs_person: false,
+        since: seconds(&rollout.at),
+        ..LatticeProblem::new(ProblemKind::Rollout, "rollout of", &rollout.app)
+    };
+    let waiting: Vec<_> = rollout
+        .hosts
+        .iter()
+        .filter(|host| host.waiting.is_some())
+        .collect();
+    match rollout.phase {
+        Phase::Failed if evidence.is_recent(problem.since?) => Some(LatticeProblem {
+            title: format!("{title} was rolled back"),
+            reason: format!(
+                "revision {} was rolled back: {}",
+                rollout.revision,
+                rollout.reason.as_deref().unwrap_or_default()
+            ),
+            remedy: Some(
+                "fix the cause, and deploy again; the previous revision serves the calls".to_owned(),
+            ),
+            ..problem
+        }),
+        Phase::Probing | Phase::Progressing if rollout.paused || !waiting.is_empty() => {
+            let reason = waiting.first().and_then(|host| host.waiting.as_deref());
+            Some(LatticeProblem {
+                kind: ProblemKind::Waiting,
+                title: format!("{title} is waiting"),
+                reason: reason.unwrap_or("the rollout is paused").to_owned(),
+                remedy: Some("wait, or resume or abort the rollout".to_owned()),
+                hosts: waiting.iter().map(|host| host.host.clone()).collect(),
+                ..problem
+            })
+        }
+        _ => None,
+    }
+}
+
+fn of_move(provider: &Provider) -> Option<LatticeProblem> {
+    let (moving, name) = (provider.moving.as_ref()?, short(&provider.name));
+    Some(LatticeProblem {
+        title: format!("Move of {name} is waiting"),
+        reason: moving.reason.as_ref().or(moving.waiting.as_ref())?.clone(),
+        remedy: Some(format!(
+            "the move continues automatically; to stop it, run `weft provider cancel {name}`"
+        )),
+        needs_person: false,
+        since: seconds(&moving.at),
+        ..LatticeProblem::in_app(ProblemKind::Waiting, "move of", &provider.name)
+    })
+}
+
+fn of_schedule(schedule: &Schedule) -> Option<LatticeProblem> {
+    let last = schedule.last.as_ref().filter(|last| last.outcome == "failed")?;
+    let name = short(&schedule.name);
+    Some(LatticeProblem {
+        title: format!("Schedule {name} failed"),
+        reason: format!("the last run failed: {}", last.detail),
+        remedy: Some(format!("fix the cause, and run `weft schedule run {name}`")),
+        since: last.at.try_into().ok(),
+        ..LatticeProblem::in_app(ProblemKind::Schedule, "schedule", &schedule.name)
+    })
+}
+
+fn of_dead_message(message: &DeadMessage) -> LatticeProblem {
+    LatticeProblem {
+        title: format!("{} has dead messages", short(&message.actor)),
+        reason: format!(
+            "some messages are dead, because their handler failed too often: {}",
+            message.reason
+        ),
+        remedy: Some("fix the cause, and retry the messages".to_owned()),
+        since: seconds(&message.at),
+        attempts: Some(message.attempts.into()),
+        ..LatticeProblem::in_app(ProblemKind::Messages, "messages of", &message.actor)
+    }
+}

@@ -1,0 +1,127 @@
+//! Reads the evidence for [`weft_api::problems`] from other routes of the admin API.
+//!
+//! A host does that for `GET /v1/problems`. The command line does it if it has reached a host of Weft 0.3 or older, which lacks
+//! that route.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use http::StatusCode;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use weft_api::problems::{ActorHistory, Evidence, Problems, actors_to_examine, problems};
+use weft_api::{
+    Apps, DeadMessages, Hosts, Providers, Rollouts, Schedules, Stats, StatsQuery, Traces, TracesQuery,
+};
+use weft_os::clock::seconds_now;
+
+use crate::admin::with_query;
+
+/// How long a route may take. The routes are read in two rounds, which together stay below the timeouts of clients.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends a `GET` with the permissions of the client, and returns the response or the reason why there is none.
+pub type Get<'a> = &'a (dyn Fn(String) -> BoxFuture<'a, Result<(StatusCode, Bytes), String>> + Sync);
+
+/// Finds the problems of a lattice. Evidence that the client may not read is left out.
+pub async fn collect(get: Get<'_>) -> Problems {
+    let reader = Reader {
+        get,
+        unchecked: Mutex::default(),
+    };
+    let (conditions, minute, moment, apps, providers, hosts, diagnostics, rollouts, schedules, dead) = tokio::join!(
+        reader.read("/v1/conditions?hosts=true"),
+        reader.read("/v1/stats?limit=5000"),
+        reader.read("/v1/stats?limit=5000&window_s=2"),
+        reader.read::<Apps>("/v1/apps"),
+        reader.read::<Providers>("/v1/providers"),
+        reader.read::<Hosts>("/v1/hosts"),
+        reader.read("/v1/diagnostics"),
+        reader.read::<Rollouts>("/v1/rollouts?hosts=true"),
+        reader.read::<Schedules>("/v1/schedules"),
+        reader.read::<DeadMessages>("/v1/messages/dead?limit=20"),
+    );
+    let (dead_messages, errors) = dead.map(|dead| (dead.messages, dead.errors)).unwrap_or_default();
+    let mut evidence = Evidence {
+        now: seconds_now(),
+        conditions: conditions.unwrap_or_default(),
+        windows: [minute, moment].map(Option::unwrap_or_default),
+        apps: apps.map(|listed| listed.apps).unwrap_or_default(),
+        providers: providers.map(|listed| listed.providers).unwrap_or_default(),
+        gone: hosts.map(|listed| listed.gone).unwrap_or_default(),
+        diagnostics: diagnostics.unwrap_or_default(),
+        rollouts: rollouts.map(|listed| listed.rollouts).unwrap_or_default(),
+        schedules: schedules.map(|listed| listed.schedules).unwrap_or_default(),
+        dead_messages,
+        ..Evidence::default()
+    };
+    let histories = actors_to_examine(&evidence)
+        .into_iter()
+        .map(|actor| reader.history(actor));
+    evidence.histories = join_all(histories).await.into_iter().collect();
+    let mut unchecked = reader.unchecked.into_inner();
+    unchecked.extend(errors);
+    unchecked.sort();
+    unchecked.dedup();
+    Problems {
+        problems: problems(&evidence),
+        unchecked,
+        unanswered: evidence.unanswered(),
+    }
+}
+
+struct Reader<'a> {
+    get: Get<'a>,
+    unchecked: Mutex<Vec<String>>,
+}
+
+impl Reader<'_> {
+    /// The answer of a route. A failure is noted, unless the client lacks the permission.
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+        let failure = match tokio::time::timeout(READ_TIMEOUT, (self.get)(path.to_owned())).await {
+            Err(_) => format!("no answer within {} s", READ_TIMEOUT.as_secs()),
+            Ok(Err(reason)) => reason,
+            Ok(Ok((StatusCode::FORBIDDEN, _))) => return None,
+            Ok(Ok((StatusCode::OK, body))) => match serde_json::from_slice(&body) {
+                Ok(answer) => return Some(answer),
+                Err(error) => error.to_string(),
+            },
+            Ok(Ok((status, body))) => serde_json::from_slice::<weft_api::Problem>(&body)
+                .map_or_else(|_| status.to_string(), |problem| problem.detail),
+        };
+        let route = path
+            .trim_start_matches("/v1/")
+            .split('?')
+            .next()
+            .unwrap_or_default();
+        self.unchecked.lock().push(format!("{route}: {failure}"));
+        None
+    }
+
+    async fn history(&self, actor: String) -> (String, ActorHistory) {
+        let samples = StatsQuery {
+            window_s: Some(3_600),
+            history: true,
+            limit: Some(0),
+            name: Some(actor.clone()),
+            ..StatsQuery::default()
+        };
+        let failures = TracesQuery {
+            actor: Some(actor.clone()),
+            failed: true,
+            limit: Some(1),
+            ..TracesQuery::default()
+        };
+        let paths = [
+            with_query("/v1/stats", &samples),
+            with_query("/v1/traces", &failures),
+        ];
+        let (stats, failures) = tokio::join!(self.read::<Stats>(&paths[0]), self.read::<Traces>(&paths[1]));
+        let history = ActorHistory {
+            samples: stats.map(|stats| stats.history).unwrap_or_default(),
+            last_failure: failures.and_then(|listed| listed.traces.into_iter().next()),
+        };
+        (actor, history)
+    }
+}
