@@ -14,6 +14,9 @@
 //! table's rows. That is acceptable because a user who may create those objects can already change what other users of
 //! the database see. Temporary objects are removed by the reset that follows their `CREATE`.
 
+use weft_capabilities::sql::lexer::{Piece, PieceKind, pieces};
+use weft_capabilities::sql::tables::Dialect;
+
 /// Commands that read or change rows.
 const COMMANDS: &str = "delete insert merge select show table update values with";
 /// Keywords and names of types that may precede a parenthesis.
@@ -61,8 +64,10 @@ const OF_SERVER: &str = "
 pub(crate) fn leaves_no_state(statement: &str) -> bool {
     let mut before = Before::default();
     let mut is_first = true;
-    for token in Tokens(statement.as_bytes()) {
-        let Some(token) = token else { return false };
+    for piece in pieces(statement, Dialect::Postgres).filter(|piece| piece.kind != PieceKind::Comment) {
+        let Some(token) = token(statement, piece) else {
+            return false;
+        };
         let is_known_start = match token {
             Token::Word(word) => is_one_of(word, COMMANDS),
             Token::Sign(sign) => sign == b'(',
@@ -185,109 +190,30 @@ impl Token<'_> {
     }
 }
 
-/// Splits a statement into tokens by the server's rules. Yields `None` for a token that depends on settings or has
-/// unusual syntax.
-struct Tokens<'a>(&'a [u8]);
-
-impl<'a> Tokens<'a> {
-    fn take(&mut self, len: usize) -> &'a [u8] {
-        let (taken, rest) = self.0.split_at(len.min(self.0.len()));
-        self.0 = rest;
-        taken
-    }
-
-    /// The text before the closing quote. It may contain doubled quotes.
-    fn quoted(&mut self, quote: u8) -> Option<&'a [u8]> {
-        self.take(1);
-        let mut len = 0;
-        loop {
-            match self.0.get(len) {
-                None => return None,
-                Some(&b) if b != quote => len += 1,
-                Some(_) if self.0.get(len + 1) == Some(&quote) => len += 2,
-                Some(_) => break,
-            }
+/// The token for a piece of `statement`. Returns `None` if the piece depends on settings or has unusual syntax.
+fn token<'a>(statement: &str, piece: Piece<'a>) -> Option<Token<'a>> {
+    let (text, after) = (
+        piece.text.as_bytes(),
+        &statement.as_bytes()[piece.at + piece.text.len()..],
+    );
+    // `B'...'`, `U&"..."` and the like have escapes.
+    let is_prefix = matches!(after, [b'\'', ..] | [b'&', b'\'' | b'"', ..]);
+    match (piece.kind, text) {
+        (PieceKind::Word, _) if !is_prefix => Some(Token::Word(text)),
+        // In `$1. f`, the dot selects a part of the parameter.
+        (PieceKind::Number, [.., b'0'..=b'9']) if !is_prefix && piece.text.parse::<f64>().is_ok() => {
+            Some(Token::Literal)
         }
-        let inner = self.take(len);
-        self.take(1);
-        Some(inner)
+        // A setting decides whether a backslash is an escape.
+        (PieceKind::Quoted, [b'\'', ..]) if !text.contains(&b'\\') => Some(Token::Literal),
+        (PieceKind::Quoted, [b'"', name @ .., b'"']) => Some(Token::Quoted(name)),
+        (PieceKind::Sign, b"$") => after
+            .first()
+            .is_some_and(u8::is_ascii_digit)
+            .then_some(Token::Literal),
+        (PieceKind::Sign, [sign]) => Some(Token::Sign(*sign)),
+        _ => None,
     }
-
-    fn taken_while(&mut self, is: impl Fn(u8) -> bool) -> &'a [u8] {
-        let len = self.0.iter().position(|b| !is(*b)).unwrap_or(self.0.len());
-        self.take(len)
-    }
-}
-
-impl<'a> Iterator for Tokens<'a> {
-    type Item = Option<Token<'a>>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            self.taken_while(|b| matches!(b, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c));
-            match self.0 {
-                [b'-', b'-', ..] => drop(self.taken_while(|b| b != b'\n' && b != b'\r')),
-                [b'/', b'*', ..] => self.0 = after_comment(self.0),
-                _ => break,
-            }
-        }
-        let first = *self.0.first()?;
-        Some(match first {
-            // A setting decides whether a backslash is an escape.
-            b'\'' => self
-                .quoted(b'\'')
-                .filter(|text| !text.contains(&b'\\'))
-                .map(|_| Token::Literal),
-            b'"' => self.quoted(b'"').map(Token::Quoted),
-            b'$' => {
-                self.take(1);
-                let digits = self.taken_while(|b| b.is_ascii_digit());
-                // Otherwise it is a dollar-quoted text.
-                (!digits.is_empty()).then_some(Token::Literal)
-            }
-            b'0'..=b'9' => {
-                self.taken_while(|b| b.is_ascii_digit());
-                // A fraction, and not a part of a row.
-                if let [b'.', b'0'..=b'9', ..] = self.0 {
-                    self.take(1);
-                    self.taken_while(|b| b.is_ascii_digit());
-                }
-                Some(Token::Literal)
-            }
-            b if is_of_word(b) => {
-                let word = self.taken_while(|b| is_of_word(b) || b.is_ascii_digit() || b == b'$');
-                // `E'...'`, `U&"..."` and the like have escapes.
-                match self.0 {
-                    [b'\'', ..] | [b'&', b'\'' | b'"', ..] => None,
-                    _ => Some(Token::Word(word)),
-                }
-            }
-            sign => {
-                self.take(1);
-                Some(Token::Sign(sign))
-            }
-        })
-    }
-}
-
-fn is_of_word(b: u8) -> bool {
-    b.is_ascii_alphabetic() || b == b'_' || !b.is_ascii()
-}
-
-/// The text after the comment with which `text` begins. (Comments nest.)
-pub(crate) fn after_comment(text: &[u8]) -> &[u8] {
-    let (mut depth, mut at) = (0_usize, 0);
-    while let Some(two) = text.get(at..at + 2) {
-        match two {
-            b"/*" => (depth, at) = (depth + 1, at + 2),
-            b"*/" => (depth, at) = (depth - 1, at + 2),
-            _ => at += 1,
-        }
-        if depth == 0 {
-            return &text[at..];
-        }
-    }
-    &[]
 }
 
 #[cfg(test)]
@@ -332,6 +258,10 @@ mod tests {
             "SELECT pg_advisory_lock(1)",
             "SELECT pg_catalog . pg_advisory_lock (1)",
             "SELECT (1).pg_advisory_lock",
+            "SELECT $1. pg_try",
+            "SELECT $1.mine",
+            "SELECT 1mine(1)",
+            "SELECT mine\u{a0}count(1)",
             "SELECT (a.b).pg_advisory_lock FROM a",
             "SELECT ('SELECT 1'::text).ts_stat",
             "SELECT f.ts_stat FROM concat('SELECT ', $1) AS f",

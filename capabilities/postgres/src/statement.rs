@@ -5,8 +5,8 @@
 //! statement in other ways.
 
 use weft_capabilities::sql::SqlError;
-
-use crate::plain::after_comment;
+use weft_capabilities::sql::lexer::{Piece, PieceKind, pieces};
+use weft_capabilities::sql::tables::Dialect;
 
 /// Commands that begin or end transactions, change a session that others use next, or need more than the protocol of
 /// one statement and its rows. `DO` can run any of these.
@@ -50,9 +50,14 @@ pub(crate) enum Kind {
 
 /// Refuses statements that actors may not run.
 pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlError> {
-    let word = first_word(statement);
+    let is_open_comment =
+        |piece: &Piece<'_>| piece.kind == PieceKind::Unterminated && piece.text.starts_with("/*");
+    // The server skips empty statements before the first one.
+    let mut code =
+        pieces(statement, Dialect::Postgres).filter(|piece| piece.is_code() && !is_open_comment(piece));
+    let word = code.next().map_or("", |first| first.text);
     let is = |known: &&str| known.eq_ignore_ascii_case(word);
-    if word.is_empty() && only_space(statement) {
+    if word.is_empty() {
         return Err(SqlError::Syntax {
             message: "the statement is empty".to_owned(),
         });
@@ -62,10 +67,7 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
             message: "the statement contains a NUL byte".to_owned(),
         });
     }
-    if in_transaction
-        && is(&"SET")
-        && first_word(&skip(statement)[word.len()..]).eq_ignore_ascii_case("LOCAL")
-    {
+    if in_transaction && is(&"SET") && code.next().is_some_and(|second| second.is("LOCAL")) {
         return Ok(Kind::SetsLocally);
     }
     if DENIED.iter().any(is) {
@@ -84,38 +86,10 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
             what: "`set_config`, except as `SELECT set_config(…, true)` in a transaction,".to_owned(),
         });
     }
-    if READS.iter().any(is) || statement.trim_start().starts_with('(') {
+    if READS.iter().any(is) || word == "(" {
         return Ok(Kind::Reads);
     }
     Ok(Kind::MayWrite)
-}
-
-fn first_word(statement: &str) -> &str {
-    let rest = skip(statement);
-    let end = rest
-        .find(|c: char| !c.is_ascii_alphabetic() && c != '_')
-        .unwrap_or(rest.len());
-    &rest[..end]
-}
-
-fn only_space(statement: &str) -> bool {
-    skip(statement).trim_matches(';').trim().is_empty()
-}
-
-/// The text after leading spaces and comments. (Comments nest.)
-fn skip(statement: &str) -> &str {
-    let mut rest = statement;
-    loop {
-        rest = rest.trim_start();
-        if let Some(comment) = rest.strip_prefix("--") {
-            // As on the server, either character ends the comment.
-            rest = comment.find(['\n', '\r']).map_or("", |end| &comment[end..]);
-        } else if rest.starts_with("/*") {
-            rest = &rest[rest.len() - after_comment(rest.as_bytes()).len()..];
-        } else {
-            return rest;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -131,6 +105,7 @@ mod tests {
         for statement in [
             "BEGIN",
             "  commit ",
+            "; BEGIN",
             "/* a /* nested */ one */ Rollback",
             "-- a line\nSET search_path TO x",
             "--\n--\r\n  /**/discard all",

@@ -36,8 +36,8 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use weft_capabilities::sql::execution::{Effect, deadline_of};
+use weft_capabilities::sql::lexer::first_word;
 use weft_capabilities::sql::schema::Script;
-use weft_capabilities::sql::tables::first_word;
 use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
 
@@ -194,7 +194,7 @@ impl Sql for Connections {
 
     /// No function that statements may call here changes anything.
     fn only_reads(&self, statement: &str) -> bool {
-        let word = first_word(statement);
+        let word = first_word(statement, weft_capabilities::sql::tables::Dialect::Sqlite);
         ["SELECT", "VALUES"]
             .iter()
             .any(|reads| word.eq_ignore_ascii_case(reads))

@@ -1,7 +1,7 @@
 //! Splits a script into comments, quoted strings and statements, and keeps their positions.
 //!
-//! Schema migrations use this to find the comments that mark an undo part, and to name the line of a statement that
-//! failed. The lexer does not check the grammar: the database does that.
+//! This is Weft's only SQL lexer, and it follows the rules of each database. It does not check the grammar: the database
+//! does that.
 
 use std::ops::Range;
 
@@ -12,8 +12,10 @@ use super::tables::Dialect;
 pub enum PieceKind {
     /// A comment of either form, with its delimiters.
     Comment,
-    /// A keyword, a name or a number.
+    /// A keyword or a name.
     Word,
+    /// A number without a sign, with any letters that adjoin it.
+    Number,
     /// A string or a quoted name.
     Quoted,
     /// Any other character.
@@ -49,9 +51,13 @@ impl Piece<'_> {
 
 /// Returns the pieces of `script`, without white space.
 pub fn pieces(script: &str, dialect: Dialect) -> impl Iterator<Item = Piece<'_>> {
-    let mut rest = script;
+    // SQLite's driver removes all white space of Unicode from the start of a statement.
+    let mut rest = match dialect {
+        Dialect::Sqlite => script.trim_start(),
+        Dialect::Postgres => script,
+    };
     std::iter::from_fn(move || {
-        rest = rest.trim_start();
+        rest = rest.trim_start_matches(|c| is_space(c, dialect));
         let (kind, len) = first_piece(rest, rest.chars().next()?, dialect);
         let (kind, len) = len.map_or((PieceKind::Unterminated, rest.len()), |len| (kind, len));
         let (at, (text, after)) = (script.len() - rest.len(), rest.split_at(len));
@@ -60,31 +66,51 @@ pub fn pieces(script: &str, dialect: Dialect) -> impl Iterator<Item = Piece<'_>>
     })
 }
 
+/// The first word of a statement, after white space and comments. Empty if the statement begins with something else.
+pub fn first_word(statement: &str, dialect: Dialect) -> &str {
+    let first = pieces(statement, dialect).find(|piece| piece.kind != PieceKind::Comment);
+    first
+        .filter(|piece| piece.kind == PieceKind::Word)
+        .map_or("", |piece| piece.text)
+}
+
+/// Both databases read other white space of Unicode as part of a name.
+fn is_space(c: char, dialect: Dialect) -> bool {
+    c.is_ascii_whitespace() || c == '\x0b' || c == '\u{feff}' && dialect == Dialect::Sqlite
+}
+
 /// The kind and the length of the piece that `text` begins with. The length is `None` if the piece does not end.
 fn first_piece(text: &str, first: char, dialect: Dialect) -> (PieceKind, Option<usize>) {
     let is_postgres = dialect == Dialect::Postgres;
-    let line = || Some(text.find('\n').unwrap_or(text.len()));
+    // Only Postgres ends a comment at a carriage return.
+    let line = || {
+        Some(
+            text.find(|c| c == '\n' || c == '\r' && is_postgres)
+                .unwrap_or(text.len()),
+        )
+    };
     let until = |close: &str, from: usize| Some(from + text[from..].find(close)? + close.len());
-    let is_of_word = |c: char| c.is_alphanumeric() || c == '_';
+    let is_of_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || !c.is_ascii();
     match first {
         '-' if text.starts_with("--") => (PieceKind::Comment, line()),
         '/' if text.starts_with("/*") && is_postgres => (PieceKind::Comment, nested_comment_len(text)),
         '/' if text.starts_with("/*") => (PieceKind::Comment, until("*/", 2)),
         '\\' => (PieceKind::Backslash, line()),
-        // A doubled quote reads as two adjacent strings, which end at the same place.
-        '\'' | '"' => (PieceKind::Quoted, until(&text[..1], 1)),
-        '`' if !is_postgres => (PieceKind::Quoted, until("`", 1)),
+        '\'' | '"' => (PieceKind::Quoted, quoted_len(text, false)),
+        '`' if !is_postgres => (PieceKind::Quoted, quoted_len(text, false)),
         '[' if !is_postgres => (PieceKind::Quoted, until("]", 1)),
         'e' | 'E' if is_postgres && text[1..].starts_with('\'') => {
-            (PieceKind::Quoted, escaped_string_len(text))
+            (PieceKind::Quoted, quoted_len(&text[1..], true).map(|len| len + 1))
         }
         '$' if is_postgres => {
             let tag = text[1..].find(|c| !is_of_word(c)).map(|len| len + 1);
-            match tag.filter(|end| text[*end..].starts_with('$')) {
+            let is_parameter = text[1..].starts_with(|c: char| c.is_ascii_digit());
+            match tag.filter(|end| text[*end..].starts_with('$') && !is_parameter) {
                 Some(end) => (PieceKind::Quoted, until(&text[..=end], end + 1)),
                 None => (PieceKind::Sign, Some(1)),
             }
         }
+        '0'..='9' => (PieceKind::Number, Some(number_len(text))),
         _ if is_of_word(first) => {
             let len = text.find(|c| !is_of_word(c) && c != '$');
             (PieceKind::Word, Some(len.unwrap_or(text.len())))
@@ -105,13 +131,28 @@ fn nested_comment_len(text: &str) -> Option<usize> {
     Some(at)
 }
 
-fn escaped_string_len(text: &str) -> Option<usize> {
-    let mut at = 2;
+/// The length of the string that `text` begins with. A doubled quote does not end it. With `has_escapes`, neither does a quote
+/// after a backslash.
+fn quoted_len(text: &str, has_escapes: bool) -> Option<usize> {
+    let (bytes, mut at) = (text.as_bytes(), 1);
+    let quote = bytes.first()?;
     loop {
-        at += match text.as_bytes().get(at..)? {
-            [b'\\', ..] | [b'\'', b'\'', ..] => 2,
-            [b'\'', ..] => return Some(at + 1),
-            _ => 1,
+        at += match bytes.get(at)? {
+            b'\\' if has_escapes => 2,
+            byte if byte != quote => 1,
+            _ if bytes.get(at + 1) == Some(quote) => 2,
+            _ => return Some(at + 1),
+        };
+    }
+}
+
+fn number_len(text: &str) -> usize {
+    let mut at = 0;
+    loop {
+        at += match text.as_bytes().get(at..) {
+            Some([b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..]) => 3,
+            Some([byte, ..]) if byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_') => 1,
+            _ => return at,
         };
     }
 }
@@ -188,6 +229,26 @@ mod tests {
         ] {
             let script = format!("-- first\nBEGIN;; {statement}\nEND");
             assert_eq!(split(&script, dialect), ["BEGIN;", statement, "END"]);
+        }
+    }
+
+    #[test]
+    fn each_dialect_has_its_own_comments_and_white_space() {
+        for (statement, in_sqlite, in_postgres) in [
+            ("--x\n /* y */ WITH a", "WITH", "WITH"),
+            ("/*/ SELECT */ DELETE", "DELETE", "DELETE"),
+            ("--\rSET a =\nb", "b", "SET"),
+            ("/* /* */ COMMIT */ SELECT 1", "COMMIT", "SELECT"),
+            ("\u{feff}BEGIN", "BEGIN", "\u{feff}BEGIN"),
+            ("\u{a0}\u{2003}BEGIN", "BEGIN", "\u{a0}\u{2003}BEGIN"),
+            ("/**/\u{a0}BEGIN", "\u{a0}BEGIN", "\u{a0}BEGIN"),
+            ("(SELECT 1)", "", ""),
+            ("/*", "", ""),
+            ("--", "", ""),
+            ("", "", ""),
+        ] {
+            let words = [Dialect::Sqlite, Dialect::Postgres].map(|dialect| first_word(statement, dialect));
+            assert_eq!(words, [in_sqlite, in_postgres], "{statement:?}");
         }
     }
 

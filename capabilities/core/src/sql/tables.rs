@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 pub use self::ddl::statements;
-pub use self::expression::{Token, calls, first_word, tokens, verb};
+pub use self::expression::{Token, calls, tokens, verb};
 pub use self::plan::{TablePlan, plan};
 use super::{RESULT_BYTES_MAX, Sql, SqlError, SqlValue};
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 use weft_api::{MigrateSchema, SchemaFile, SkippedFiles};
 use weft_capabilities::sql::lexer;
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, Script};
-use weft_capabilities::sql::tables::{Dialect, TablePlan, first_word, statements};
+use weft_capabilities::sql::tables::{Dialect, TablePlan, statements};
 use weft_capabilities::{SqlTables, error_chain};
 use weft_control_plane::deploy::schema::{TIME_MAX, migration};
 use weft_control_plane::desired::Desired;
@@ -206,8 +206,11 @@ fn without_transactions(sql: &str, dialect: Dialect) -> String {
     let mut text = sql.to_owned();
     for range in lexer::statements(sql, dialect).into_iter().rev() {
         let statement = &sql[range.clone()];
-        if ["BEGIN", "START", "COMMIT", "END"].contains(&first_word(statement).to_ascii_uppercase().as_str())
-        {
+        if ["BEGIN", "START", "COMMIT", "END"].contains(
+            &lexer::first_word(statement, dialect)
+                .to_ascii_uppercase()
+                .as_str(),
+        ) {
             text.replace_range(range, &"\n".repeat(statement.matches('\n').count()));
         }
     }

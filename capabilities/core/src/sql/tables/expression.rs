@@ -1,6 +1,7 @@
 //! Translates expressions of a schema, as far as they mean the same in every dialect.
 
-use super::quoted;
+use super::{Dialect, quoted};
+use crate::sql::lexer::{PieceKind, first_word, pieces};
 
 /// A token of an SQL text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,26 +43,9 @@ const SAME_WORDS: [&str; 10] = [
 /// Casts that Postgres adds to literals, and that are redundant there.
 const CASTS: [&str; 4] = ["bigint", "boolean", "integer", "text"];
 
-/// The first word of a statement, after white space and comments. Empty if there is none.
-pub fn first_word(text: &str) -> &str {
-    let mut rest = text.trim_start();
-    loop {
-        let end = match rest {
-            _ if rest.starts_with("--") => rest.find('\n'),
-            _ if rest.starts_with("/*") => rest[2..].find("*/").map(|end| end + 4),
-            _ => break,
-        };
-        rest = end.map_or("", |end| rest[end..].trim_start());
-    }
-    let end = rest
-        .find(|c: char| !c.is_ascii_alphabetic())
-        .unwrap_or(rest.len());
-    &rest[..end]
-}
-
-/// Returns a statement's verb in upper case: its first word, or the first word after its `WITH` clause.
+/// Returns the verb of a statement for SQLite in upper case: its first word, or the first word after its `WITH` clause.
 pub fn verb(statement: &str) -> String {
-    let first = first_word(statement).to_ascii_uppercase();
+    let first = first_word(statement, Dialect::Sqlite).to_ascii_uppercase();
     if first != "WITH" {
         return first;
     }
@@ -85,66 +69,30 @@ pub fn calls(statement: &str, function: &str) -> bool {
             .any(|pair| pair[0].is(function) && pair[1].is_sign("("))
 }
 
-/// Splits an SQL text into tokens, without white space and comments.
+/// Splits an SQL text into tokens by the rules of SQLite, without white space and comments.
 pub fn tokens(text: &str) -> Vec<Token> {
-    let (mut all, mut rest) = (Vec::new(), text);
-    while let Some(first) = rest.chars().next() {
-        let len = match first {
-            _ if first.is_whitespace() => first.len_utf8(),
-            '-' if rest.starts_with("--") => rest.find('\n').unwrap_or(rest.len()),
-            '/' if rest.starts_with("/*") => rest[2..].find("*/").map_or(rest.len(), |end| end + 4),
-            '\'' => {
-                let len = quoted_len(rest, first);
-                all.push(Token::Text(rest[..len].to_owned()));
-                len
+    let (mut all, mut end) = (Vec::new(), 0);
+    for piece in pieces(text, Dialect::Sqlite) {
+        let token = match piece.kind {
+            _ if piece.at < end => continue,
+            PieceKind::Comment => continue,
+            PieceKind::Word => Token::Word(piece.text.to_owned()),
+            PieceKind::Number => Token::Number(piece.text.to_owned()),
+            PieceKind::Quoted if piece.text.starts_with('\'') => Token::Text(piece.text.to_owned()),
+            PieceKind::Quoted => {
+                let (inner, close) = piece.text[1..].split_at(piece.text.len() - 2);
+                Token::Name(inner.replace(&close.repeat(2), close))
             }
-            '"' | '`' | '[' => {
-                let close = if first == '[' { ']' } else { first };
-                let len = quoted_len(rest, close);
-                let inner = &rest[1..len];
-                let inner = inner.strip_suffix(close).unwrap_or(inner);
-                let doubled = format!("{close}{close}");
-                all.push(Token::Name(inner.replace(&doubled, &close.to_string())));
-                len
-            }
-            _ if first.is_ascii_digit() => {
-                let is_part = |(at, c): (usize, char)| {
-                    c.is_ascii_alphanumeric()
-                        || matches!(c, '.' | '_')
-                        || matches!(c, '+' | '-') && rest[..at].ends_with(['e', 'E'])
-                };
-                let len = rest.char_indices().find(|&part| !is_part(part));
-                let len = len.map_or(rest.len(), |(at, _)| at);
-                all.push(Token::Number(rest[..len].to_owned()));
-                len
-            }
-            _ if first.is_alphabetic() || first == '_' => {
-                let len = rest.find(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '$'));
-                let len = len.unwrap_or(rest.len());
-                all.push(Token::Word(rest[..len].to_owned()));
-                len
-            }
-            _ => {
-                let sign = SIGNS.iter().find(|sign| rest.starts_with(**sign));
-                let len = sign.map_or(first.len_utf8(), |sign| sign.len());
-                all.push(Token::Sign(rest[..len].to_owned()));
-                len
+            PieceKind::Sign | PieceKind::Backslash | PieceKind::Unterminated => {
+                let longer = SIGNS.into_iter().find(|sign| text[piece.at..].starts_with(sign));
+                let sign = longer.unwrap_or(piece.text);
+                end = piece.at + sign.len();
+                Token::Sign(sign.to_owned())
             }
         };
-        rest = &rest[len..];
+        all.push(token);
     }
     all
-}
-
-/// The length of the quoted text at the start of `text`. A doubled quote is part of the text.
-fn quoted_len(text: &str, close: char) -> usize {
-    let mut letters = text.char_indices().skip(1).peekable();
-    while let Some((at, letter)) = letters.next() {
-        if letter == close && letters.next_if(|(_, next)| *next == close).is_none() {
-            return at + letter.len_utf8();
-        }
-    }
-    text.len()
 }
 
 /// Translates a check, if it means the same in the other dialect.
@@ -232,17 +180,6 @@ mod tests {
                 word("text"),
             ]
         );
-        for (text, word) in [
-            ("select 1", "select"),
-            ("--x\n /* y */ WITH a", "WITH"),
-            ("/*", ""),
-            ("/*/ SELECT */ DELETE", "DELETE"),
-            ("--", ""),
-            ("(SELECT 1)", ""),
-            ("", ""),
-        ] {
-            assert_eq!(first_word(text), word, "{text}");
-        }
         for broken in ["'", "\"a", "\"", "/*", "--", "é'", "[", "'''"] {
             tokens(broken);
         }

@@ -1,6 +1,7 @@
 //! Recognizes the statements that begin and end transactions, for interfaces that have no functions for that.
 
-use weft_capabilities::sql::tables::first_word;
+use weft_capabilities::sql::lexer::{Piece, pieces};
+use weft_capabilities::sql::tables::Dialect;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Control {
@@ -13,22 +14,21 @@ impl Control {
     /// Recognizes a plain statement that begins or ends a transaction. Returns `None` for extended forms such as
     /// `ROLLBACK TO` and `BEGIN READ ONLY`, which the backends reject.
     pub(crate) fn of(statement: &str) -> Option<Self> {
-        let word = first_word(statement);
-        let control = match word.to_ascii_uppercase().as_str() {
+        // A statement that the dialects read differently is left to its backend too.
+        let control = Self::in_dialect(statement, Dialect::Sqlite)?;
+        (Self::in_dialect(statement, Dialect::Postgres) == Some(control)).then_some(control)
+    }
+
+    fn in_dialect(statement: &str, dialect: Dialect) -> Option<Self> {
+        let mut code = pieces(statement, dialect).filter(Piece::is_code);
+        let control = match code.next()?.text.to_ascii_uppercase().as_str() {
             "BEGIN" | "START" => Self::Begin,
             "COMMIT" | "END" => Self::Commit,
             "ROLLBACK" | "ABORT" => Self::Rollback,
             _ => return None,
         };
-        let rest = statement.get(word.as_ptr().addr() - statement.as_ptr().addr() + word.len()..)?;
-        let code = rest.lines().filter_map(|line| line.split("--").next());
-        let is_optional = |word: &str| {
-            ["", "WORK", "TRANSACTION", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"]
-                .iter()
-                .any(|known| known.eq_ignore_ascii_case(word))
-        };
-        code.flat_map(|line| line.split([' ', '\t', ';']))
-            .all(is_optional)
+        let optional = ["WORK", "TRANSACTION", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"];
+        code.all(|piece| optional.iter().any(|word| piece.is(word)))
             .then_some(control)
     }
 }

@@ -14,7 +14,8 @@ use serde_json::Value;
 use weft_api::{DataAccess, DataKind, StoreOperation as Operation, StoreRequest, StoreResult};
 use weft_capabilities::blob_store::{CHUNK_LEN_MAX, Listing};
 use weft_capabilities::key_value::PAGE_LEN_MAX;
-use weft_capabilities::sql::tables::first_word;
+use weft_capabilities::sql::lexer::first_word;
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::{BlobError, BlobStore, Bucket, Container, KeyValue, SqlValue, error_chain};
 use weft_compose::{AppName, Capability, LinkTarget, ProviderName};
 use weft_control_plane::desired::Desired;
@@ -69,7 +70,10 @@ pub(crate) async fn operate(
         Operation::Sql { statement } => (
             Capability::Sql,
             rights.writes_stores,
-            format!("ran {:.16}", first_word(statement).to_uppercase()),
+            format!(
+                "ran {:.16}",
+                first_word(statement, Dialect::Postgres).to_uppercase()
+            ),
         ),
         Operation::ListObjects { .. } => (
             Capability::BlobStore,
