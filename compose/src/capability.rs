@@ -5,6 +5,8 @@
 use serde::{Deserialize, Serialize};
 use strum::VariantNames;
 
+use crate::release::Release::{self, V0_1, V0_2};
+
 /// The kind of service that a provider offers to actors.
 #[derive(
     Debug,
@@ -65,6 +67,8 @@ pub struct Backend {
 pub struct BackendOption {
     /// Its name in a manifest.
     pub name: &'static str,
+    /// The first release whose hosts support it.
+    pub since: Release,
     /// Its description, which editors show to authors of manifests.
     pub about: &'static str,
     /// Its type and range.
@@ -88,9 +92,15 @@ pub enum OptionValue {
 }
 
 /// An option that selects the backend's data.
-const fn option(name: &'static str, about: &'static str, value: OptionValue) -> BackendOption {
+const fn option(
+    name: &'static str,
+    since: Release,
+    about: &'static str,
+    value: OptionValue,
+) -> BackendOption {
     BackendOption {
         name,
+        since,
         about,
         value,
         is_operational: false,
@@ -98,39 +108,49 @@ const fn option(name: &'static str, about: &'static str, value: OptionValue) -> 
 }
 
 /// An option that only changes how the backend works or authenticates.
-const fn operational(name: &'static str, about: &'static str, value: OptionValue) -> BackendOption {
+const fn operational(
+    name: &'static str,
+    since: Release,
+    about: &'static str,
+    value: OptionValue,
+) -> BackendOption {
     BackendOption {
         is_operational: true,
-        ..option(name, about, value)
+        ..option(name, since, about, value)
     }
 }
 
 const CACHE: BackendOption = operational(
     "cacheMiB",
+    V0_1,
     "Size of the page cache, in MiB. Default: 16 with `redb`, 2 for each connection with `sqlite`.",
     OptionValue::Number { min: 1, max: 65_536 },
 );
 
 const OBJECT: BackendOption = operational(
     "objectMiB",
+    V0_1,
     "Maximum size of an object, in MiB. Default: 5120.",
     OptionValue::Number { min: 1, max: 5_120 },
 );
 
 const CA_FILE: BackendOption = operational(
     "caFile",
+    V0_1,
     "Path of a PEM file on each host with the CA certificates to trust. Default: the system's certificates.",
     OptionValue::Text,
 );
 
 const TIMEOUT_MS: BackendOption = operational(
     "timeoutMs",
+    V0_1,
     "Maximum time of an operation, in milliseconds. Default: 2000.",
     OptionValue::Number { min: 1, max: 60_000 },
 );
 
 const TTL_SECONDS: BackendOption = operational(
     "ttlSeconds",
+    V0_1,
     "Time to live of a value after its last write, in seconds. Default: unlimited.",
     // Ten years, which all clocks and servers support.
     OptionValue::Number {
@@ -141,6 +161,7 @@ const TTL_SECONDS: BackendOption = operational(
 
 const CONNECTIONS: BackendOption = operational(
     "connections",
+    V0_1,
     "Maximum number of connections of each host. Default: 8 with `redis`, 10 with `postgres`.",
     OptionValue::Number { min: 1, max: 1_000 },
 );
@@ -148,26 +169,31 @@ const CONNECTIONS: BackendOption = operational(
 const REDIS: &[BackendOption] = &[
     option(
         "url",
+        V0_1,
         "Address of the server: `redis://USER:PASSWORD@HOST:PORT/DATABASE`, or `rediss://` for TLS. Several addresses are separated by spaces.",
         OptionValue::Text,
     ),
     option(
         "deployment",
+        V0_1,
         "Kind of deployment: `server`, `sentinel` (`url` has the addresses of the sentinels) or `cluster`. Default: `server`.",
         OptionValue::Text,
     ),
     option(
         "service",
+        V0_1,
         "Name of the service that the sentinels monitor. Required if `deployment` is `sentinel`.",
         OptionValue::Text,
     ),
     operational(
         "sentinelUser",
+        V0_2,
         "User name for the sentinels. Default: `default`.",
         OptionValue::Text,
     ),
     operational(
         "sentinelPassword",
+        V0_2,
         "Password for the sentinels. Default: none.",
         OptionValue::Text,
     ),
@@ -176,11 +202,13 @@ const REDIS: &[BackendOption] = &[
     CA_FILE,
     operational(
         "certFile",
+        V0_2,
         "Path of a PEM file on each host with a client certificate. Default: none.",
         OptionValue::Text,
     ),
     operational(
         "certKeyFile",
+        V0_2,
         "Path of a PEM file on each host with the key of `certFile`. Default: the key is read from `certFile`.",
         OptionValue::Text,
     ),
@@ -189,34 +217,39 @@ const REDIS: &[BackendOption] = &[
 
 const NATS_URL: BackendOption = option(
     "url",
+    V0_1,
     "Address of the server: `nats://USER:PASSWORD@HOST:PORT`, or `tls://` for TLS. Several servers of a cluster are separated by spaces.",
     OptionValue::Text,
 );
 
 const CREDS: BackendOption = operational(
     "creds",
+    V0_1,
     "Path of a NATS credentials file on each host.",
     OptionValue::Text,
 );
 
-const NKEY: BackendOption = operational("nkey", "Seed of a NATS nkey.", OptionValue::Text);
+const NKEY: BackendOption = operational("nkey", V0_1, "Seed of a NATS nkey.", OptionValue::Text);
 
-const TOKEN: BackendOption = operational("token", "NATS authentication token.", OptionValue::Text);
+const TOKEN: BackendOption = operational("token", V0_1, "NATS authentication token.", OptionValue::Text);
 
 const REPLICAS: BackendOption = operational(
     "replicas",
+    V0_1,
     "Number of replicas of buckets and streams that Weft creates in JetStream. Default: 1.",
     OptionValue::Number { min: 1, max: 5 },
 );
 
 const STORAGE: BackendOption = operational(
     "storage",
+    V0_1,
     "Storage of buckets and streams that Weft creates in JetStream: `file` or `memory`. Default: `file`.",
     OptionValue::Text,
 );
 
 const DOMAIN: BackendOption = option(
     "domain",
+    V0_2,
     "JetStream domain that stores the data, such as the hub's domain when connecting to a leaf node. Default: the \
      server's domain.",
     OptionValue::Text,
@@ -224,12 +257,14 @@ const DOMAIN: BackendOption = option(
 
 const API_PREFIX: BackendOption = option(
     "apiPrefix",
+    V0_2,
     "Subject under which the account imports the JetStream API of another account. Default: `$JS.API`.",
     OptionValue::Text,
 );
 
 const MAX_BYTES: BackendOption = operational(
     "maxBytes",
+    V0_2,
     "Maximum size of each bucket that Weft creates in JetStream, such as `512MiB`. Some accounts require it. Default: unlimited.",
     OptionValue::Text,
 );
@@ -245,6 +280,7 @@ const NATS: &[BackendOption] = &[
     CA_FILE,
     option(
         "bucket",
+        V0_1,
         "Name of the JetStream bucket, which is created if it does not exist. Default: `weft`.",
         OptionValue::Text,
     ),
@@ -265,6 +301,7 @@ const NATS_OBJECTS: &[BackendOption] = &[
     CA_FILE,
     option(
         "prefix",
+        V0_1,
         "Prefix of the names of JetStream object buckets. Default: `weft`.",
         OptionValue::Text,
     ),
@@ -286,11 +323,13 @@ const JETSTREAM: &[BackendOption] = &[
     CA_FILE,
     option(
         "stream",
+        V0_1,
         "Name of the JetStream stream. It is created if it does not exist, and so is the stream `NAME-dead` for dead letters. Default: `weft`.",
         OptionValue::Text,
     ),
     option(
         "subjects",
+        V0_1,
         "Subjects of links with `shared: true`, separated by spaces, which the stream stores too. Default: none.",
         OptionValue::Text,
     ),
@@ -298,21 +337,25 @@ const JETSTREAM: &[BackendOption] = &[
     STORAGE,
     option(
         "maxMiB",
+        V0_1,
         "Maximum size of a stream that Weft creates, in MiB. Default: 1024.",
         OptionValue::Number { min: 1, max: 1 << 30 },
     ),
     option(
         "maxAgeHours",
+        V0_1,
         "Time for which messages, and groups without members, are kept, in hours. Default: 168.",
         OptionValue::Number { min: 1, max: 87_600 },
     ),
     option(
         "maxDeliver",
+        V0_1,
         "Maximum number of deliveries of a message before it becomes a dead letter. Default: 5.",
         OptionValue::Number { min: 1, max: 1_000 },
     ),
     option(
         "ackWaitMs",
+        V0_1,
         "Time after which the server delivers a message again if its host reports nothing about it, in milliseconds. Default: 30000.",
         OptionValue::Number {
             min: 1_000,
@@ -325,6 +368,7 @@ const JETSTREAM: &[BackendOption] = &[
 const POSTGRES: &[BackendOption] = &[
     option(
         "url",
+        V0_1,
         "Address of the database: `postgres://USER:PASSWORD@HOST:PORT/DATABASE`, with `?sslmode=require` for TLS.",
         OptionValue::Text,
     ),
@@ -332,6 +376,7 @@ const POSTGRES: &[BackendOption] = &[
     CA_FILE,
     operational(
         "isolation",
+        V0_1,
         "Isolation level of transactions: `serializable`, `repeatable-read` or `read-committed`. Default: `serializable`.",
         OptionValue::Text,
     ),
@@ -339,20 +384,28 @@ const POSTGRES: &[BackendOption] = &[
 
 const BUCKET: BackendOption = option(
     "bucket",
+    V0_1,
     "Name of the bucket, or of the container on Azure. It must exist.",
     OptionValue::Text,
 );
 
 const ENDPOINT: BackendOption = option(
     "endpoint",
+    V0_1,
     "Address of the server, as `https://HOST:PORT`. Default: the cloud provider's public endpoint.",
     OptionValue::Text,
 );
 
-const PREFIX: BackendOption = option("prefix", "Prefix of all keys. Default: none.", OptionValue::Text);
+const PREFIX: BackendOption = option(
+    "prefix",
+    V0_1,
+    "Prefix of all keys. Default: none.",
+    OptionValue::Text,
+);
 
 const LAYOUT: BackendOption = option(
     "layout",
+    V0_2,
     "Layout of the objects. Use `plain` if other programs read or write them: the containers of `shared` links are \
      then the folders below `prefix`, and object names are used as keys. Default: `weft`.",
     OptionValue::Text,
@@ -363,26 +416,31 @@ const S3: &[BackendOption] = &[
     ENDPOINT,
     option(
         "region",
+        V0_1,
         "Region of the bucket. Default: `us-east-1`.",
         OptionValue::Text,
     ),
     option(
         "accessKeyId",
+        V0_1,
         "ID of the access key. Default: the identity of the container or the machine.",
         OptionValue::Text,
     ),
     option(
         "secretAccessKey",
+        V0_1,
         "Secret access key. Required with `accessKeyId`.",
         OptionValue::Text,
     ),
     operational(
         "sessionToken",
+        V0_2,
         "Session token of a temporary access key.",
         OptionValue::Text,
     ),
     operational(
         "addressing",
+        V0_2,
         "Addressing style of requests: `path` or `virtual-host`. Default: `path`.",
         OptionValue::Text,
     ),
@@ -397,6 +455,7 @@ const GCS: &[BackendOption] = &[
     ENDPOINT,
     option(
         "keyFile",
+        V0_1,
         "Path of a file on each host with the key of a service account. Default: the machine's role is used.",
         OptionValue::Text,
     ),
@@ -409,9 +468,10 @@ const GCS: &[BackendOption] = &[
 const AZURE: &[BackendOption] = &[
     BUCKET,
     ENDPOINT,
-    option("account", "Name of the storage account.", OptionValue::Text),
+    option("account", V0_1, "Name of the storage account.", OptionValue::Text),
     option(
         "accessKey",
+        V0_1,
         "Access key of the storage account. Default: the identity of the container or the machine.",
         OptionValue::Text,
     ),

@@ -8,6 +8,7 @@
 mod desired;
 mod files;
 mod placement;
+pub mod revision;
 pub mod rollout;
 mod secret;
 mod stored;
@@ -20,6 +21,9 @@ use serde::de::DeserializeOwned;
 use similar::TextDiff;
 
 pub use self::files::keep_canary_files;
+pub use self::placement::{place, unplace};
+pub use self::secret::{delete_secret, put_secret, reseal_secret};
+pub use self::stored::retain;
 use crate::capability::OUTSIDE;
 use crate::diff::{Diff, Sign};
 use crate::encoding::{RecordError, VERSION, decode, encode};
@@ -33,10 +37,6 @@ use crate::name::{ActorName, AppName, HostName};
 use crate::record::{ActorRecord, AppRecord, LinkRecord, PlacementRecord, ProviderRecord, ReplacedRevision};
 use crate::rollout::RolloutRecord;
 use crate::trigger::{Trigger, TriggerKind};
-
-pub use self::placement::{place, unplace};
-pub use self::secret::{delete_secret, put_secret, reseal_secret};
-pub use self::stored::retain;
 
 /// The time limit for diffing two manifests. After it, the diff is still correct but may not be minimal.
 const DIFFERENCE_TIME_MAX: Duration = Duration::from_secs(1);

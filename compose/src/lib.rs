@@ -35,6 +35,7 @@ pub mod platform;
 pub mod policy;
 pub mod record;
 pub mod recording;
+pub mod release;
 pub mod revision;
 pub mod rollout;
 pub mod schema;

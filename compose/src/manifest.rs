@@ -8,7 +8,8 @@ pub mod edit;
 pub(crate) mod keys;
 mod layers;
 pub(crate) mod read;
-pub(crate) mod write;
+pub(crate) mod requirements;
+mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

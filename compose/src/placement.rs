@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::known_version;
 use crate::name::{ActorName, HostName};
+use crate::release::Release::V0_2;
 use crate::yaml::reader::{HOST_LABEL_LEN_MAX, Reader};
 use crate::yaml::shape::{Object, Shape, optional};
 use crate::yaml::tree::Entry;
@@ -84,11 +85,13 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         optional(
             "hosts",
+            V0_2,
             "Number of hosts that run the actor. Default: all hosts that match `hostLabels`.",
             Shape::Count(HOSTS),
         ),
         optional(
             "spread",
+            V0_2,
             "Host label, such as `zone`. The actor's hosts are spread evenly over the values of this label.",
             Shape::Text {
                 len_max: HOST_LABEL_LEN_MAX,
@@ -96,11 +99,13 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "hostLabels",
+            V0_2,
             "Labels that a host must have to run the actor.",
             Shape::Config,
         ),
         optional(
             "prefer",
+            V0_2,
             "Labels of the hosts that are chosen first.",
             Shape::Config,
         ),

@@ -5,12 +5,16 @@
 
 use crate::capability::Capability;
 use crate::interface::InterfacePattern;
+use crate::release::Release::{self, V0_1, V0_2, V0_3};
+use crate::release::Requirement;
 
 /// An interface that the platform serves.
 #[derive(Debug)]
 pub struct Interface {
     /// `namespace:package/interface`.
     pub name: &'static str,
+    /// The first release whose hosts can run a component that imports it.
+    pub since: Release,
     /// The versions that are served.
     pub versions: Versions,
     /// How the interface is served.
@@ -66,24 +70,36 @@ pub enum Need {
     Unknown,
 }
 
-const fn wasi(name: &'static str, lines: &'static [&'static str], service: Service) -> Interface {
+const fn wasi(
+    name: &'static str,
+    since: Release,
+    lines: &'static [&'static str],
+    service: Service,
+) -> Interface {
     Interface {
         name,
+        since,
         versions: Versions::Wasi(lines),
         service,
     }
 }
 
-const fn exact(name: &'static str, versions: &'static [&'static str], service: Service) -> Interface {
+const fn exact(
+    name: &'static str,
+    since: Release,
+    versions: &'static [&'static str],
+    service: Service,
+) -> Interface {
     Interface {
         name,
+        since,
         versions: Versions::Exact(versions),
         service,
     }
 }
 
-const V0_2: &[&str] = &["0.2"];
-const V0_3: &[&str] = &["0.3"];
+const WASI_0_2: &[&str] = &["0.2"];
+const WASI_0_3: &[&str] = &["0.3"];
 const BOTH: &[&str] = &["0.2", "0.3"];
 const SECRETS: &[&str] = &["0.1.0-draft", "1.0.0", "2.0.0", "2.1.0"];
 const OTEL: &[&str] = &["0.2.0-rc.2"];
@@ -97,99 +113,128 @@ const SQL: Service = Service::Provider(Capability::Sql);
 
 /// All interfaces. An unlisted interface of a listed package needs the same link as the package's first entry.
 pub const INTERFACES: &[Interface] = &[
-    exact("fermyon:spin/llm", &["2.0.0"], Service::Replaceable),
-    exact("fermyon:spin/key-value", &["2.0.0"], KEY_VALUE),
-    exact("fermyon:spin/mqtt", &["2.0.0"], Service::Denied),
-    exact("fermyon:spin/mysql", &["2.0.0"], Service::Denied),
-    exact("fermyon:spin/postgres", &["2.0.0"], Service::Network),
-    exact("fermyon:spin/redis", &["2.0.0"], Service::Network),
-    exact("fermyon:spin/sqlite", &["2.0.0"], SQLITE),
-    exact("fermyon:spin/variables", &["2.0.0"], Service::Replaceable),
-    exact("spin:key-value/key-value", &["3.0.0"], KEY_VALUE),
-    exact("spin:mqtt/mqtt", &["3.0.0"], Service::Denied),
-    exact("spin:mysql/mysql", &["3.0.0"], Service::Denied),
+    exact("fermyon:spin/llm", V0_1, &["2.0.0"], Service::Replaceable),
+    exact("fermyon:spin/key-value", V0_2, &["2.0.0"], KEY_VALUE),
+    exact("fermyon:spin/mqtt", V0_2, &["2.0.0"], Service::Denied),
+    exact("fermyon:spin/mysql", V0_2, &["2.0.0"], Service::Denied),
+    exact("fermyon:spin/postgres", V0_2, &["2.0.0"], Service::Network),
+    exact("fermyon:spin/redis", V0_2, &["2.0.0"], Service::Network),
+    exact("fermyon:spin/sqlite", V0_2, &["2.0.0"], SQLITE),
+    exact("fermyon:spin/variables", V0_1, &["2.0.0"], Service::Replaceable),
+    exact("spin:key-value/key-value", V0_2, &["3.0.0"], KEY_VALUE),
+    exact("spin:mqtt/mqtt", V0_2, &["3.0.0"], Service::Denied),
+    exact("spin:mysql/mysql", V0_2, &["3.0.0"], Service::Denied),
     exact(
         "spin:postgres/postgres",
+        V0_2,
         &["3.0.0", "4.0.0", "4.1.0", "4.2.0"],
         Service::Network,
     ),
-    exact("spin:redis/redis", &["3.0.0"], Service::Network),
-    exact("spin:sqlite/sqlite", &["3.0.0", "3.1.0"], SQLITE),
-    exact("spin:variables/variables", &["3.0.0"], Service::Replaceable),
-    exact("wasi:blobstore/blobstore", &["0.2.0-draft"], BLOB_STORE),
-    exact("wasi:blobstore/container", &["0.2.0-draft"], BLOB_STORE),
-    exact("wasi:blobstore/types", &["0.2.0-draft"], BLOB_STORE),
-    wasi("wasi:cli/environment", BOTH, Service::Empty),
-    wasi("wasi:cli/exit", BOTH, Service::BuiltIn),
-    wasi("wasi:cli/stderr", BOTH, Service::BuiltIn),
-    wasi("wasi:cli/stdin", BOTH, Service::Empty),
-    wasi("wasi:cli/stdout", BOTH, Service::BuiltIn),
-    wasi("wasi:cli/terminal-input", BOTH, Service::Empty),
-    wasi("wasi:cli/terminal-output", BOTH, Service::Empty),
-    wasi("wasi:cli/terminal-stderr", BOTH, Service::Empty),
-    wasi("wasi:cli/terminal-stdin", BOTH, Service::Empty),
-    wasi("wasi:cli/terminal-stdout", BOTH, Service::Empty),
-    wasi("wasi:clocks/monotonic-clock", BOTH, Service::BuiltIn),
-    wasi("wasi:clocks/system-clock", V0_3, Service::BuiltIn),
-    wasi("wasi:clocks/wall-clock", V0_2, Service::BuiltIn),
+    exact("spin:redis/redis", V0_2, &["3.0.0"], Service::Network),
+    exact("spin:sqlite/sqlite", V0_2, &["3.0.0", "3.1.0"], SQLITE),
+    exact("spin:variables/variables", V0_1, &["3.0.0"], Service::Replaceable),
+    exact("wasi:blobstore/blobstore", V0_1, &["0.2.0-draft"], BLOB_STORE),
+    exact("wasi:blobstore/container", V0_1, &["0.2.0-draft"], BLOB_STORE),
+    exact("wasi:blobstore/types", V0_1, &["0.2.0-draft"], BLOB_STORE),
+    wasi("wasi:cli/environment", V0_1, BOTH, Service::Empty),
+    wasi("wasi:cli/exit", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:cli/stderr", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:cli/stdin", V0_1, BOTH, Service::Empty),
+    wasi("wasi:cli/stdout", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:cli/terminal-input", V0_1, BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-output", V0_1, BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-stderr", V0_1, BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-stdin", V0_1, BOTH, Service::Empty),
+    wasi("wasi:cli/terminal-stdout", V0_1, BOTH, Service::Empty),
+    wasi("wasi:clocks/monotonic-clock", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:clocks/system-clock", V0_2, WASI_0_3, Service::BuiltIn),
+    wasi("wasi:clocks/wall-clock", V0_1, WASI_0_2, Service::BuiltIn),
     exact(
         "wasi:config/store",
+        V0_1,
         &["0.2.0-draft", "0.2.0-draft-2024-09-27", "0.2.0-rc.1"],
         Service::BuiltIn,
     ),
-    exact("wasi:config/runtime", &["0.2.0-draft"], Service::BuiltIn),
-    wasi("wasi:filesystem/preopens", BOTH, Service::Empty),
-    wasi("wasi:filesystem/types", BOTH, Service::Empty),
-    wasi("wasi:http/types", BOTH, Service::BuiltIn),
-    wasi("wasi:http/outgoing-handler", V0_2, Service::Http),
-    wasi("wasi:http/client", V0_3, Service::Http),
-    wasi("wasi:http/handler", V0_3, Service::Http),
-    wasi("wasi:io/error", V0_2, Service::BuiltIn),
-    wasi("wasi:io/poll", V0_2, Service::BuiltIn),
-    wasi("wasi:io/streams", V0_2, Service::BuiltIn),
-    exact("wasi:keyvalue/store", &["0.2.0-draft", "0.2.0-draft2"], KEY_VALUE),
+    exact("wasi:config/runtime", V0_1, &["0.2.0-draft"], Service::BuiltIn),
+    wasi("wasi:filesystem/preopens", V0_1, BOTH, Service::Empty),
+    wasi("wasi:filesystem/types", V0_1, BOTH, Service::Empty),
+    wasi("wasi:http/types", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:http/outgoing-handler", V0_1, WASI_0_2, Service::Http),
+    wasi("wasi:http/client", V0_2, WASI_0_3, Service::Http),
+    wasi("wasi:http/handler", V0_3, WASI_0_3, Service::Http),
+    wasi("wasi:io/error", V0_1, WASI_0_2, Service::BuiltIn),
+    wasi("wasi:io/poll", V0_1, WASI_0_2, Service::BuiltIn),
+    wasi("wasi:io/streams", V0_1, WASI_0_2, Service::BuiltIn),
     exact(
-        "wasi:keyvalue/atomics",
+        "wasi:keyvalue/store",
+        V0_1,
         &["0.2.0-draft", "0.2.0-draft2"],
         KEY_VALUE,
     ),
-    exact("wasi:keyvalue/batch", &["0.2.0-draft", "0.2.0-draft2"], KEY_VALUE),
-    exact("wasi:logging/logging", &["", "0.1.0-draft"], Service::BuiltIn),
-    exact("wasi:otel/logs", OTEL, Service::BuiltIn),
-    exact("wasi:otel/metrics", OTEL, Service::BuiltIn),
-    exact("wasi:otel/tracing", OTEL, Service::BuiltIn),
-    wasi("wasi:random/insecure", BOTH, Service::BuiltIn),
-    wasi("wasi:random/insecure-seed", BOTH, Service::BuiltIn),
-    wasi("wasi:random/random", BOTH, Service::BuiltIn),
-    wasi("wasi:sockets/instance-network", V0_2, Service::Network),
-    wasi("wasi:sockets/ip-name-lookup", BOTH, Service::Network),
-    wasi("wasi:sockets/network", V0_2, Service::Network),
-    wasi("wasi:sockets/tcp", V0_2, Service::Network),
-    wasi("wasi:sockets/tcp-create-socket", V0_2, Service::Network),
-    wasi("wasi:sockets/types", V0_3, Service::Network),
-    wasi("wasi:sockets/udp", V0_2, Service::Network),
-    wasi("wasi:sockets/udp-create-socket", V0_2, Service::Network),
+    exact(
+        "wasi:keyvalue/atomics",
+        V0_1,
+        &["0.2.0-draft", "0.2.0-draft2"],
+        KEY_VALUE,
+    ),
+    exact(
+        "wasi:keyvalue/batch",
+        V0_1,
+        &["0.2.0-draft", "0.2.0-draft2"],
+        KEY_VALUE,
+    ),
+    exact(
+        "wasi:logging/logging",
+        V0_1,
+        &["", "0.1.0-draft"],
+        Service::BuiltIn,
+    ),
+    exact("wasi:otel/logs", V0_2, OTEL, Service::BuiltIn),
+    exact("wasi:otel/metrics", V0_2, OTEL, Service::BuiltIn),
+    exact("wasi:otel/tracing", V0_2, OTEL, Service::BuiltIn),
+    wasi("wasi:random/insecure", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:random/insecure-seed", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:random/random", V0_1, BOTH, Service::BuiltIn),
+    wasi("wasi:sockets/instance-network", V0_1, WASI_0_2, Service::Network),
+    wasi("wasi:sockets/ip-name-lookup", V0_1, BOTH, Service::Network),
+    wasi("wasi:sockets/network", V0_1, WASI_0_2, Service::Network),
+    wasi("wasi:sockets/tcp", V0_1, WASI_0_2, Service::Network),
+    wasi("wasi:sockets/tcp-create-socket", V0_1, WASI_0_2, Service::Network),
+    wasi("wasi:sockets/types", V0_2, WASI_0_3, Service::Network),
+    wasi("wasi:sockets/udp", V0_1, WASI_0_2, Service::Network),
+    wasi("wasi:sockets/udp-create-socket", V0_1, WASI_0_2, Service::Network),
     exact(
         "wasmcloud:bus/lattice",
+        V0_1,
         &["1.0.0", "2.0.0", "2.0.1"],
         Service::BuiltIn,
     ),
-    exact("wasmcloud:messaging/types", &["0.2.0", "0.3.0"], Service::BuiltIn),
-    exact("wasmcloud:messaging/consumer", &["0.2.0", "0.3.0"], MESSAGING),
-    exact("wasmcloud:messaging/producer", &["0.3.0"], MESSAGING),
-    exact("wasmcloud:messaging/request-reply", &["0.3.0"], MESSAGING),
-    exact("wasmcloud:postgres/query", &["0.1.1-draft"], POSTGRES),
-    exact("wasmcloud:postgres/prepared", &["0.1.1-draft"], POSTGRES),
-    exact("wasmcloud:postgres/types", &["0.1.1-draft"], POSTGRES),
-    exact("wasmcloud:secrets/store", SECRETS, Service::BuiltIn),
-    exact("wasmcloud:secrets/reveal", SECRETS, Service::BuiltIn),
-    exact("weft:calls/failures", &["0.1.0"], Service::BuiltIn),
-    exact("weft:calls/jobs", &["0.1.0"], Service::BuiltIn),
+    exact(
+        "wasmcloud:messaging/types",
+        V0_1,
+        &["0.2.0", "0.3.0"],
+        Service::BuiltIn,
+    ),
+    exact(
+        "wasmcloud:messaging/consumer",
+        V0_1,
+        &["0.2.0", "0.3.0"],
+        MESSAGING,
+    ),
+    exact("wasmcloud:messaging/producer", V0_2, &["0.3.0"], MESSAGING),
+    exact("wasmcloud:messaging/request-reply", V0_2, &["0.3.0"], MESSAGING),
+    exact("wasmcloud:postgres/query", V0_1, &["0.1.1-draft"], POSTGRES),
+    exact("wasmcloud:postgres/prepared", V0_1, &["0.1.1-draft"], POSTGRES),
+    exact("wasmcloud:postgres/types", V0_1, &["0.1.1-draft"], POSTGRES),
+    exact("wasmcloud:secrets/store", V0_1, SECRETS, Service::BuiltIn),
+    exact("wasmcloud:secrets/reveal", V0_1, SECRETS, Service::BuiltIn),
+    exact("weft:calls/failures", V0_3, &["0.1.0"], Service::BuiltIn),
+    exact("weft:calls/jobs", V0_3, &["0.1.0"], Service::BuiltIn),
     // Its functions take a bucket of `wasi:keyvalue`, and use the link of that interface.
-    exact("weft:keyvalue/expiry", &["0.1.0"], Service::BuiltIn),
-    exact("weft:passwords/hashing", &["0.1.0"], Service::BuiltIn),
-    exact("weft:sql/database", &["0.1.0"], SQL),
-    exact("weft:sql/types", &["0.1.0"], SQL),
+    exact("weft:keyvalue/expiry", V0_3, &["0.1.0"], Service::BuiltIn),
+    exact("weft:passwords/hashing", V0_3, &["0.1.0"], Service::BuiltIn),
+    exact("weft:sql/database", V0_1, &["0.1.0"], SQL),
+    exact("weft:sql/types", V0_1, &["0.1.0"], SQL),
 ];
 
 /// Package namespaces that are reserved for the platform. Actors cannot serve them to each other, except
@@ -236,6 +281,16 @@ impl Interface {
     pub fn is_linked(&self) -> bool {
         !matches!(self.service.need(), Need::Nothing | Need::Actor) && !self.name.ends_with("/types")
     }
+}
+
+/// The requirement of a component that imports the platform's interface `name`, which may have a version.
+pub fn requirement(name: &str) -> Option<Requirement> {
+    let name = name.split('@').next()?;
+    let interface = INTERFACES.iter().find(|interface| interface.name == name)?;
+    Some(Requirement {
+        since: interface.since,
+        what: format!("the interface {}", interface.package()).into(),
+    })
 }
 
 /// The index of an interface in [`INTERFACES`]. In a constant, an unknown name is a compile error.

@@ -1,5 +1,7 @@
 //! Writes the canonical text of a manifest.
 
+use Yaml::{List, Map, Raw, Text};
+
 use crate::capability::{self, OptionValue};
 use crate::fault::Spanned;
 use crate::limits::Limits;
@@ -11,9 +13,14 @@ use crate::trigger::TriggerKind;
 use crate::yaml::API_VERSION;
 use crate::yaml::write::{Keys, Yaml, short, texts, write};
 
-use Yaml::{List, Map, Raw, Text};
-
 pub(super) fn yaml(manifest: &Manifest) -> String {
+    let mut out = String::new();
+    write(&tree(manifest), 0, &mut out);
+    out
+}
+
+/// The keys of a manifest, without those that have their default values.
+pub(super) fn tree(manifest: &Manifest) -> Yaml {
     let Manifest {
         file: _,
         app,
@@ -68,9 +75,7 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
             of_kind.map(|declared| Map(declared.trigger.write().0)),
         );
     }
-    let mut out = String::new();
-    write(&Map(keys.0), 0, &mut out);
-    out
+    Map(keys.0)
 }
 
 fn of_actor(app: &AppName, actor: &Actor) -> Yaml {

@@ -23,6 +23,7 @@ use crate::encoding::{VERSION, version_up_to};
 use crate::fault::{FaultKind, Suggestion};
 use crate::key_parts::{KEY_LEN_MAX, escape, unescape};
 use crate::name::{ActorName, AppName, ProviderName};
+use crate::release::Release::{V0_1, V0_2, V0_3};
 use crate::text::{excerpt, one_of};
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional};
@@ -212,46 +213,55 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         optional(
             "actor",
+            V0_1,
             "Actor of this app that handles the requests. A route has either `actor`, `files` or `redirect`.",
             Shape::Label,
         ),
         optional(
             "host",
+            V0_1,
             "Host name to match, or `*.NAME` for all names below a domain. Default: any host.",
             Shape::Host,
         ),
         optional(
             "path",
+            V0_1,
             "Path to match, together with all paths below it. A segment `:NAME` matches any segment. Default: `/`.",
             Shape::Path,
         ),
         optional(
             "exact",
+            V0_2,
             "Match only `path` itself, and not the paths below it. Default: false.",
             Shape::Bool,
         ),
         optional(
             "methods",
+            V0_1,
             "HTTP methods to match. Default: all methods that no other route with the same host and path lists.",
             Shape::List(&Shape::Method),
         ),
         optional(
             "headers",
+            V0_1,
             "Headers that a request must have, with their values.",
             Shape::Headers,
         ),
         optional(
             "stripPrefix",
+            V0_1,
             "Remove the route's path from the path that the actor sees, and pass it in the header `X-Forwarded-Prefix`. Default: false.",
             Shape::Bool,
         ),
         optional(
             "spinHeaders",
+            V0_2,
             "Add the `spin-*` headers, from which Spin components read their route and its parameters. Default: false.",
             Shape::Bool,
         ),
         optional(
             "files",
+            V0_3,
             "Folder of static files that the host serves, relative to the manifest.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
@@ -259,6 +269,7 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "fallback",
+            V0_3,
             "With `files`: the file that is served for a page that does not exist, such as `index.html`.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
@@ -266,6 +277,7 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "redirect",
+            V0_3,
             "URL or path to which requests are redirected. The rest of the path and the query are appended.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
@@ -273,31 +285,37 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "status",
+            V0_3,
             "With `redirect`: 301, 302, 303, 307 or 308. Default: 302.",
             Shape::Count(REDIRECT_STATUSES),
         ),
         optional(
             "compress",
+            V0_3,
             "Compress responses with Brotli or gzip. Default: true for `files`, and false for an actor.",
             Shape::Bool,
         ),
         optional(
             "cors",
+            V0_3,
             "Other origins whose pages may use this route.",
             Shape::Object(&guards::CORS),
         ),
         optional(
             "rateLimit",
+            V0_3,
             "Limit on the requests of each client.",
             Shape::Object(&guards::RATE_LIMIT),
         ),
         optional(
             "jwt",
+            V0_3,
             "Require a bearer token, and pass its claims to the actor in the header `Weft-Claims`.",
             Shape::Object(&guards::JWT),
         ),
         optional(
             "push",
+            V0_3,
             "Let the actor accept WebSockets and event streams, which the host holds: `true`, or a map of limits.",
             Shape::Either(&Shape::Bool, &Shape::Object(&options::PUSH)),
         ),

@@ -12,6 +12,7 @@ use crate::capability::Capability;
 use crate::encoding::{VERSION, known_version};
 use crate::fault::FaultKind;
 use crate::name::{ActorName, AppName, ProviderName};
+use crate::release::Release::V0_1;
 use crate::text::excerpt;
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional, required};
@@ -65,11 +66,13 @@ pub(crate) static KEYS: Object = Object {
     keys: &[
         required(
             "provider",
+            V0_1,
             "Messaging provider: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
             Shape::Name,
         ),
         required(
             "subject",
+            V0_1,
             "Subject to subscribe to: tokens separated by dots. `*` matches one token, `>` at the end one or more.",
             Shape::Pattern {
                 pattern: "^[!-~]+$",
@@ -79,11 +82,13 @@ pub(crate) static KEYS: Object = Object {
         ),
         required(
             "actor",
+            V0_1,
             "Actor of this app that handles the messages.",
             Shape::Label,
         ),
         optional(
             "group",
+            V0_1,
             "Queue group: each message is delivered to one subscriber of the group, over all hosts. Default: the actor's name.",
             Shape::Pattern {
                 pattern: "^[A-Za-z0-9_-]+$",
@@ -93,6 +98,7 @@ pub(crate) static KEYS: Object = Object {
         ),
         optional(
             "shared",
+            V0_1,
             "Subscribe to the subjects that all apps on the provider share. Default: false, the app's own subjects.",
             Shape::Bool,
         ),

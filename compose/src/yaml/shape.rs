@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::release::Release;
+
 /// A map with a fixed set of keys.
 pub(crate) struct Object {
     /// The name of the map in error messages, for example "an actor".
@@ -22,6 +24,9 @@ impl Object {
 
 pub(crate) struct Key {
     pub(crate) name: &'static str,
+    /// The first release whose hosts can run an app with this key. A key that is not stored in records, such as `build`, works
+    /// with every release.
+    pub(crate) since: Release,
     pub(crate) required: bool,
     pub(crate) about: &'static str,
     pub(crate) shape: Shape,
@@ -75,18 +80,20 @@ pub(crate) enum Shape {
     Either(&'static Shape, &'static Shape),
 }
 
-pub(crate) const fn required(name: &'static str, about: &'static str, shape: Shape) -> Key {
+pub(crate) const fn required(name: &'static str, since: Release, about: &'static str, shape: Shape) -> Key {
     Key {
         name,
+        since,
         required: true,
         about,
         shape,
     }
 }
 
-pub(crate) const fn optional(name: &'static str, about: &'static str, shape: Shape) -> Key {
+pub(crate) const fn optional(name: &'static str, since: Release, about: &'static str, shape: Shape) -> Key {
     Key {
         name,
+        since,
         required: false,
         about,
         shape,

@@ -37,15 +37,16 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::time::timeout;
 use weft_capabilities::error_chain;
 use weft_compose::capability::is_single_host;
-use weft_compose::deploy::{self, Change, CurrentApp, Stored, rollout};
-use weft_compose::diff::{Line, Sign};
-use weft_compose::encoding::{decode, encode};
+pub use weft_compose::deploy::revision::BY_COMPONENT;
+use weft_compose::deploy::revision::NewRevision;
+use weft_compose::deploy::{self, Change, CurrentApp, Stored};
+use weft_compose::encoding::decode;
 use weft_compose::fault::Collector;
 use weft_compose::key::{self, Key};
 use weft_compose::manifest::HostSelector;
 use weft_compose::migration::{MigrationRecord, Step};
 use weft_compose::record::AppRecord;
-use weft_compose::rollout::Phase;
+use weft_compose::release::{Feature, Requirement};
 use weft_compose::trigger::DeclaredTrigger;
 use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, Trigger};
 use weft_engine::component::ComponentBytes;
@@ -68,7 +69,7 @@ use crate::config::{Deployment, SchemaFiles};
 use crate::desired::{Desired, read_all};
 use crate::events;
 use crate::locks::Locks;
-use crate::mesh::Mesh;
+use crate::mesh::LatticeView;
 use crate::progress::Progress;
 use crate::secret::Vault;
 
@@ -81,8 +82,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a deploy and the start of a migration wait for each other.
 const LOCK_WAIT: Duration = Duration::from_secs(30);
 
-/// The author of apps that `weft up` creates from component files.
-pub const BY_COMPONENT: &str = "weft up COMPONENT";
 /// The author of apps that `weft up` deploys from manifests.
 pub const BY_MANIFEST: &str = "weft up";
 
@@ -93,7 +92,7 @@ pub struct Deployer {
     components: Arc<Components>,
     pub metrics: HostMetrics,
     progress: watch::Receiver<Progress>,
-    mesh: Option<Arc<Mesh>>,
+    mesh: Option<Arc<dyn LatticeView>>,
     pub invoker: Invoker,
     clients: Clients,
     /// One lock per app. Deploys take it in shared mode, and the start of a data migration takes it exclusively.
@@ -115,7 +114,7 @@ impl Deployer {
         components: Arc<Components>,
         metrics: HostMetrics,
         progress: watch::Receiver<Progress>,
-        mesh: Option<Arc<Mesh>>,
+        mesh: Option<Arc<dyn LatticeView>>,
         invoker: Invoker,
         clients: Clients,
     ) -> Self {
@@ -270,10 +269,22 @@ impl Deployer {
             .collect();
         let homes = self.new_homes(manifest, &desired).await?;
         let app = manifest.app.value.clone();
-        let needs_rollout = self
-            .needs_rollout(manifest, &components, &desired, &options)
-            .await?;
-        let at = Timestamp::now().to_string();
+        self.check_versions(manifest, &components, &options)?;
+        let revision = NewRevision {
+            manifest,
+            digests: &digests,
+            homes: &homes,
+            original_digest: options.digest.as_deref(),
+            needs_rollout: self
+                .needs_rollout(manifest, &components, &desired, &options)
+                .await,
+            is_paused: options.paused,
+            canary: desired.canaries.get(&app).map(|canary| &canary.manifest),
+            moving: rollouts::moving_provider(&desired, &app).filter(|_| options.copied.is_empty()),
+            by,
+            described_by: &weft_api::describe_sender(by),
+            at: &Timestamp::now().to_string(),
+        };
         let plan = |current: &CurrentApp, foreign: &deploy::Claims| {
             if let Some(expected) = options.expect
                 && expected != app_index(current)
@@ -281,39 +292,7 @@ impl Deployer {
                 return Err(DeployError::outdated(current));
             }
             refuse_after_switch(&desired, current)?;
-            let change = deploy::plan(manifest, &digests, &homes, current, foreign, by, &at)
-                .map_err(DeployError::Faults)?;
-            let mut change = match &options.digest {
-                Some(digest) => with_digest(change, &app, digest)?,
-                None => change,
-            };
-            if needs_rollout && rollout::is_testable(current, &change) {
-                if options.copied.is_empty() {
-                    rollouts::refuse_during_migration(&desired, &app)?;
-                }
-                change = rollout::begin(current, (manifest, &digests), change, options.paused, (by, &at));
-            } else if options.paused && !change.is_empty() {
-                return Err(DeployError::refused(
-                    "this change can't be paused, because rollouts cover only changed actors, links, servers and files of an app that \
-                     is already deployed: deploy without --paused to apply the change at once",
-                ));
-            } else {
-                if change.is_empty() {
-                    change = author_change(current, by);
-                }
-                rollout::end(
-                    current,
-                    Phase::Aborted,
-                    "another manifest was deployed",
-                    &mut change,
-                );
-            }
-            deploy::keep_canary_files(
-                current,
-                desired.canaries.get(&app).map(|canary| &canary.manifest),
-                &at,
-                &mut change,
-            );
+            let mut change = revision.plan(current, foreign)?;
             self.add_plans(manifest, &desired, &mut change)?;
             // A retained manifest has no host selectors, so a rollback keeps the labels.
             if options.digest.is_none() && change.rollout.is_none() {
@@ -328,7 +307,7 @@ impl Deployer {
         let missing_files = self.missing_files(manifest, &homes, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
-            let plan = |current: &CurrentApp, foreign: &deploy::Claims| {
+            let dry_run = |current: &CurrentApp, foreign: &deploy::Claims| {
                 let change = plan(current, foreign)?;
                 let planned = Planned {
                     app_index: app_index(current),
@@ -336,7 +315,7 @@ impl Deployer {
                 };
                 Ok((change, planned))
             };
-            let ((change, planned), index) = self.planned(&app, &plan).await?;
+            let ((change, planned), index) = self.planned(&app, &dry_run).await?;
             Deployed {
                 planned: Some(planned),
                 ..Deployed::new(index, &change, Vec::new())
@@ -354,21 +333,55 @@ impl Deployer {
             .extend(artifacts::initialization_warnings(manifest, &components));
         deployed
             .warnings
-            .extend(routes::endless_redirects(manifest, &desired));
-        deployed
-            .warnings
-            .extend(stores::backups_beside_their_data(manifest, &homes, &desired));
-        deployed
-            .warnings
-            .extend(manifest.providers.iter().filter_map(|(name, provider)| {
-                let has_no_host = self
-                    .mesh
-                    .as_ref()?
-                    .providers()
-                    .has_no_host(provider.command.as_ref()?);
-                has_no_host.then(|| format!("provider {name}: {}", crate::mesh::NO_HOST_FOR_COMMAND))
-            }));
+            .extend(self.warnings(manifest, &homes, &desired));
         Ok(deployed)
+    }
+
+    /// The warnings about a manifest among the deployed apps and the running hosts.
+    fn warnings(
+        &self,
+        manifest: &Manifest,
+        homes: &BTreeMap<String, HostName>,
+        desired: &Desired,
+    ) -> Vec<String> {
+        let mut warnings = Vec::from_iter(routes::endless_redirects(manifest, desired));
+        warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
+        warnings.extend(manifest.providers.iter().filter_map(|(name, provider)| {
+            let has_no_host = self.mesh.as_ref()?.has_no_host(provider.command.as_ref()?);
+            has_no_host.then(|| format!("provider {name}: {}", crate::mesh::NO_HOST_FOR_COMMAND))
+        }));
+        warnings
+    }
+
+    /// Rejects a deploy that uses something that an older host would ignore or fail on.
+    fn check_versions(
+        &self,
+        manifest: &Manifest,
+        components: &BTreeMap<String, Arc<LazyComponent>>,
+        options: &DeployOptions,
+    ) -> Result<(), DeployError> {
+        if self.mesh.is_none() {
+            return Ok(());
+        }
+        let of_components = components
+            .values()
+            .flat_map(|component| component.description.requirements());
+        let of_options = options.paused.then(|| Feature::Rollouts.into());
+        let mut all = manifest
+            .requirements()
+            .into_iter()
+            .chain(of_components)
+            .chain(of_options);
+        all.try_for_each(|requirement| self.require(requirement))
+    }
+
+    /// Rejects a change while a host does not meet `requirement`.
+    fn require(&self, requirement: impl Into<Requirement>) -> Result<(), DeployError> {
+        let checked = self
+            .mesh
+            .as_ref()
+            .map_or(Ok(()), |mesh| mesh.require(requirement));
+        checked.map_err(DeployError::refused)
     }
 
     /// Chooses a home for each provider that needs one and has none yet. The keys are the providers' names in the app.
@@ -724,41 +737,6 @@ fn check_scope(manifest: &Manifest, desired: &Desired, faults: &mut Collector) {
             faults.push(*at, || FaultKind::not_allowed(actor, provider.as_str()));
         }
     }
-}
-
-/// Sets the sha256 of the manifest in the app's record.
-fn with_digest(mut change: Change, app: &AppName, digest: &str) -> Result<Change, DeployError> {
-    let key = key::app(app);
-    for (_, value) in change.puts.iter_mut().filter(|(put, _)| *put == key) {
-        let mut record: AppRecord = decode(&key, value)?;
-        digest.clone_into(&mut record.manifest);
-        *value = encode(&record);
-    }
-    Ok(change)
-}
-
-/// Returns the change for when `by` deploys an unchanged app that was created from a component file. The change sets a
-/// new author, so that the app is no longer [retired](Deployer::retire).
-fn author_change(current: &CurrentApp, by: &str) -> Change {
-    let mut change = Change::default();
-    if let Some(Stored { revision, record }) = &current.app
-        && record.by == BY_COMPONENT
-        && by != BY_COMPONENT
-    {
-        let key = key::app(&current.name);
-        let record = AppRecord {
-            by: by.to_owned(),
-            ..record.clone()
-        };
-        change.expects.push((key.clone(), Some(*revision)));
-        change.puts.push((key, encode(&record)));
-        change.summary.0.push(Line {
-            sign: Sign::Changed,
-            what: format!("app {}", current.name),
-            details: vec![format!("deployed by {}", weft_api::describe_sender(by))],
-        });
-    }
-    change
 }
 
 fn transaction(change: &Change, by: &str) -> Transaction {

@@ -25,7 +25,7 @@ use self::schedules::RunCounts;
 use crate::deploy::Deployer;
 use crate::desired::Desired;
 use crate::events;
-use crate::mesh::Mesh;
+use crate::mesh::LatticeView;
 use crate::progress::Progress;
 
 /// How often a duty polls for changes that send no notification: leadership, other hosts, and the clock.
@@ -42,7 +42,7 @@ pub struct Leader {
     pub host: String,
     pub deployer: Deployer,
     pub progress: watch::Receiver<Progress>,
-    pub mesh: Option<Arc<Mesh>>,
+    pub mesh: Option<Arc<dyn LatticeView>>,
     pub invoker: Invoker,
     pub runs: Arc<RunCounts>,
 }
@@ -63,7 +63,7 @@ impl Leader {
 
     /// Whether this host is the leader, or has no lattice.
     pub fn leads(&self) -> bool {
-        self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads())
+        self.mesh.as_ref().is_none_or(|mesh| mesh.leads())
     }
 
     /// The desired state that this host has applied, once `has_work` finds something in it.

@@ -32,6 +32,7 @@ mod records;
 pub mod service;
 mod settings;
 mod stand_in;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,6 +43,7 @@ use std::time::{Duration, Instant, SystemTime};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use weft_compose::capability::is_single_host;
+use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName, ProviderName};
 use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
@@ -64,10 +66,6 @@ use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub use self::controllers::silence;
 pub use self::details::{Details, UnrecordedStore};
-pub use self::details::{
-    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_POLICIES, KNOWS_PREINITIALIZE,
-    KNOWS_RECORDING, KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB, LEVEL,
-};
 use self::homes::Homes;
 pub use self::identity::DuplicateHost;
 use self::identity::{Identity, IdentityState};
@@ -82,6 +80,7 @@ pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_na
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
 pub use self::stand_in::follow_while_impaired;
+pub use self::view::LatticeView;
 use crate::condition::ConditionKind;
 use crate::desired::Desired;
 
@@ -109,6 +108,16 @@ pub struct Member {
 }
 
 impl Member {
+    /// A member that is alive.
+    pub fn alive(host: RemoteHost, details: Details) -> Self {
+        Self {
+            host,
+            standing: Standing::Alive,
+            details,
+            suspect_since: None,
+        }
+    }
+
     /// Whether the member has been suspect for long enough to count as gone. Membership leaves the hosts of a lost
     /// region suspect, because only a host in that region can report them gone.
     pub fn is_lost(&self) -> bool {
@@ -404,28 +413,13 @@ impl Mesh {
     /// Checks that all hosts support rollouts and the other features of that level.
     ///
     /// # Errors
-    /// Returns a message that names an older host and `feature`.
-    pub(crate) fn check_level(&self, feature: &str) -> Result<(), String> {
-        self.check_level_from(details::KNOWS_ROLLOUTS, feature)
-    }
-
-    /// Checks that all hosts support `feature`, which requires the feature level `level`.
-    pub fn check_level_from(&self, level: u32, feature: &str) -> Result<(), String> {
-        match self.controllers().older_host(level) {
-            Some(old) => Err(format!(
-                "{old} runs a version that does not support {feature}: update that host first"
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Whether the host `name` runs a version below `level`.
-    pub fn is_older(&self, name: &HostName, level: u32) -> bool {
+    /// Whether the host `name` runs a version without `feature`.
+    pub fn is_older(&self, name: &HostName, feature: Feature) -> bool {
         let members = self.members();
         let mut runs = members
             .iter()
             .filter(|member| member.host.name == name.as_str() && member.is_available());
-        runs.clone().next().is_some() && runs.all(|run| run.details.level < level)
+        runs.clone().next().is_some() && runs.all(|run| !feature.is_known_at(run.details.level))
     }
 
     /// Waits until other hosts have reported, or until they would have if there were any. Each host reports once a
@@ -522,7 +516,7 @@ impl Mesh {
         &self,
         placements: &BTreeMap<ActorName, Arc<BTreeSet<HostName>>>,
     ) -> BTreeMap<ActorName, u64> {
-        let there = self.homes().names_of_members();
+        let there = self.names_of_members();
         let nowhere = there.iter().flat_map(|there| {
             let nowhere = placements
                 .iter()

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::options::TEXT_LEN_MAX;
 use super::pattern;
 use crate::fault::FaultKind;
+use crate::release::Release::V0_3;
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -48,27 +49,32 @@ pub(super) static CORS: Object = Object {
     keys: &[
         required(
             "origins",
+            V0_3,
             "Allowed origins, such as `https://app.example.com` or `https://*.example.com`, or `*` for all.",
             TEXTS,
         ),
         optional(
             "methods",
+            V0_3,
             "Allowed methods. Default: all methods of the route.",
             Shape::List(&Shape::Method),
         ),
-        optional("headers", "Allowed request headers. Default: all.", TEXTS),
+        optional("headers", V0_3, "Allowed request headers. Default: all.", TEXTS),
         optional(
             "exposeHeaders",
+            V0_3,
             "Response headers that scripts may read, besides the standard headers.",
             TEXTS,
         ),
         optional(
             "credentials",
+            V0_3,
             "Allow requests with cookies. Default: false.",
             Shape::Bool,
         ),
         optional(
             "maxAge",
+            V0_3,
             "How long a browser may remember the answer to a preflight request. Default: 10m.",
             Shape::Duration(MAX_AGES),
         ),
@@ -153,12 +159,14 @@ pub(super) static RATE_LIMIT: Object = Object {
     keys: &[
         required(
             "requests",
+            V0_3,
             "Most requests of one client in each period. Each host counts separately.",
             Shape::Count(REQUESTS),
         ),
-        required("per", "Length of the period.", Shape::Duration(PERIODS)),
+        required("per", V0_3, "Length of the period.", Shape::Duration(PERIODS)),
         optional(
             "by",
+            V0_3,
             "What identifies a client: `address`, `header:NAME` or `claim:NAME`. Default: `address`.",
             Shape::Pattern {
                 pattern: "^(address|(header|claim):.+)$",
@@ -247,14 +255,16 @@ pub struct Jwt {
 pub(super) static JWT: Object = Object {
     place: "`jwt`",
     keys: &[
-        required("issuer", "Exact value of the claim `iss`.", TEXT),
+        required("issuer", V0_3, "Exact value of the claim `iss`.", TEXT),
         optional(
             "audience",
+            V0_3,
             "Accepted value of the claim `aud`, or a list of values. Default: only tokens without `aud` are accepted.",
             TEXTS,
         ),
         required(
             "jwks",
+            V0_3,
             "URL of the issuer's public keys, as a JSON Web Key Set.",
             TEXT,
         ),

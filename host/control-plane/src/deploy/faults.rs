@@ -5,12 +5,12 @@ use weft_compose::diff::Sign;
 use weft_compose::encoding::encode;
 use weft_compose::injection::FaultRecord;
 use weft_compose::platform::{self, Need, Service};
+use weft_compose::release::Feature;
 use weft_compose::units::duration_text;
 use weft_compose::{ActorName, InterfacePattern, key};
 
 use super::{DeployError, Deployed, Deployer};
 use crate::desired::Desired;
-use crate::mesh::KNOWS_RESILIENCE;
 
 /// The most faults of one app. Each request is compared with the headers of all faults.
 const FAULTS_MAX: usize = 32;
@@ -21,10 +21,7 @@ impl Deployer {
     /// # Errors
     /// [`DeployError`]; nothing was changed.
     pub async fn put_fault(&self, fault: &FaultRecord) -> Result<Deployed, DeployError> {
-        if let Some(mesh) = &self.mesh {
-            mesh.check_level_from(KNOWS_RESILIENCE, "injected faults")
-                .map_err(DeployError::refused)?;
-        }
+        self.require(Feature::InjectedFaults)?;
         let (desired, key) = (self.desired().await?, key::fault(&fault.actor, &fault.interface));
         self.check_interface(fault, &desired).await?;
         let app = fault.actor.app_name();

@@ -10,7 +10,6 @@ use weft_runtime::link::check::exports;
 use super::check::{check_custom, is_selected_by_host, no_http_handler, unselectable_link};
 use super::{DeployError, Deployed, Deployer};
 use crate::desired::Desired;
-use crate::mesh::{KNOWS_CUSTOM_PROVIDERS, KNOWS_RESILIENCE};
 
 impl Deployer {
     /// Links an import of an actor, until the app's next changed deploy.
@@ -29,7 +28,9 @@ impl Deployer {
             let refused = FaultKind::not_allowed(actor, target.name().unwrap_or_default());
             return Err(DeployError::Refused(refused));
         }
-        self.check_link_level(interface, &target)?;
+        if let Some(feature) = target.feature(interface) {
+            self.require(feature)?;
+        }
         if !interface.is_default()
             && !is_selected_by_host(interface, &target)
             && let Some(component) = self.deployed(actor, &desired).await?
@@ -73,19 +74,6 @@ impl Deployer {
             deploy::delete_link(current, actor, interface, by).map_err(DeployError::Refused)
         };
         self.write(&actor.app_name(), by, plan).await
-    }
-
-    /// Rejects a link while an older host is present that could not serve it.
-    pub(super) fn check_link_level(&self, link: &LinkKey, target: &LinkTarget) -> Result<(), DeployError> {
-        match (&self.mesh, target) {
-            (Some(mesh), LinkTarget::Actor { .. }) if link.is_http() => mesh
-                .check_level_from(KNOWS_RESILIENCE, "links that send HTTP requests to an actor")
-                .map_err(DeployError::refused),
-            (Some(mesh), LinkTarget::Provider { .. }) if need(&link.interface) == Need::Actor => mesh
-                .check_level_from(KNOWS_CUSTOM_PROVIDERS, "links to custom providers")
-                .map_err(DeployError::refused),
-            _ => Ok(()),
-        }
     }
 
     /// Checks a link from one deployed actor to another.

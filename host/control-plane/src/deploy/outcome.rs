@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use weft_api::{Changed, SkippedFiles, StartedRollout};
+use weft_compose::deploy::revision::RevisionError;
 use weft_compose::deploy::{Change, CurrentApp};
 use weft_compose::{AppName, FaultKind, Faults, ProviderName};
 use weft_lattice::control::{CommitError, Index, ReadError};
@@ -154,6 +155,16 @@ pub enum DeployError {
     /// The control store did not accept the transaction.
     #[error(transparent)]
     Commit(#[from] CommitError),
+}
+
+impl From<RevisionError> for DeployError {
+    fn from(error: RevisionError) -> Self {
+        match error {
+            RevisionError::Faults(faults) => Self::Faults(faults),
+            RevisionError::Record(error) => error.into(),
+            RevisionError::Moving(_) | RevisionError::NothingToPause => Self::refused(error.to_string()),
+        }
+    }
 }
 
 impl DeployError {

@@ -313,7 +313,7 @@ impl Deployer {
         let Some((mesh, status)) = self
             .mesh
             .as_ref()
-            .and_then(|mesh| Some((mesh, mesh.controllers().status()?)))
+            .and_then(|mesh| Some((mesh, mesh.controller_status()?)))
         else {
             return Ok(());
         };

@@ -5,10 +5,10 @@ use weft_compose::diff::Sign;
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key;
 use weft_compose::policy::PolicyRecord;
+use weft_compose::release::Feature;
 use weft_lattice::control::CommitError;
 
 use super::{DeployError, Deployed, Deployer, TRIES_MAX};
-use crate::mesh::KNOWS_POLICIES;
 
 impl Deployer {
     /// Applies `edit` to the policy of a namespace. `edit` returns a description of each change that it has made.
@@ -21,10 +21,7 @@ impl Deployer {
         by: &str,
         edit: impl Fn(&mut PolicyRecord) -> Result<Vec<String>, String>,
     ) -> Result<Deployed, DeployError> {
-        if let Some(mesh) = &self.mesh {
-            mesh.check_level_from(KNOWS_POLICIES, "policies")
-                .map_err(DeployError::refused)?;
-        }
+        self.require(Feature::Policies)?;
         let (key, mut tries) = (key::policy(namespace), 1);
         loop {
             let index = self.desired().await?.index;

@@ -6,22 +6,19 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use weft_api::{RolloutAction, describe_sender};
-use weft_compose::capability::{OUTSIDE, is_server};
+use weft_compose::capability::is_server;
+use weft_compose::deploy::revision::with_digest;
 use weft_compose::deploy::{Change, Claims, CurrentApp, keep_canary_files, rollout};
 use weft_compose::manifest::Provider;
 use weft_compose::migration::Step;
+use weft_compose::release::Feature;
 use weft_compose::rollout::{Phase, RolloutRecord};
-use weft_compose::{AllowPattern, AppName, LinkTarget, Manifest, ProviderRecord, RouteRecord, TriggerKind};
-use weft_engine::engine::Abi;
+use weft_compose::{AppName, LinkTarget, Manifest, ProviderName, ProviderRecord};
 use weft_providers::health::HealthState;
 use weft_runtime::artifact::lazy::LazyComponent;
 
-use super::{DeployError, DeployOptions, Deployed, Deployer, with_digest};
+use super::{DeployError, DeployOptions, Deployed, Deployer};
 use crate::desired::Desired;
-use crate::mesh::{
-    KNOWS_BACKUPS, KNOWS_CUSTOM_PROVIDERS, KNOWS_PASSWORDS, KNOWS_PREINITIALIZE, KNOWS_RECORDING,
-    KNOWS_RESILIENCE, KNOWS_WASI_0_3, KNOWS_WEB,
-};
 
 /// How long a deploy waits for a provider's new server. A slower server is checked in a rollout, which waits longer.
 const SERVER_WAIT: Duration = Duration::from_secs(3);
@@ -38,119 +35,31 @@ pub(crate) enum Transition {
     Undo(Phase),
 }
 
-/// Rejects a rollout during a data migration, because ending the rollout would switch the provider back to its old
-/// backend.
-pub(super) fn refuse_during_migration(desired: &Desired, app: &AppName) -> Result<(), DeployError> {
-    let mut of_app = desired
-        .migrations
-        .iter()
-        .filter(|(name, _)| name.app_name() == *app);
-    match of_app.find(|(_, migration)| migration.step < Step::Switched) {
-        Some((name, _)) => Err(DeployError::refused(format!(
-            "the data of {name} is being moved: wait for the move to finish before a rollout, or deploy with \
-             --immediate"
-        ))),
-        None => Ok(()),
-    }
+/// A provider of `app` whose data is being moved, and that has not switched to its new backend yet.
+pub(super) fn moving_provider<'d>(desired: &'d Desired, app: &AppName) -> Option<&'d ProviderName> {
+    let mut all = desired.migrations.iter();
+    let moving = all.find(|(name, migration)| name.app_name() == *app && migration.step < Step::Switched);
+    moving.map(|(name, _)| name)
 }
 
 impl Deployer {
     /// Whether the new revision needs a rollout. It does if the manifest asks for one, or if one of its actors fails a
     /// trial start on this host. The trial runs without links, so only a rollout can show whether the actor really
     /// fails.
-    ///
-    /// # Errors
-    /// If an older host in the lattice does not support a feature that the manifest uses.
     pub(super) async fn needs_rollout(
         &self,
         manifest: &Manifest,
         components: &BTreeMap<String, Arc<LazyComponent>>,
         desired: &Desired,
         options: &DeployOptions,
-    ) -> Result<bool, DeployError> {
+    ) -> bool {
         let is_asked_for = manifest.needs_rollout() || options.paused;
-        let has_schedules = manifest
-            .triggers
-            .iter()
-            .any(|declared| declared.trigger.kind() == TriggerKind::Schedule);
-        if let Some(mesh) = &self.mesh {
-            if let Some(feature) = compatibility_feature(manifest, components) {
-                mesh.check_level_from(KNOWS_WASI_0_3, feature)
-                    .map_err(DeployError::refused)?;
-            }
-            if manifest
-                .providers
-                .values()
-                .any(|provider| provider.backup.is_some())
-            {
-                mesh.check_level_from(KNOWS_BACKUPS, "the provider setting `backup`")
-                    .map_err(DeployError::refused)?;
-            }
-            if let Some(route) = manifest.routes().find(|route| !route.options.is_empty()) {
-                mesh.check_level_from(
-                    KNOWS_WEB,
-                    &format!("the options of the {route}, such as `files`, `cors` or `push`"),
-                )
-                .map_err(DeployError::refused)?;
-            }
-            if manifest
-                .providers
-                .values()
-                .any(|provider| provider.backend.value == OUTSIDE && !provider.capability.is_store())
-            {
-                mesh.check_level_from(
-                    KNOWS_CUSTOM_PROVIDERS,
-                    "custom providers or external messaging providers",
-                )
-                .map_err(DeployError::refused)?;
-            }
-            if manifest.record.is_some() {
-                mesh.check_level_from(KNOWS_RECORDING, "the settings `record` and `rehearse`")
-                    .map_err(DeployError::refused)?;
-            }
-            if manifest.actors.values().any(|actor| actor.preinitialize) {
-                mesh.check_level_from(KNOWS_PREINITIALIZE, "the actor setting `preinitialize`")
-                    .map_err(DeployError::refused)?;
-            }
-            if components
-                .values()
-                .any(|component| component.description.has_exceptions)
-            {
-                mesh.check_level_from(KNOWS_PREINITIALIZE, "WebAssembly exceptions")
-                    .map_err(DeployError::refused)?;
-            }
-            for (package, level) in [
-                ("weft:passwords", KNOWS_PASSWORDS),
-                ("weft:keyvalue", KNOWS_RESILIENCE),
-                ("weft:calls", KNOWS_RESILIENCE),
-            ] {
-                if components
-                    .values()
-                    .any(|component| component.description.imports_package(package))
-                {
-                    mesh.check_level_from(level, &format!("the interface {package}"))
-                        .map_err(DeployError::refused)?;
-                }
-            }
-            for (key, link) in manifest.actors.values().flat_map(|actor| &actor.links) {
-                if !link.options.is_empty() {
-                    let feature = "the options of a link, such as `timeout` or `onFailure`";
-                    mesh.check_level_from(KNOWS_RESILIENCE, feature)
-                        .map_err(DeployError::refused)?;
-                }
-                self.check_link_level(key, &link.target.value)?;
-            }
-            match mesh.check_level("rollouts, probes, placements or schedules") {
-                Err(reason) if is_asked_for || has_schedules => return Err(DeployError::refused(reason)),
-                Err(_) => return Ok(false),
-                Ok(()) => {}
-            }
-        }
-        if options.immediate || !desired.apps.contains_key(&manifest.app.value) {
-            return Ok(false);
+        let is_supported = self.require(Feature::Rollouts).is_ok();
+        if options.immediate || !is_supported || !desired.apps.contains_key(&manifest.app.value) {
+            return false;
         }
         if is_asked_for || options.dry_run {
-            return Ok(is_asked_for);
+            return is_asked_for;
         }
         for provider in manifest.providers.values().map(Provider::record) {
             let current = desired.providers.get(&provider.name);
@@ -161,7 +70,7 @@ impl Deployer {
                 )
                 && self.is_unreachable(&provider, desired).await
             {
-                return Ok(true);
+                return true;
             }
         }
         let mut tried = HashSet::new();
@@ -185,10 +94,10 @@ impl Deployer {
                     .fails_to_start(actor, component.clone(), &self.metrics)
                     .await
             {
-                return Ok(true);
+                return true;
             }
         }
-        Ok(false)
+        false
     }
 
     /// Whether the server of `record` fails to answer this host. A provider that cannot be opened, for example because a secret is
@@ -342,48 +251,4 @@ fn takes_over_link(provider: &ProviderRecord, manifest: &Manifest, desired: &Des
                     .any(|deployed| deployed.interface == *key)
         })
     })
-}
-
-/// Returns a feature of the app that hosts below [`KNOWS_WASI_0_3`] would ignore or fail on.
-fn compatibility_feature(
-    manifest: &Manifest,
-    components: &BTreeMap<String, Arc<LazyComponent>>,
-) -> Option<&'static str> {
-    let actors = || manifest.actors.values();
-    let mut targets = actors()
-        .flat_map(|actor| actor.links.values())
-        .map(|link| &link.target.value);
-    let is_new = |route: &RouteRecord| route.exact || route.spin_headers || route.path.contains("/:");
-    let has_new_pattern = |target: &LinkTarget| matches!(target, LinkTarget::Http { allow } if !allow.iter().all(AllowPattern::is_one_http_port));
-    let mut options = manifest
-        .providers
-        .values()
-        .flat_map(|provider| provider.config.keys());
-    let used = [
-        (
-            "WASI 0.3",
-            components
-                .values()
-                .any(|component| component.description.abi == Abi::Async),
-        ),
-        (
-            "`env`, `args` or `files`",
-            actors().any(|actor| actor.env.len() + actor.args.len() + actor.files.len() > 0),
-        ),
-        (
-            "routes with `exact`, `spinHeaders` or parameters",
-            manifest.routes().any(is_new),
-        ),
-        (
-            "port ranges or non-HTTP schemes in `allow`",
-            targets.any(has_new_pattern),
-        ),
-        // An older host would ignore these options and use the wrong data.
-        (
-            "the provider options `domain`, `apiPrefix` or `layout`",
-            options.any(|option| ["domain", "apiPrefix", "layout"].contains(&option.as_str())),
-        ),
-    ];
-    used.into_iter()
-        .find_map(|(feature, is_used)| is_used.then_some(feature))
 }

@@ -155,8 +155,8 @@ impl Deployer {
                 .homes()
                 .home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
             let home = home.ok_or("the host that stores the database is not known yet: try again")?;
-            if home != mesh.name {
-                let answer = mesh.peers().post(&home, "/v1/schema", request).await;
+            if home != *mesh.name() {
+                let answer = mesh.tell(&home, "/v1/schema", request).await;
                 return answer.map_err(|why| format!("on {home}, which stores the database: {why}"));
             }
         }

@@ -43,7 +43,7 @@ impl Deployer {
 
     /// Whether the host of `known` has a file for its provider, or `None` if that host does not answer.
     async fn has_file(&self, known: &StoreRecord, capability: Capability) -> Option<bool> {
-        let Some(mesh) = self.mesh.as_ref().filter(|mesh| mesh.name != known.host) else {
+        let Some(mesh) = self.mesh.as_ref().filter(|mesh| *mesh.name() != known.host) else {
             let path = stored_path(
                 &known.provider,
                 capability,
@@ -52,7 +52,7 @@ impl Deployer {
             )?;
             return Some(has_data(&path));
         };
-        let StoreFiles { files } = mesh.peers().ask(&known.host, "/v1/files").await?;
+        let StoreFiles { files } = mesh.ask(&known.host, "/v1/files").await?;
         let mut files = files.iter();
         Some(files.any(|file| file.provider == known.provider.as_str() && file.backend == known.backend))
     }

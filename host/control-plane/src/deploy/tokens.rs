@@ -5,10 +5,10 @@ use weft_compose::diff::Sign;
 use weft_compose::encoding::encode;
 use weft_compose::key;
 use weft_compose::name::is_label;
+use weft_compose::release::Feature;
 use weft_compose::token::TokenRecord;
 
 use super::{DeployError, Deployed, Deployer};
-use crate::mesh::KNOWS_POLICIES;
 
 /// Maximum number of tokens, because every host keeps all tokens in memory.
 const TOKENS_MAX: usize = 10_000;
@@ -28,13 +28,9 @@ impl Deployer {
                 "a token's name must be 1 to {NAME_LEN_MAX} lower-case letters, digits or inner hyphens"
             ));
         }
-        if let Some(mesh) = &self.mesh {
-            mesh.check_level("tokens with roles")
-                .map_err(DeployError::refused)?;
-            if token.expiry.is_some() {
-                mesh.check_level_from(KNOWS_POLICIES, "tokens that expire")
-                    .map_err(DeployError::refused)?;
-            }
+        self.require(Feature::Tokens)?;
+        if token.expiry.is_some() {
+            self.require(Feature::ExpiringTokens)?;
         }
         let desired = self.desired().await?;
         if desired.tokens.contains_key(name) {

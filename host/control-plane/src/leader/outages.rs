@@ -31,7 +31,7 @@ impl Leader {
             if self
                 .mesh
                 .as_ref()
-                .is_some_and(|mesh| mesh.controllers().store().is_none())
+                .is_some_and(|mesh| mesh.controller_status().is_none())
             {
                 continue;
             }
@@ -76,14 +76,11 @@ impl Leader {
             .filter(|member| member.is_available() && member.details.conditions > 0);
         let names = others
             .filter_map(|member| member.host.name.parse().ok())
-            .filter(|name| *name != mesh.name);
+            .filter(|name| *name != *mesh.name());
         let asked = names.take(AT_ONCE).map(|name| async move {
-            timeout(
-                CHECK_INTERVAL,
-                mesh.peers().ask::<Conditions>(&name, "/v1/conditions"),
-            )
-            .await
-            .ok()?
+            timeout(CHECK_INTERVAL, mesh.ask::<Conditions>(&name, "/v1/conditions"))
+                .await
+                .ok()?
         });
         let asked: Vec<_> = asked.collect();
         for answer in join_all(asked).await {

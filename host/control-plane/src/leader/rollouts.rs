@@ -241,9 +241,9 @@ impl Leader {
             return Some(Vec::new());
         };
         let mut others = mesh.serving_hosts()?;
-        others.remove(&mesh.name);
+        others.remove(mesh.name());
         let asked = stream::iter(others.into_keys()).map(|host| async move {
-            let answer = mesh.peers().ask(&host, "/v1/rollouts?active=true").await;
+            let answer = mesh.ask(&host, "/v1/rollouts?active=true").await;
             (host, answer)
         });
         Some(asked.buffered(AT_ONCE).collect().await)

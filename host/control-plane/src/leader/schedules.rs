@@ -230,11 +230,11 @@ impl Leader {
             .serving_hosts()
             .unwrap_or_default()
             .into_keys()
-            .filter(|name| *name != mesh.name);
+            .filter(|name| *name != *mesh.name());
         let facts = join_all(
             others
                 .take(4)
-                .map(async |name| mesh.monitor().facts_of(name.as_str()).await),
+                .map(async |name| mesh.facts_of(name.as_str()).await),
         )
         .await;
         let agrees =

@@ -30,7 +30,7 @@ pub struct Peers<'a> {
 impl Peers<'_> {
     /// The response of the host `name` to a `GET`; `None` if it fails or takes too long.
     pub async fn ask<T: DeserializeOwned>(self, name: &HostName, path: &str) -> Option<T> {
-        self.get(&*self.mesh.host(name).reach()?, path).await
+        self.mesh.view().ask(name, path).await
     }
 
     /// Like [`Self::ask`], for one particular process of a host.
@@ -49,10 +49,10 @@ impl Peers<'_> {
                 .targets(HOST_NAMESPACE, &[candidate], Vec::new())
                 .ok()?,
         };
-        self.get(&reach, path).await
+        serde_json::from_slice(&self.get(&reach, path).await?).ok()
     }
 
-    async fn get<T: DeserializeOwned>(self, reach: &GroupClient, path: &str) -> Option<T> {
+    pub(super) async fn get(self, reach: &GroupClient, path: &str) -> Option<Bytes> {
         let request = Request::get(path).header("host", "localhost");
         let request = request.body(whole(Bytes::new())).ok()?;
         let answered = async {
@@ -63,8 +63,7 @@ impl Peers<'_> {
                 request,
             )
             .await;
-            let body = asked.ok()?.0.into_body().collect().await.ok()?.to_bytes();
-            serde_json::from_slice(&body).ok()
+            Some(asked.ok()?.0.into_body().collect().await.ok()?.to_bytes())
         };
         tokio::time::timeout(ANSWER_WAIT, answered).await.ok().flatten()
     }
@@ -76,10 +75,7 @@ impl Peers<'_> {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, String> {
-        let answer = self
-            .request(name, Method::POST, path, json!(body).to_string().into())
-            .await?;
-        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+        self.mesh.view().tell(name, path, body).await
     }
 
     /// Sends a `POST` to the leader, or to a controller that forwards it there.

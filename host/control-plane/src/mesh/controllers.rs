@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::{Backoff, error_chain};
+use weft_compose::release::Feature;
 use weft_control::{NodeId, Peers, Status, Store};
 use weft_lattice::control::{ControlStore as _, Index, Relation, TakeOver};
 use weft_lattice::envelope::{Records, RecordsReply, RecordsRequest, Standing};
@@ -27,7 +28,6 @@ use weft_lattice::transport::{Transport as _, TransportError};
 use weft_runtime::group::HostGroup;
 
 use super::control_store::OwnRecords;
-use super::details::KNOWS_CONTROLLERS;
 use super::records::records_call;
 use super::{Member, Mesh};
 
@@ -214,7 +214,7 @@ impl<'a> Controllers<'a> {
                         .to_owned(),
                 );
             }
-            if let Some(old) = self.older_host(KNOWS_CONTROLLERS) {
+            if let Some(old) = self.mesh.view().older_host(Feature::Controllers) {
                 return Some(format!(
                     "this controller cannot join the others until all hosts run a version that supports multiple \
                      controllers: update {old}"
@@ -318,17 +318,6 @@ impl<'a> Controllers<'a> {
         };
         let mut silent = status.members.iter().filter(|member| !is_available(&member.name));
         silent.find_map(|member| silence(&status, member))
-    }
-
-    /// Returns another host whose [`super::Details::level`] is below `level`.
-    pub(super) fn older_host(self, level: u32) -> Option<String> {
-        let members = self.mesh.members();
-        let old = members.iter().find(|member| {
-            member.host.name != self.mesh.name.as_str()
-                && member.details.level < level
-                && !member.details.http.is_empty()
-        });
-        old.map(|member| member.host.name.clone())
     }
 
     /// Runs this controller's tasks until `stop`.
@@ -439,7 +428,7 @@ impl<'a> Controllers<'a> {
             .filter(|member| member.details.is_member)
             .find_map(node)
         {
-            return match self.older_host(KNOWS_CONTROLLERS) {
+            return match self.mesh.view().older_host(Feature::Controllers) {
                 Some(_) => NextStep::Wait,
                 None => NextStep::Join(NodeId(peer)),
             };

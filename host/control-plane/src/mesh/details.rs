@@ -7,35 +7,6 @@ use serde::{Deserialize, Serialize};
 use weft_compose::store::StoreIdentity;
 use weft_lattice::envelope::DETAILS_LEN_MAX;
 
-/// The feature level that added multiple controllers.
-pub(super) const KNOWS_CONTROLLERS: u32 = 1;
-/// The feature level that added a separate home for each file-based provider.
-pub(super) const KNOWS_HOMES: u32 = 2;
-/// The feature level that added rollouts, planned placements, schedules and named tokens.
-pub(super) const KNOWS_ROLLOUTS: u32 = 3;
-/// The feature level that added statistics, traces and diagnostics.
-pub(super) const KNOWS_STATS: u32 = 4;
-/// The feature level that added WASI 0.3, environments and files of actors, exact routes, and sockets.
-pub const KNOWS_WASI_0_3: u32 = 5;
-/// The feature level that added backups, restores and moves of providers' files.
-pub const KNOWS_BACKUPS: u32 = 6;
-/// The feature level that added the policies of namespaces, and tokens that expire.
-pub const KNOWS_POLICIES: u32 = 7;
-/// The feature level that added the interface `weft:passwords`.
-pub const KNOWS_PASSWORDS: u32 = 8;
-/// The feature level that added keys that expire, the policies of links, injected faults and durable calls.
-pub const KNOWS_RESILIENCE: u32 = 9;
-/// The feature level that added the options of routes, including static files and push.
-pub const KNOWS_WEB: u32 = 10;
-/// The feature level that added `preinitialize` and WebAssembly exceptions.
-pub const KNOWS_PREINITIALIZE: u32 = 11;
-/// The feature level that added custom providers and external messaging providers.
-pub const KNOWS_CUSTOM_PROVIDERS: u32 = 12;
-/// The feature level that added `record` and `rehearse`.
-pub const KNOWS_RECORDING: u32 = 13;
-/// The level of this version.
-pub const LEVEL: u32 = KNOWS_RECORDING;
-
 /// The details of one host, as JSON. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
@@ -77,7 +48,7 @@ pub struct Details {
     /// The number of voting controllers. Only controllers report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<usize>,
-    /// The feature level of its version. Each level includes the lower levels, and 0 is Weft 0.1.0.
+    /// The feature level of its version. [`weft_compose::release::Release::level`] lists the levels.
     #[serde(default)]
     pub level: u32,
     /// How busy it is, in percent.

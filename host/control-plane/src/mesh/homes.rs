@@ -12,11 +12,12 @@ use weft_compose::encoding::VERSION;
 use weft_compose::manifest::HostSelector;
 use weft_compose::placement::has_labels;
 use weft_compose::record::{HomeRecord, ProviderRecord};
+use weft_compose::release::Feature;
 use weft_compose::{HostName, ProviderName};
 use weft_providers::{data_path, has_data};
 
-use super::details::{KNOWS_HOMES, UnrecordedStore};
-use super::{Member, Mesh};
+use super::details::UnrecordedStore;
+use super::{LatticeView, Member, Mesh};
 use crate::desired::Desired;
 use crate::progress::Progress;
 
@@ -46,7 +47,7 @@ fn check_not_drained(host: &HostName, desired: &Desired) -> Result<(), String> {
 /// Chooses and finds the hosts that have the data of providers.
 #[derive(Clone, Copy)]
 pub struct Homes<'a> {
-    pub(super) mesh: &'a Mesh,
+    pub(super) mesh: &'a (dyn LatticeView + 'static),
 }
 
 impl Homes<'_> {
@@ -59,19 +60,15 @@ impl Homes<'_> {
     /// create new files in the meantime.
     pub fn is_home(self, record: &ProviderRecord) -> Option<bool> {
         match self.home_of(record.host.as_ref()) {
-            Some(home) => Some(home == self.mesh.name),
-            None => self.mesh.controllers().store().is_none().then_some(false),
+            Some(home) => Some(home == *self.mesh.name()),
+            None => self.mesh.controller_status().is_none().then_some(false),
         }
     }
 
     /// The first controller, which is the home of providers whose record names no host. In a lattice of Weft 0.1.0, it
     /// is the only controller.
     pub(super) fn first_controller(self) -> Option<String> {
-        let own = self
-            .mesh
-            .controllers()
-            .store()
-            .map(|store| store.status().borrow().home.clone());
+        let own = self.mesh.controller_status().map(|status| status.home);
         if let Some(own) = own {
             // A controller without a store does not know yet. It either becomes the first controller or learns the name
             // when it joins.
@@ -101,7 +98,7 @@ impl Homes<'_> {
         let default = self
             .home_of(None)
             .filter(|first| self.is_available(first))
-            .unwrap_or_else(|| self.mesh.name.clone());
+            .unwrap_or_else(|| self.mesh.name().clone());
         let chosen = match (&wanted.host, before) {
             (Some(host), _) if self.is_available(host) => host.clone(),
             (Some(host), _) => return Err(self.unknown_host_message(host)),
@@ -206,7 +203,7 @@ impl Homes<'_> {
     pub fn is_available(self, host: &HostName) -> bool {
         let members = self.mesh.members();
         let mut there = members.iter().filter(|member| member.is_available());
-        *host == self.mesh.name || there.any(|member| member.host.name == host.as_str())
+        host == self.mesh.name() || there.any(|member| member.host.name == host.as_str())
     }
 
     /// Returns a message that `host` is not in the lattice, with a list of the known hosts.
@@ -230,7 +227,7 @@ impl Homes<'_> {
     /// # Errors
     /// Returns a message that names a host with an older version.
     pub(crate) fn check_home_is_known(self, host: &HostName) -> Result<(), String> {
-        match self.mesh.controllers().older_host(KNOWS_HOMES) {
+        match self.mesh.older_host(Feature::Homes) {
             Some(old) if self.home_of(None).as_ref() != Some(host) => Err(format!(
                 "{old} runs a version that supports embedded stores only on the controller: update that host first"
             )),
@@ -251,34 +248,6 @@ impl Homes<'_> {
         homes
     }
 
-    /// Returns the providers whose home is unavailable, each with that home and the Unix time in seconds at which that
-    /// was first seen. Empty while this host cannot trust its member list.
-    pub fn unreachable_homes(self, desired: &Desired) -> BTreeMap<(ProviderName, HostName), u64> {
-        let there = self.names_of_members();
-        let absent = there.iter().flat_map(|there| {
-            let stored = desired
-                .providers
-                .values()
-                .filter(|record| is_single_host(&record.backend));
-            stored.filter_map(|record| {
-                let home = self.home_of(record.host.as_ref())?;
-                (!there.contains(home.as_str())).then(|| (record.name.clone(), home))
-            })
-        });
-        self.mesh.faults.unreachable_homes.update(absent)
-    }
-
-    /// The names of the running hosts, or `None` while this host is disconnected or has just joined.
-    pub(super) fn names_of_members(self) -> Option<BTreeSet<String>> {
-        let joined = self.mesh.joined.load_full()?;
-        let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
-        knows.then(|| {
-            let members = self.mesh.members();
-            let there = members.iter().filter(|member| member.is_available());
-            there.map(|member| member.host.name.clone()).collect()
-        })
-    }
-
     /// The providers whose files exist in `folder` on this host, but are not yet recorded in the control store.
     pub(super) fn unrecorded_files(self, desired: &Desired, folder: &Path) -> Vec<String> {
         let unrecorded = desired
@@ -293,6 +262,36 @@ impl Homes<'_> {
             .map(|record| record.name.to_string())
             .take(REPORTED_MAX)
             .collect()
+    }
+}
+
+impl Mesh {
+    /// Returns the providers whose home is unavailable, each with that home and the Unix time in seconds at which that
+    /// was first seen. Empty while this host cannot trust its member list.
+    pub fn unreachable_homes(&self, desired: &Desired) -> BTreeMap<(ProviderName, HostName), u64> {
+        let there = self.names_of_members();
+        let absent = there.iter().flat_map(|there| {
+            let stored = desired
+                .providers
+                .values()
+                .filter(|record| is_single_host(&record.backend));
+            stored.filter_map(|record| {
+                let home = self.homes().home_of(record.host.as_ref())?;
+                (!there.contains(home.as_str())).then(|| (record.name.clone(), home))
+            })
+        });
+        self.faults.unreachable_homes.update(absent)
+    }
+
+    /// The names of the running hosts, or `None` while this host is disconnected or has just joined.
+    pub(super) fn names_of_members(&self) -> Option<BTreeSet<String>> {
+        let joined = self.joined.load_full()?;
+        let knows = joined.is_connected() && joined.since.elapsed() >= super::SETTLED_AFTER;
+        knows.then(|| {
+            let members = self.members();
+            let there = members.iter().filter(|member| member.is_available());
+            there.map(|member| member.host.name.clone()).collect()
+        })
     }
 }
 

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::HostName;
+use weft_compose::release::Release;
 use weft_lattice::artifact::Artifacts;
 use weft_lattice::envelope::{FailureKind, Standing};
 use weft_lattice::membership::{Membership, MembershipError};
@@ -30,7 +31,7 @@ use weft_observability::metrics::{ConnectionReport, MeshReport};
 use weft_runtime::artifact::Components;
 use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 
-use super::details::{Details, LEVEL};
+use super::details::Details;
 use super::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HostService, HostServiceHandle};
 use super::{DuplicateHost, LatticeSettings, Member, Mesh, copies, locality_of};
 use crate::desired::Desired;
@@ -448,7 +449,7 @@ impl Mesh {
                 .filter(|home| !home.is_empty()),
             is_copy,
             mount_id: links.provenance.mount_id().to_owned(),
-            level: LEVEL,
+            level: Release::CURRENT.level(),
             utilization: Some(links.utilization.percent()),
             unrecorded_files: self
                 .homes()

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use jiff::Timestamp;
-use weft_api::{Diagnostics, HostFacts, NatsFacts};
+use weft_api::NatsFacts;
+use weft_compose::release::Feature;
 use weft_lattice::transport::Transport as _;
 use weft_lattice::transport::nats::{Exposure, NatsTransport, accepts_connections};
 use weft_observability::trace::{InvocationId, Tracer};
 
 use super::Mesh;
-use super::details::KNOWS_STATS;
 
 /// Announcements that wait to be read: each host sends at most five per second.
 const ANNOUNCEMENTS_MAX: usize = 1_024;
@@ -58,33 +57,21 @@ impl LatticeMonitor<'_> {
         }
     }
 
-    /// Fetches another host's diagnostics, and computes the clock skew that the request's duration cannot explain.
-    pub async fn facts_of(self, host: &str) -> Option<HostFacts> {
-        let before = Timestamp::now().as_millisecond();
-        let mut answer: Diagnostics = self
-            .mesh
-            .peers()
-            .ask(&host.parse().ok()?, "/v1/diagnostics?local=true")
-            .await?;
-        let facts = answer.hosts.pop()?;
-        let nearest = facts.time_ms.max(before).min(Timestamp::now().as_millisecond());
-        Some(HostFacts {
-            clock_skew_ms: facts.time_ms.saturating_sub(nearest),
-            ..facts
-        })
-    }
-
     /// The difference between this host's clock and the clock of the first running controller in the member list.
     pub async fn clock_skew(self) -> Option<Duration> {
         let members = self.mesh.members();
         let first = members.iter().find(|member| {
-            member.host.controller && member.is_available() && member.details.level >= KNOWS_STATS
+            member.host.controller
+                && member.is_available()
+                && Feature::Diagnostics.is_known_at(member.details.level)
         })?;
         if first.host.name == self.mesh.name.as_str() {
             return Some(Duration::ZERO);
         }
         Some(Duration::from_millis(
-            self.facts_of(&first.host.name)
+            self.mesh
+                .view()
+                .facts_of(&first.host.name)
                 .await?
                 .clock_skew_ms
                 .unsigned_abs(),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weft_compose::record::{CommandRecord, ProviderRecord};
+use weft_compose::record::ProviderRecord;
 use weft_compose::{ActorName, FaultKind, HostName, ProviderName};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::subject::Address;
@@ -82,23 +82,13 @@ pub struct SharedProviders<'a> {
 }
 
 impl SharedProviders<'_> {
-    /// Whether this host knows that no running host would start `command`.
-    pub(crate) fn has_no_host(self, command: &CommandRecord) -> bool {
-        let hosts = self.mesh.serving_hosts();
-        hosts.is_some_and(|hosts| {
-            !hosts
-                .iter()
-                .any(|(name, member)| command.is_for(name, &member.details.labels))
-        })
-    }
-
     /// The providers that no running host starts, each with the Unix time at which that was first seen.
     pub(crate) fn without_host(self, desired: &Desired) -> BTreeMap<ProviderName, u64> {
         let unstarted = desired.providers.values().filter(|record| {
             record
                 .command
                 .as_ref()
-                .is_some_and(|command| self.has_no_host(command))
+                .is_some_and(|command| self.mesh.view().has_no_host(command))
         });
         self.mesh
             .faults

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use weft_api::Cause;
+use weft_compose::release::Feature;
 use weft_compose::{HostName, LinkTarget, ProviderName};
 use weft_ingress::push::hub::Hub;
 use weft_ingress::schedule_state::ScheduleState;
@@ -92,9 +93,7 @@ impl ConditionSource for LiveConditions {
         }
         conditions.extend(blocked_schedules(&self.schedules, &progress.desired));
         if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
-            && let Some(Err(reason)) = mesh
-                .as_ref()
-                .map(|mesh| mesh.check_level("`placement`, and therefore runs every actor"))
+            && let Some(Err(reason)) = mesh.as_ref().map(|mesh| mesh.view().require(Feature::Placements))
         {
             conditions.push(Condition::of_host(ConditionKind::Placements, reason).since(since));
         }
@@ -141,7 +140,7 @@ impl ConditionSource for LiveConditions {
         }));
         let unreachable = mesh
             .as_ref()
-            .map(|mesh| mesh.homes().unreachable_homes(&progress.desired))
+            .map(|mesh| mesh.unreachable_homes(&progress.desired))
             .unwrap_or_default();
         conditions.extend(unreachable.iter().filter_map(|((name, home), since)| {
             Some(Condition {

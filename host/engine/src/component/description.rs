@@ -9,6 +9,7 @@ use wasmparser::component_types::{ComponentEntityType, ComponentItem};
 use wasmparser::types::TypesRef;
 use wasmparser::{Parser, Payload, Validator};
 use wasmtime::component::Component;
+use weft_compose::release::{Feature, Requirement};
 use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Resolve, WorldItem, WorldKey};
 
@@ -231,11 +232,21 @@ impl Description {
             .any(|import| weft_compose::platform::is_for_spin(&import.name))
     }
 
-    /// Whether it imports an interface of `package`, which has the form `namespace:name`.
-    pub fn imports_package(&self, package: &str) -> bool {
-        self.imports
+    /// The interfaces and features of WebAssembly that it uses, and that all hosts must therefore support.
+    pub fn requirements(&self) -> impl Iterator<Item = Requirement> {
+        let features = [
+            (self.abi == Abi::Async).then_some(Feature::Wasi03),
+            self.has_exceptions.then_some(Feature::Exceptions),
+        ];
+        let imports = self
+            .imports
             .iter()
-            .any(|import| import.name.split('/').next() == Some(package))
+            .filter_map(|import| weft_compose::platform::requirement(&import.name));
+        features
+            .into_iter()
+            .flatten()
+            .map(Requirement::from)
+            .chain(imports)
     }
 
     /// Whether it can select links by name.

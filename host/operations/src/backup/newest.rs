@@ -56,7 +56,7 @@ impl Backups {
             .as_ref()
             .filter(|_| scheduled.peek().is_some());
         let unreachable = mesh
-            .map(|mesh| mesh.homes().unreachable_homes(desired))
+            .map(|mesh| mesh.unreachable_homes(desired))
             .unwrap_or_default();
         let is_lost = |name: &ProviderName| {
             let custody = progress.guards.get(name).and_then(|guard| guard.health.custody());

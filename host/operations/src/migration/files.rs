@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use weft_api::{FetchFile, StoreFiles};
 use weft_compose::migration::MigrationRecord;
-use weft_control_plane::mesh::KNOWS_BACKUPS;
+use weft_compose::release::Feature;
 
 use super::{DriveError, Migrator};
 use crate::backup::PeerJob;
@@ -22,7 +22,7 @@ impl Migrator {
         if from
             .iter()
             .chain(&to)
-            .any(|host| mesh.is_older(host, KNOWS_BACKUPS))
+            .any(|host| mesh.is_older(host, Feature::Backups))
         {
             return Ok(false);
         }

@@ -11,9 +11,9 @@ use weft_capabilities::sql::lexer;
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, Script};
 use weft_capabilities::sql::tables::{Dialect, TablePlan, statements};
 use weft_capabilities::{SqlTables, error_chain};
+use weft_compose::release::Feature;
 use weft_control_plane::deploy::schema::{TIME_MAX, migration};
 use weft_control_plane::desired::Desired;
-use weft_control_plane::mesh::KNOWS_BACKUPS;
 
 use super::Migrator;
 use super::prepare::Wanted;
@@ -76,7 +76,7 @@ impl Migrator {
             Err(_) => {}
         }
         if let Some(mesh) = &self.mesh {
-            mesh.check_level_from(KNOWS_BACKUPS, "schema migrations for another dialect")?;
+            mesh.view().require(Feature::DialectMigrations)?;
         }
         // A file that has not run in the old database may change rows, so it must run after the copy. If the history
         // contains none of the names, all files are assumed to describe the existing schema.

@@ -11,7 +11,7 @@ use weft_control_plane::deploy::Clients;
 use weft_control_plane::deploy::Deployer;
 use weft_control_plane::lattice_identity::LatticeIdentity;
 use weft_control_plane::leader::Leader;
-use weft_control_plane::mesh::{Confirmer, OwnRecords, follow_while_impaired};
+use weft_control_plane::mesh::{Confirmer, LatticeView, OwnRecords, follow_while_impaired};
 use weft_control_plane::progress::{NewestBackups, Progress};
 use weft_control_plane::provenance::FolderProvenance;
 use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
@@ -154,12 +154,13 @@ impl ControlPlane {
         );
         let reconciling = CancellationToken::new();
         shutdown.spawn_essential("the reconciler", reconciler.run(to_replace, reconciling.clone()));
+        let view = mesh.clone().map(|mesh| mesh as Arc<dyn LatticeView>);
         let deployer = Deployer::new(
             records.control(),
             guests.components.clone(),
             setup.metrics().clone(),
             progress.clone(),
-            mesh.clone(),
+            view.clone(),
             guests.invoker.clone(),
             Clients {
                 http: http_client(setup),
@@ -171,7 +172,7 @@ impl ControlPlane {
             host: data.host_id().to_owned(),
             deployer: deployer.clone(),
             progress: progress.clone(),
-            mesh: mesh.clone(),
+            mesh: view,
             invoker: guests.invoker.clone(),
             runs: Arc::default(),
         };

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use weft_capabilities::sql::jobs::JobState;
 use weft_compose::AppName;
+use weft_compose::release::Release;
 use weft_control_plane::condition::{Condition, ConditionKind};
-use weft_control_plane::mesh::{LEVEL, Mesh, seconds_now};
+use weft_control_plane::mesh::{Mesh, seconds_now};
 use weft_control_plane::progress::Progress;
 use weft_engine::system::SystemFacts;
 use weft_observability::metrics::catalog::*;
@@ -79,7 +80,7 @@ impl Monitoring {
                 &self.status.host_id,
                 &region,
                 env!("CARGO_PKG_VERSION"),
-                &LEVEL.to_string(),
+                &Release::CURRENT.level().to_string(),
             ],
             1,
         );

@@ -21,8 +21,9 @@ use weft_capabilities::error_chain;
 use weft_compose::HostName;
 use weft_compose::capability::has_files;
 use weft_compose::record::ProviderRecord;
+use weft_compose::release::Feature;
+use weft_control_plane::mesh::reach_soon;
 use weft_control_plane::mesh::service::HOST_TARGET;
-use weft_control_plane::mesh::{KNOWS_BACKUPS, reach_soon};
 use weft_operations::backup::{PART_LEN, no_files};
 
 use crate::admin::Admin;
@@ -82,7 +83,7 @@ async fn forward(
             "the provider's data is moving to another host: try again".to_owned(),
         ));
     }
-    if mesh.is_older(host, KNOWS_BACKUPS) {
+    if mesh.is_older(host, Feature::Backups) {
         return Err(refused(format!(
             "{host} runs a version that does not support backups: update it first"
         )));

@@ -41,7 +41,7 @@ pub(crate) async fn read(
             .collect();
         others.remove(mesh.name.as_str());
         let asked =
-            stream::iter(others).map(|host| async move { mesh.monitor().facts_of(&host).await.ok_or(host) });
+            stream::iter(others).map(|host| async move { mesh.view().facts_of(&host).await.ok_or(host) });
         for answer in asked.buffered(HOSTS_AT_ONCE).collect::<Vec<_>>().await {
             let silent = (
                 "host",

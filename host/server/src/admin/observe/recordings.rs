@@ -16,8 +16,8 @@ use weft_api::{
 };
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::manifest::parse;
+use weft_compose::release::Feature;
 use weft_compose::{AppName, HostName, Manifest};
-use weft_control_plane::mesh::KNOWS_RECORDING;
 use weft_observability::trace::InvocationId;
 use weft_operations::recording::is_outdated;
 use weft_runtime::tape::format::VERSION;
@@ -103,7 +103,7 @@ async fn find(
                 .mesh
                 .as_ref()
                 .zip(host.parse().ok())
-                .is_some_and(|(mesh, host)| mesh.is_older(&host, KNOWS_RECORDING))
+                .is_some_and(|(mesh, host)| mesh.is_older(&host, Feature::Recordings))
         };
         let unanswered = BTreeSet::from_iter(unanswered.into_iter().chain(silent_hosts(admin)));
         found.unanswered = unanswered.into_iter().filter(|host| !is_older(host)).collect();

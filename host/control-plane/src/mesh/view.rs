@@ -1,0 +1,195 @@
+//! What deploys and the leader know of their lattice: its members, its leader, and the answers of other hosts.
+//!
+//! [`Mesh`] implements [`LatticeView`] over NATS. Tests implement it with scripted hosts, so that they can run in one process
+//! with a paused clock. The rules that follow from these facts are methods of the trait object, so tests share them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use weft_api::{Diagnostics, HostFacts};
+use weft_compose::HostName;
+use weft_compose::record::CommandRecord;
+use weft_compose::release::Requirement;
+
+use super::homes::Homes;
+use super::{Member, Mesh};
+use crate::desired::Desired;
+
+/// One host's view of its lattice.
+pub trait LatticeView: Send + Sync {
+    /// This host's name.
+    fn name(&self) -> &HostName;
+
+    /// All hosts that are not gone, including this one once it has joined.
+    fn members(&self) -> Arc<Vec<Member>>;
+
+    /// The serving hosts by name, or `None` while this host cannot trust its list of members.
+    fn serving_hosts(&self) -> Option<BTreeMap<HostName, Member>>;
+
+    /// The names of the hosts that fell silent in the last hour.
+    fn silent_hosts(&self) -> Vec<String>;
+
+    /// Whether this host is the leader.
+    fn leads(&self) -> bool;
+
+    /// The state of this host's control store, if the host is a controller.
+    fn controller_status(&self) -> Option<weft_control::Status>;
+
+    /// Describes why this host is not a fully working member of the lattice, if it is not.
+    fn fault(&self) -> Option<String>;
+
+    /// Waits until the other hosts have reported, or until they would have if there were any.
+    fn wait_for_hosts(&self) -> BoxFuture<'_, ()>;
+
+    /// Waits until this host can call the hosts that `desired` names, or until they would have reported.
+    fn wait_for_hosts_of<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()>;
+
+    /// The response of `host` to a `GET` of its admin API, or `None` if it fails or takes too long.
+    fn get<'a>(&'a self, host: &'a HostName, path: &'a str) -> BoxFuture<'a, Option<Bytes>>;
+
+    /// The successful response of `host` to a `POST`, or why there is none.
+    fn post<'a>(
+        &'a self,
+        host: &'a HostName,
+        path: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, String>>;
+}
+
+impl dyn LatticeView {
+    /// Chooses and finds the hosts that have the data of providers.
+    pub fn homes(&self) -> Homes<'_> {
+        Homes { mesh: self }
+    }
+
+    /// Checks that all hosts support something that a change uses.
+    ///
+    /// # Errors
+    /// Returns a message that names a host with an older version.
+    pub fn require(&self, requirement: impl Into<Requirement>) -> Result<(), String> {
+        let requirement = requirement.into();
+        let what = requirement.what.clone();
+        self.older_host(requirement).map_or(Ok(()), |old| {
+            Err(format!(
+                "{old} runs a version that does not support {what}: update that host first"
+            ))
+        })
+    }
+
+    /// The name of another host that does not meet `requirement`.
+    pub(super) fn older_host(&self, requirement: impl Into<Requirement>) -> Option<String> {
+        let (level, members) = (requirement.into().since.level(), self.members());
+        let old = members.iter().find(|member| {
+            member.host.name != self.name().as_str()
+                && member.details.level < level
+                && !member.details.http.is_empty()
+        });
+        old.map(|member| member.host.name.clone())
+    }
+
+    /// Whether this host knows that no running host would start `command`.
+    pub(crate) fn has_no_host(&self, command: &CommandRecord) -> bool {
+        let hosts = self.serving_hosts();
+        hosts.is_some_and(|hosts| {
+            !hosts
+                .iter()
+                .any(|(name, member)| command.is_for(name, &member.details.labels))
+        })
+    }
+
+    /// Like [`LatticeView::get`], for a response in JSON.
+    pub(crate) async fn ask<T: DeserializeOwned>(&self, host: &HostName, path: &str) -> Option<T> {
+        serde_json::from_slice(&self.get(host, path).await?).ok()
+    }
+
+    /// Like [`LatticeView::post`], for a request and a response in JSON.
+    pub(crate) async fn tell<T: DeserializeOwned>(
+        &self,
+        host: &HostName,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, String> {
+        let answer = self
+            .post(host, path, serde_json::json!(body).to_string().into())
+            .await?;
+        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    }
+
+    /// Fetches another host's diagnostics, and computes the clock skew that the request's duration cannot explain.
+    pub async fn facts_of(&self, host: &str) -> Option<HostFacts> {
+        let before = Timestamp::now().as_millisecond();
+        let mut answer: Diagnostics = self
+            .ask(&host.parse().ok()?, "/v1/diagnostics?local=true")
+            .await?;
+        let facts = answer.hosts.pop()?;
+        let nearest = facts.time_ms.max(before).min(Timestamp::now().as_millisecond());
+        Some(HostFacts {
+            clock_skew_ms: facts.time_ms.saturating_sub(nearest),
+            ..facts
+        })
+    }
+}
+
+impl Mesh {
+    /// This host's view of its lattice.
+    pub fn view(&self) -> &(dyn LatticeView + 'static) {
+        self
+    }
+}
+
+impl LatticeView for Mesh {
+    fn name(&self) -> &HostName {
+        &self.name
+    }
+
+    fn members(&self) -> Arc<Vec<Member>> {
+        self.members()
+    }
+
+    fn serving_hosts(&self) -> Option<BTreeMap<HostName, Member>> {
+        self.serving_hosts()
+    }
+
+    fn silent_hosts(&self) -> Vec<String> {
+        self.silent_hosts()
+    }
+
+    fn leads(&self) -> bool {
+        self.controllers().leads()
+    }
+
+    fn controller_status(&self) -> Option<weft_control::Status> {
+        self.controllers().status()
+    }
+
+    fn fault(&self) -> Option<String> {
+        self.fault()
+    }
+
+    fn wait_for_hosts(&self) -> BoxFuture<'_, ()> {
+        self.wait_for_hosts().boxed()
+    }
+
+    fn wait_for_hosts_of<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()> {
+        self.wait_for_hosts_of(desired).boxed()
+    }
+
+    fn get<'a>(&'a self, host: &'a HostName, path: &'a str) -> BoxFuture<'a, Option<Bytes>> {
+        async move { self.peers().get(&*self.host(host).reach()?, path).await }.boxed()
+    }
+
+    fn post<'a>(
+        &'a self,
+        host: &'a HostName,
+        path: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, String>> {
+        self.peers().request(host, http::Method::POST, path, body).boxed()
+    }
+}
