@@ -23,6 +23,10 @@ fn main() -> std::io::Result<()> {
         commit.as_deref().unwrap_or("unknown")
     );
     let variable = |name| std::env::var(name).map_err(std::io::Error::other);
+    // The loader would relocate an unoptimized binary for longer than most commands take, and tests start it thousands of times.
+    if variable("PROFILE")? == "debug" && variable("TARGET")?.ends_with("linux-gnu") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
     let sdk = Path::new(&variable("CARGO_MANIFEST_DIR")?).join("../../actors/sdk");
     let mut files = Vec::new();
     for folder in ["c/", "go/", "js/", "provider/", "python/"] {

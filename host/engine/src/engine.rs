@@ -7,6 +7,7 @@
 //! stored. See [`crate::component`] for loading, and [`crate::store`] for the data of an instance.
 
 mod growth;
+mod ticker;
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
@@ -19,14 +20,13 @@ use wasmtime::{
 use weft_os::platform;
 
 use self::growth::{Growth, START_SLOTS};
+pub use self::ticker::keep_ticking;
 use crate::memory::restored;
 use crate::profiler;
 use crate::settings::Thresholds;
 use crate::system::SystemFacts;
 
 /// How often running guests are checked: the longest time that a busy guest holds its thread before others get it.
-///
-/// 1 ms costs 0.1 % of a core in wake-ups; the check itself is in the machine code either way.
 pub const EPOCH_TICK: Duration = Duration::from_millis(1);
 
 /// Mappings that the rest of the process may need: code images (4 each), threads, files, the allocator's arenas.
@@ -255,7 +255,7 @@ impl Engine {
         report.slots = Some(slots);
         let wasmtime = small.map_or_else(|| largest(&mut report, abi, slots_wanted.is_some()), Ok)?;
         platform::prepare_page_scan();
-        spawn_epoch_ticker(&wasmtime, abi)?;
+        ticker::add(&wasmtime)?;
         // Restoring an instance provokes an error. With `RUST_BACKTRACE` set, capturing the host's stack for that error would
         // take a fifth of the time of a request. Panics and the stacks of guests are not affected.
         wasmtime::error::disable_backtrace();
@@ -484,27 +484,6 @@ fn resource_advice(slots: u32, facts: &SystemFacts) -> Vec<String> {
         ));
     }
     advice
-}
-
-/// Starts the ticker on a dedicated thread, because the guests that it must interrupt would delay a tokio task.
-///
-/// The thread ends when the engine is dropped.
-fn spawn_epoch_ticker(engine: &wasmtime::Engine, abi: Abi) -> Result<(), EngineError> {
-    let engine = engine.weak();
-    std::thread::Builder::new()
-        .name("weft-epoch".to_owned())
-        .spawn(move || {
-            while let Some(engine) = engine.upgrade() {
-                if abi == Abi::Sync {
-                    profiler::tick();
-                }
-                engine.increment_epoch();
-                drop(engine);
-                std::thread::sleep(EPOCH_TICK);
-            }
-        })
-        .map(drop)
-        .map_err(|error| EngineError(error.into()))
 }
 
 pub(crate) fn fingerprint(engine: &wasmtime::Engine) -> String {

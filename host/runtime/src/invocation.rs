@@ -18,7 +18,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use weft_compose::ActorName;
-use weft_engine::engine::EPOCH_TICK;
+use weft_engine::engine::{EPOCH_TICK, keep_ticking};
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
@@ -520,6 +520,7 @@ impl CpuAccount {
 
     /// Starts to charge this account.
     pub(crate) fn start_poll(&self) {
+        keep_ticking();
         self.poll_started_ns.store(now_ns(), Ordering::Relaxed);
         self.ticked_ns.store(NOT_TICKED, Ordering::Relaxed);
     }

@@ -219,6 +219,7 @@ pub(crate) fn new_store(
     }
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|store| {
+        weft_engine::engine::keep_ticking();
         let call = store.data().call();
         profiler::sample(&store, &call.actor.name, |tick| call.cpu.runs_since(tick));
         Ok(match call.cpu.check() {

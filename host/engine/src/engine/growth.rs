@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Once, OnceLock};
 
-use super::{CORE_INSTANCES_PER_SLOT, Engine, PoolReport, TABLES_PER_SLOT, largest, spawn_epoch_ticker};
+use super::{CORE_INSTANCES_PER_SLOT, Engine, PoolReport, TABLES_PER_SLOT, largest, ticker};
 
 /// The slots of the small pool, which takes about a millisecond to create.
 pub(super) const START_SLOTS: u32 = 256;
@@ -102,7 +102,7 @@ impl Engine {
         growth.report.get_or_init(|| {
             let mut report = self.report.clone();
             let full = largest(&mut report, self.abi, true).and_then(|engine| {
-                spawn_epoch_ticker(&engine, self.abi)?;
+                ticker::add(&engine)?;
                 Ok(engine)
             });
             match full {
