@@ -11,6 +11,7 @@ mod apps;
 mod artifacts;
 mod compatibility;
 mod console;
+mod control_plane;
 mod density;
 mod faults;
 mod files;

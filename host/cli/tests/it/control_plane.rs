@@ -1,0 +1,147 @@
+//! Deploys, the reconciler and the leader in one process, with scripted hosts and a clock that the test advances.
+
+mod world;
+
+use std::time::Duration;
+
+use weft_api::ConditionKind;
+use weft_compose::release::Release;
+use weft_compose::rollout::Phase;
+
+use self::world::World;
+use crate::support::assert_has;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const SPREAD: &str = "placement: { hosts: 1, hostLabels: { role: worker } }";
+const SLOW_ROLLOUT: &str = "rollout: { steps: [10%, 50%], each: 10m, maxErrors: 1% }";
+
+#[tokio::test(start_paused = true)]
+async fn setting_is_refused_until_the_older_host_is_upgraded_and_the_refusal_changes_nothing() {
+    let world = World::start(&["b"]).await;
+    world.lattice.edit("b", |host| host.level = Release::V0_2.level());
+    let refused = world.deploy("", "record: failures").await.unwrap_err();
+    assert_has(
+        &refused,
+        "b runs a version that does not support the key `record`",
+    );
+    assert!(world.desired().await.apps.is_empty());
+    world.deploy("env: { A: b }", "").await.unwrap();
+
+    world.lattice.edit("b", |host| host.level = Release::V0_3.level());
+    world.deploy("", "record: failures").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn actor_of_a_lost_host_moves_only_on_a_leader_that_sees_the_lattice() {
+    let world = World::start(&["b", "c", "d"]).await;
+    world.deploy(SPREAD, "").await.unwrap();
+    world.pass(MINUTE).await;
+    let before = world.planned_hosts().await;
+
+    world.lattice.script().leads = false;
+    world.lattice.remove(&before[0]);
+    world.pass(10 * MINUTE).await;
+    assert_eq!(world.planned_hosts().await, before, "a follower moves nothing");
+
+    world.lattice.script().is_isolated = true;
+    world.lattice.script().leads = true;
+    world.pass(10 * MINUTE).await;
+    assert_eq!(
+        world.planned_hosts().await,
+        before,
+        "an isolated leader moves nothing"
+    );
+
+    world.lattice.script().is_isolated = false;
+    world
+        .until("the actor has moved", async || {
+            world.planned_hosts().await != before
+        })
+        .await;
+    assert_eq!(world.planned_hosts().await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hosts_that_vanish_together_keep_their_actors_for_five_minutes() {
+    let world = World::start(&["b", "c", "d"]).await;
+    world.deploy(SPREAD, "").await.unwrap();
+    world.pass(MINUTE).await;
+    let lost = world.planned_hosts().await.remove(0);
+    let other = ["b", "c"].into_iter().find(|name| *name != lost).unwrap();
+    world.lattice.remove(&lost);
+    world.lattice.remove(other);
+
+    world.pass(4 * MINUTE).await;
+    assert!(world.planned_hosts().await.contains(&lost));
+    assert_eq!(world.desired().await.gone.len(), 2);
+    world
+        .until("the lost host is given up", async || {
+            !world.planned_hosts().await.contains(&lost)
+        })
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollout_waits_for_a_silent_host_and_then_takes_the_time_of_its_steps() {
+    let world = World::start(&["b"]).await;
+    world.deploy("", SLOW_ROLLOUT).await.unwrap();
+    world.lattice.script().answers = false;
+    world.deploy("config: { new: yes }", SLOW_ROLLOUT).await.unwrap();
+    world.pass(MINUTE).await;
+    assert_eq!(world.phase().await, Phase::Probing);
+
+    world.lattice.script().answers = true;
+    world
+        .until("the first step begins", async || {
+            world.phase().await == Phase::Progressing
+        })
+        .await;
+    world.pass(19 * MINUTE).await;
+    assert_eq!(world.phase().await, Phase::Progressing);
+    world
+        .until("the revision is promoted", async || {
+            world.phase().await == Phase::Promoted
+        })
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_on_another_host_roll_a_revision_back() {
+    let world = World::start(&["b"]).await;
+    world.deploy("", SLOW_ROLLOUT).await.unwrap();
+    world.deploy("config: { new: yes }", SLOW_ROLLOUT).await.unwrap();
+    world
+        .until("the first step begins", async || {
+            world.phase().await == Phase::Progressing
+        })
+        .await;
+    world.lattice.script().failed_calls = 100;
+    world
+        .until("the revision is rolled back", async || {
+            world.phase().await == Phase::Failed
+        })
+        .await;
+    assert_eq!(world.desired().await.apps.values().next().unwrap().revision, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reconciler_retries_a_failed_provider_less_and_less_often() {
+    let world = World::start(&[]).await;
+    let provider = "providers: { store: { capability: key-value, backend: redis, config: { url: '${secret:missing}' } } }";
+    world.deploy("", provider).await.unwrap();
+    let attempts = || {
+        let condition = world.deployer.progress().all_conditions().remove(0);
+        assert_eq!(
+            (condition.kind, condition.object.as_str()),
+            (ConditionKind::Provider, "default/app/store")
+        );
+        condition.attempts.unwrap()
+    };
+    let mut counts = vec![attempts()];
+    for _ in 0..2 {
+        world.pass(2 * MINUTE).await;
+        counts.push(attempts());
+    }
+    let (early, late) = (counts[1] - counts[0], counts[2] - counts[1]);
+    assert!(0 < late && late < early, "{counts:?}");
+}
