@@ -415,9 +415,10 @@ async fn slow_response_body_without_long_pauses_is_complete() {
 
 #[tokio::test]
 async fn failures_of_servers_have_specific_errors() {
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = free.local_addr().unwrap().port();
-    drop(free);
+    // A socket that does not listen refuses connections, and keeps other tests from its port.
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = reserved.local_addr().unwrap().port();
     let error = send(&client(), &anywhere(), &format!("http://127.0.0.1:{port}/"))
         .await
         .err()

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 use async_nats::HeaderMap;
@@ -576,14 +576,22 @@ async fn nats_server_crash_under_load_loses_and_mixes_no_acknowledged_object() {
     let store = Arc::new(open(&server));
     let container = with_container(&store).await;
     let mut tasks = JoinSet::new();
+    let (writes, is_over) = (
+        Arc::new([0; 4].map(AtomicU32::new)),
+        Arc::new(AtomicBool::new(false)),
+    );
     for task in 0..4 {
+        let (writes, is_over) = (writes.clone(), is_over.clone());
         let (store, object) = (store.clone(), container.object(&task.to_string()).unwrap());
         tasks.spawn(async move {
             let (mut last, mut n) = (None, 0);
-            while n < 15 {
+            while !is_over.load(Ordering::Relaxed) {
                 n += 1;
                 match put(&*store, &object, &pattern(2 * CHUNK + 1, n)).await {
-                    Ok(()) => last = Some(n),
+                    Ok(()) => {
+                        last = Some(n);
+                        writes[task].fetch_add(1, Ordering::Relaxed);
+                    }
                     Err(BlobError::Unavailable(_)) => {
                         tokio::time::sleep(Duration::from_millis(20)).await;
                     }
@@ -600,20 +608,24 @@ async fn nats_server_crash_under_load_loses_and_mixes_no_acknowledged_object() {
                     Err(error) => panic!("{error:?}"),
                 }
             }
-            last
         });
     }
-    for _ in 0..2 {
-        tokio::time::sleep(Duration::from_millis(60)).await;
-        server.kill();
-        server.restart();
-        eventually("the store reaches the expected state", async || {
-            store.container_info(&container).await.is_ok()
+    let until_all_have_written = async || {
+        let before = writes.each_ref().map(|count| count.load(Ordering::Relaxed));
+        eventually("each task has written an object", async || {
+            let mut counts = writes.iter().zip(before);
+            counts.all(|(count, before)| count.load(Ordering::Relaxed) > before)
         })
         .await;
+    };
+    for _ in 0..2 {
+        until_all_have_written().await;
+        server.kill();
+        server.restart();
     }
-    let last = tokio::time::timeout(LONG, tasks.join_all()).await.unwrap();
-    assert!(last.iter().all(Option::is_some), "no write succeeded");
+    until_all_have_written().await;
+    is_over.store(true, Ordering::Relaxed);
+    tokio::time::timeout(LONG, tasks.join_all()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,6 +48,16 @@ impl Arena {
 
     /// Like [`Arena::with`], with another component as the attacker.
     async fn serve(component: &str, links: &str, args: &[&str]) -> Self {
+        Self::serve_with_timeout(component, links, args, "10s").await
+    }
+
+    /// Like [`Arena::open`], for attacks that only their processor time may end, however busy the machine is.
+    async fn without_deadline() -> Self {
+        let links = format!("test:hostile: {{ actor: hostile }}, {STORES}");
+        Self::serve_with_timeout(&guest(HOSTILE).display().to_string(), &links, &[], "2m").await
+    }
+
+    async fn serve_with_timeout(component: &str, links: &str, args: &[&str], timeout: &str) -> Self {
         let hello = guest(HELLO).display().to_string();
         let app = AppFile::new(&format!(
             "
@@ -56,7 +66,7 @@ name: arena
 actors:
   hostile:
     component: {component}
-    limits: {{ cpuTime: 500ms, memory: 64MiB, timeout: 10s, streamTimeout: 10s }}
+    limits: {{ cpuTime: 500ms, memory: 64MiB, timeout: {timeout}, streamTimeout: 10s }}
     links: {{ {links} }}
   hello:
     component: {hello}

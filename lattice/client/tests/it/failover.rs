@@ -75,7 +75,7 @@ async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
     assert_eq!(losses.load(Relaxed), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
     let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
     let line = Proxy::to(second.port()).await;
@@ -89,20 +89,34 @@ async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
     let (peer, _) = connect(settings(&second.url())).await;
     let mut eager = moving.subscribe("numbers", None).await.unwrap();
     let mut slow = moving.subscribe("numbers", None).await.unwrap();
+    let old = moving.current();
     leave(&leaving, &moving, &peer).await;
+    until_reached(&moving, &peer).await;
 
-    let sent = async {
-        line.cut();
-        for number in 0..10 {
-            publish(&peer, "numbers", number.to_string()).await.unwrap();
-        }
-        // The copies arrive after the overlap, and the slow reader comes after the window of duplicates.
-        tokio::time::sleep(Duration::from_millis(750)).await;
-        line.heal();
+    // The clock stands still while a blocking task runs, so the window of duplicates stays open on a slow machine too.
+    let (holds_clock, held) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || held.recv());
+    tokio::time::pause();
+    line.cut();
+    for number in 0..10 {
+        publish(&peer, "numbers", number.to_string()).await.unwrap();
+    }
+    // The copies arrive after the overlap.
+    tokio::time::advance(Duration::from_millis(600)).await;
+    old.flush().await;
+    line.heal();
+    let mut echo = moving.subscribe("echo", None).await.unwrap();
+    publish(&moving, "echo", "").await.unwrap();
+    echo.next().await.unwrap();
+    tokio::time::resume();
+    drop(holds_clock);
+
+    // The slow reader comes after the window of duplicates.
+    let last = async {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         publish(&peer, "numbers", "10").await.unwrap();
     };
-    let (read_at_once, ()) = tokio::join!(numbers(&mut eager, 11), sent);
+    let (read_at_once, ()) = tokio::join!(numbers(&mut eager, 11), last);
     let expected = Vec::from_iter(0..11);
     assert_eq!(read_at_once, expected);
     assert_eq!(numbers(&mut slow, 11).await, expected);

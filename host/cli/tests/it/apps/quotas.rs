@@ -115,9 +115,9 @@ routes:
         let path = format!("/{namespace}/container?container=c");
         assert_eq!(send("POST", &path).await.0, 200);
     }
-    weft.cli(&["quota", "put", "press", "--object-bytes-per-s", "50KiB"])
+    weft.cli(&["quota", "put", "press", "--object-bytes-per-s", "1KiB"])
         .await;
-    // An object larger than the quota is written completely: it uses up the budget of the next twenty seconds.
+    // An object larger than the quota is written completely: it uses up the budget of the next 17 minutes.
     let (status, told) = send("POST", "/press/fill?container=c&name=large&mib=1").await;
     assert_eq!(status, 200, "{told}");
     let (status, told) = send("GET", "/press/check?container=c&name=large&mib=1").await;
@@ -147,7 +147,7 @@ routes:
     assert!(metrics.contains(series), "{series}{metrics}");
     let conditions = weft.cli(&["get", "conditions"]).await;
     assert!(
-        conditions.contains("may write 51200 bytes of objects a second"),
+        conditions.contains("may write 1024 bytes of objects a second"),
         "{conditions}"
     );
     weft.cli(&["quota", "delete", "press"]).await;

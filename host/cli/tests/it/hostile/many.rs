@@ -27,10 +27,9 @@ async fn busy_loops_of_one_actor_leave_processor_time_for_others() {
 
 #[tokio::test]
 async fn log_lines_of_one_actor_are_limited_however_many_callers_it_has() {
-    let arena = Arena::open().await;
+    let arena = Arena::without_deadline().await;
     let attack = async {
         for _ in 0..4 {
-            // Busy guests may share one processor. Eight of them use at most 4 s, which is well within their timeout.
             for reply in join_all((0..8).map(|_| arena.weft.get("/hostile/log-flood?n=20000"))).await {
                 // On a slow machine the limit on processor time may end the guest before the flood.
                 assert!(
