@@ -13,6 +13,7 @@ mod dashboards;
 mod docs;
 mod faults;
 mod hosts;
+mod lint;
 mod package;
 mod project;
 mod setup;

@@ -172,6 +172,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
             &["--manifest-path", "actors/examples/search/Cargo.toml"],
         ),
         host_clippy(project),
+        doctests(project),
         // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from
         // another compiler (setup/wasm.rs), which clippy cannot read, and their bindings also compile natively.
         guest_clippy(project),
@@ -183,6 +184,7 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     ];
     checks.extend(python_checks(project)?);
     checks.push(go_format(project)?);
+    checks.extend(crate::lint::checks(project)?);
     checks.push(dependency_check(project)?);
     let mut failed = Vec::new();
     for mut check in checks {
@@ -225,6 +227,17 @@ fn host_clippy(project: &Project) -> Command {
         compile_with_clippy(cargo.arg("build").args(all));
     } else {
         cargo.arg("clippy").args(all).args(["--", "-D", "warnings"]);
+    }
+    cargo
+}
+
+/// Compiles the examples in the documentation of `weft-provider`, the only public crate, because nextest does not.
+fn doctests(project: &Project) -> Command {
+    let mut cargo = project.cargo();
+    // A smaller selection of packages would have other features, and compile the dependencies again.
+    cargo.args(["test", "--quiet", "--workspace", "--doc"]);
+    if is_lint_build() {
+        compile_with_clippy(&mut cargo);
     }
     cargo
 }

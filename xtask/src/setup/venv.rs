@@ -56,6 +56,13 @@ pub(crate) const SDK_CHECKS: Environment = Environment {
     requirements: "actors/sdk/requirements.txt",
     modules: "mypy, ruff",
 };
+/// Checks new files in shell, C and C++.
+pub(crate) const LINTERS: Environment = Environment {
+    name: "linters",
+    what: "ShellCheck, clang-format and clang-tidy",
+    requirements: "xtask/src/lint/requirements.txt",
+    modules: "clang_format, clang_tidy",
+};
 /// The baseline for Python actors.
 pub(crate) const FASTAPI: Environment = Environment {
     name: "fastapi",
