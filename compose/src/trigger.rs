@@ -2,7 +2,7 @@
 //!
 //! A route calls an actor for HTTP requests, a subscription for messages, a watch for changed keys, a schedule at set times.
 //! Each kind is one file below this module, with its record, its keys in the control store and its part of a manifest, and one line in
-//! `triggers!`. The host turns events into calls (`ingress/triggers.rs` there).
+//! `triggers!`. The host turns events into calls (`host/ingress/src/triggers.rs`).
 
 pub mod route;
 pub mod schedule;

@@ -8,8 +8,8 @@
 //! host.key     32 random bytes, 0600: machine code is only loaded if it carries a code made with this key
 //! host-id      the host's name in a lattice
 //! fingerprint  tells the folder from its copies; see provenance.rs
-//! aot/         machine code, 0700; see component/aot.rs
-//! artifacts/   components by their digest; see artifact.rs
+//! aot/         machine code, 0700; see host/engine/src/component/aot.rs
+//! artifacts/   components by their digest; see host/runtime/src/artifact.rs
 //! control.redb the control store: what is deployed
 //! records      the copy of the control store on a host that is not a controller
 //! peers        whether the lattice has ever had another host; see mesh/confirm.rs

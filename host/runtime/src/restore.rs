@@ -35,7 +35,7 @@
 //!
 //! - The steps above cover all state of an instance that a guest can change. Look for new fields in wasmtime's
 //!   per-instance and per-store state. A component with a new instruction or built-in is not restored until that item
-//!   is added to the lists in `component/rewrite/allowed.rs`.
+//!   is added to the lists in `host/engine/src/component/rewrite/allowed.rs`.
 //! - The heap of exceptions is empty until the first exception is thrown.
 //! - `instance_states` reaches every handle table, and a default table numbers its handles like the table of a new
 //!   instance.

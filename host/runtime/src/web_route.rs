@@ -1,4 +1,4 @@
-//! The state of a route that needs more than a call of its actor. The host's `ingress/web.rs` serves such a route.
+//! The state of a route that needs more than a call of its actor. `host/ingress/src/web.rs` serves such a route.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The HTTP features of routes, which a host provides without calling an actor.
 //!
-//! Each module works on the types of the `http` crate. The crate must not know about actors, snapshots or listeners. The
-//! host's `ingress/web.rs` applies the features to a request in order.
+//! Each module works on the types of the `http` crate. The crate must not know about actors, snapshots or listeners.
+//! `host/ingress/src/web.rs` applies the features to a request in order.
 
 pub mod compress;
 pub mod cors;

@@ -3,7 +3,7 @@
 //! Standard libraries open the standard streams and the folder of the actor's files once, and remember the handles in
 //! memory. A snapshot contains that memory, but no handle table. The component therefore gets an export that does
 //! nothing, and whose parameters are these handles in the order of their numbers. The host calls it before each
-//! invocation (`instance/handles.rs`), which puts equivalent resources under the same numbers.
+//! invocation (`host/runtime/src/instance/handles.rs`), which puts equivalent resources under the same numbers.
 //!
 //! The numbers are read from the host's resource table. That table and the guest's table both reuse the entry that was
 //! freed last, and each resource of WASI has one entry in both. Only a resource that the guest defines breaks this rule.
