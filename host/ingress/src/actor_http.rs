@@ -15,7 +15,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_observability::trace::{Name, Span};
 use weft_runtime::actor_http::ActorHttp;
 use weft_runtime::callee::Callee;
-use weft_runtime::entry::{CallSource, Ending};
+use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::Invocation;
 
@@ -45,8 +45,8 @@ impl ActorHttp for ActorRequests {
             let callee = entry.canary().unwrap_or(callee);
             let response = self.deliver(caller, callee, span, request).await;
             entry.finish(match &response {
-                Ok(response) => Ending::of_status(response.status()),
-                Err(_) => Ending::Failed,
+                Ok(response) => CallEnding::of_status(response.status()),
+                Err(_) => CallEnding::Failed,
             });
             Ok(response?.map(|body| body.boxed_unsync()))
         }

@@ -20,7 +20,7 @@ use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{ActorMetrics, HostMetrics, Outcome};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::callee::{ActorIndex, Callee};
-use weft_runtime::entry::Ending;
+use weft_runtime::entry::CallEnding;
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Invocation;
 use weft_runtime::routes::{Route, Routes};
@@ -91,7 +91,7 @@ impl<'s> Routed<'s> {
     /// Keeps the request out of the counts of a rollout.
     pub(super) fn uncounted(mut self) -> Self {
         if let Some(entry) = self.choice.as_mut().and_then(|choice| choice.entry.take()) {
-            entry.finish(Ending::Unrelated);
+            entry.finish(CallEnding::Unrelated);
         }
         self
     }

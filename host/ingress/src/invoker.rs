@@ -28,7 +28,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::call::remote::failure_of;
 use weft_runtime::call::{self, ByValue, command};
 use weft_runtime::callee::{ActorIndex, Callee};
-use weft_runtime::entry::{CallSource, Ending};
+use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::Invocation;
@@ -120,7 +120,7 @@ impl Invoker {
                 answer.map(|answer| plain(&String::from_utf8_lossy(&answer.body)))
             }
         };
-        entry.finish(Ending::of_reply(&result));
+        entry.finish(CallEnding::of_reply(&result));
         result
     }
 

@@ -4,7 +4,7 @@ use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use ipnet::IpNet;
 use weft_compose::rollout::Affinity;
-use weft_runtime::entry::{Ending, Entry};
+use weft_runtime::entry::{CallEnding, Entry};
 use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
 
@@ -81,9 +81,9 @@ impl<'s> Choice<'s> {
     /// Counts the response for the rollout, and adds the affinity cookie or the revision header.
     pub(super) fn finish(self, response: &mut Response<ResponseBody>) {
         if let Some(entry) = self.entry {
-            let ending = Ending::of_status(response.status());
+            let ending = CallEnding::of_status(response.status());
             entry.finish(ending);
-            if ending == Ending::Served && self.route.is_some() {
+            if ending == CallEnding::Served && self.route.is_some() {
                 let stats = self.split.stats.clone();
                 response.body_mut().on_error(move || stats.body_failed());
             }

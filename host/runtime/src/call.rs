@@ -36,7 +36,7 @@ use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
 use crate::callee::Callee;
-use crate::entry::{CallSource, Ending, Entry};
+use crate::entry::{CallEnding, CallSource, Entry};
 use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::{Invocation, Metered};
@@ -428,7 +428,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
         }
         (None, Linked::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
-    entry.finish(Ending::of_call(&ran));
+    entry.finish(CallEnding::of_call(&ran));
     ran
 }
 
@@ -460,7 +460,7 @@ fn enter(
             Ok((Linked::Local(target, position), entry))
         }
         _ => {
-            entry.finish(Ending::Failed);
+            entry.finish(CallEnding::Failed);
             let cause = wasmtime::format_err!(
                 "the new revision of {name} does not export `{}` with the type that the caller imports",
                 function.name

@@ -1,6 +1,6 @@
 //! Every call enters an app here, which chooses its revision and counts it for a rollout.
 //!
-//! A source calls [`Snapshot::enter`], runs the call in the revision that the [`Entry`] names, and reports the [`Ending`].
+//! A source calls [`Snapshot::enter`], runs the call in the revision that the [`Entry`] names, and reports the [`CallEnding`].
 //! What counts as a failure is the same for all sources.
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub enum CallSource<'a> {
 
 /// How a call has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum CallEnding {
     /// The revision has served the call.
     Served,
     /// The revision has failed, or has rejected the call, for example because it is overloaded.
@@ -38,7 +38,7 @@ pub enum Ending {
     Unrelated,
 }
 
-impl Ending {
+impl CallEnding {
     /// The ending of a call that this host has run or forwarded.
     pub fn of_call<T>(result: &Result<T, CallError>) -> Self {
         Self::failed_if(result.is_err())
@@ -107,11 +107,11 @@ impl<'s> Entry<'s> {
 
     /// Counts the call for the rollout.
     #[inline]
-    pub fn finish(self, ending: Ending) {
+    pub fn finish(self, ending: CallEnding) {
         match (self.counted, ending) {
             (None, _) => {}
-            (Some(counted), Ending::Unrelated) => counted.discard(),
-            (Some(counted), ending) => counted.end(ending == Ending::Failed),
+            (Some(counted), CallEnding::Unrelated) => counted.discard(),
+            (Some(counted), ending) => counted.end(ending == CallEnding::Failed),
         }
     }
 }
@@ -228,9 +228,9 @@ mod tests {
             for (result, status, errors) in &outcomes {
                 let reply = result.as_ref().map_err(failure_of);
                 for ending in [
-                    Ending::of_call(result),
-                    Ending::of_reply(&reply),
-                    Ending::of_status(*status),
+                    CallEnding::of_call(result),
+                    CallEnding::of_reply(&reply),
+                    CallEnding::of_status(*status),
                 ] {
                     let split = split();
                     let entry = source.map_or_else(
@@ -256,10 +256,10 @@ mod tests {
         let malformed = Err::<(), _>(Failure::not_started(FailureKind::NotFound, "no such function"));
         split
             .enter(&actor, CallSource::NatsClient)
-            .finish(Ending::of_reply(&malformed));
+            .finish(CallEnding::of_reply(&malformed));
         let own = split.enter(&actor, CallSource::Actor(&name("default/shop/page")));
         assert_eq!(own.canary(), None);
-        own.finish(Ending::Failed);
+        own.finish(CallEnding::Failed);
         assert_eq!((split.stats.counts().calls, split.stats.baseline().calls), (0, 0));
     }
 
@@ -267,7 +267,7 @@ mod tests {
     fn call_that_was_assigned_to_the_current_revision_counts_for_the_baseline() {
         let split = split();
         let entry = split.enter(&name("default/shop/api"), CallSource::Assigned(ActorIndex(0)));
-        entry.finish(Ending::Failed);
+        entry.finish(CallEnding::Failed);
         assert_eq!(
             (split.stats.counts().calls, split.stats.baseline().errors),
             (0, 1)

@@ -15,7 +15,7 @@ use weft_lattice::rpc::{CLIENT_CALLER, Call, CallOrigin, Invocation};
 use weft_observability::Outcome;
 use weft_observability::trace::{Name, Span};
 use weft_runtime::call::remote::{failed, failure_of, path};
-use weft_runtime::entry::{CallSource, Ending};
+use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::trace_context::wire_trace;
 
@@ -70,7 +70,7 @@ impl HostService {
                 Err(Failure::not_started(FailureKind::NotFound, detail))
             }
         };
-        entry.finish(Ending::of_reply(&answered));
+        entry.finish(CallEnding::of_reply(&answered));
         mesh.clients.calls.count(answered.is_ok());
         answered
     }

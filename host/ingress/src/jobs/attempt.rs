@@ -16,7 +16,7 @@ use weft_observability::trace::{Kind, Name};
 use weft_remote::called_by;
 use weft_runtime::call::{self, RemoteStep};
 use weft_runtime::callee::{ActorIndex, Callee};
-use weft_runtime::entry::{CallSource, Ending};
+use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::{CurrentJob, Invocation, RemoteCall};
 use weft_runtime::link::queue::QueueLink;
@@ -228,7 +228,7 @@ async fn call(
     let permit = match state.actor(at).actor.admission.admit(true).await {
         Ok(permit) => permit,
         Err(reason) => {
-            entry.finish(Ending::Failed);
+            entry.finish(CallEnding::Failed);
             return Err(CallError::shed(reason).into());
         }
     };
@@ -265,7 +265,7 @@ async fn call(
         )
         .await;
     let failure = call.jobs.take_failure();
-    entry.finish(Ending::of_call(&ran).or_reported(failure.is_some()));
+    entry.finish(CallEnding::of_call(&ran).or_reported(failure.is_some()));
     match (ran, failure) {
         (Err(error), _) => Err(error.into()),
         (Ok(_), None) => Ok(()),
