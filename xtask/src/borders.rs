@@ -54,10 +54,7 @@ const BORDERS: &[(&str, &[&str])] = &[
         &["axum", "wasmparser", "wasmtime*", "wit-parser"],
     ),
     ("host/os", &["wasmtime*", "weft-*"]),
-    (
-        "host/engine",
-        &["axum", "clap", "weft-capabilities", "weft-lattice"],
-    ),
+    ("host/engine", &["axum", "clap", "weft-lattice", "weft-providers"]),
     ("host/providers", &["axum", "clap", "wasmtime*", "weft-api"]),
     ("host/runtime", &["axum", "clap", "weft-api", "weft-ingress"]),
     (
