@@ -30,6 +30,7 @@ use weft_runtime::call::{self, ByValue, command};
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
+use weft_runtime::group::RemoteActor;
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::Invocation;
 use weft_runtime::link::LinkTable;
@@ -88,6 +89,27 @@ pub fn missing_export(call: &ActorCall, component: &Description) -> Option<Strin
     }
 }
 
+/// Runs a schedule on a host that runs its actor.
+async fn run_elsewhere(remote: &RemoteActor, actor: &ActorName, what: &ActorCall) -> Result<String, Failure> {
+    let reach = remote.reach().map_err(|error| failed(&error))?;
+    let call = rpc::Call {
+        target: actor.to_string(),
+        interface: SCHEDULE.to_owned(),
+        function: "run".to_owned(),
+        revision: remote.revision,
+        body: what.to_string().into(),
+        deadline: tokio::time::Instant::now() + remote.limits().timeout + REPLY_WAIT,
+        hops: 0,
+        trace: None,
+        caller: "schedule".to_owned(),
+        idempotent: false,
+        long_poll: false,
+        stream: None,
+    };
+    let answer = reach.client.call(&reach.targets, call).await;
+    answer.map(|answer| plain(&String::from_utf8_lossy(&answer.body)))
+}
+
 impl Invoker {
     /// Runs a schedule on this host, or on a host that runs its actor. Returns a short description of the result.
     pub async fn run_schedule(&self, actor: &ActorName, what: &ActorCall) -> Result<String, Failure> {
@@ -99,26 +121,7 @@ impl Invoker {
                 format!("{actor} is not running"),
             )),
             Some(Callee::Local(at)) => self.call_here(state.clone(), at, what, Purpose::Schedule).await,
-            Some(Callee::Remote(at)) => {
-                let remote = state.remote(at);
-                let reach = remote.reach().map_err(|error| failed(&error))?;
-                let call = rpc::Call {
-                    target: actor.to_string(),
-                    interface: SCHEDULE.to_owned(),
-                    function: "run".to_owned(),
-                    revision: remote.revision,
-                    body: what.to_string().into(),
-                    deadline: tokio::time::Instant::now() + remote.limits().timeout + REPLY_WAIT,
-                    hops: 0,
-                    trace: None,
-                    caller: "schedule".to_owned(),
-                    idempotent: false,
-                    long_poll: false,
-                    stream: None,
-                };
-                let answer = reach.client.call(&reach.targets, call).await;
-                answer.map(|answer| plain(&String::from_utf8_lossy(&answer.body)))
-            }
+            Some(Callee::Remote(at)) => run_elsewhere(state.remote(at), actor, what).await,
         };
         entry.finish(CallEnding::of_reply(&result));
         result

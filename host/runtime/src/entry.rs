@@ -1,15 +1,16 @@
 //! Every call enters an app here, which chooses its revision and counts it for a rollout.
 //!
 //! A source calls [`Snapshot::enter`], runs the call in the revision that the [`Entry`] names, and reports the [`CallEnding`].
-//! What counts as a failure is the same for all sources.
+//! What counts as a failure is the same for all sources, except for the wait of a call that Weft repeats.
 
 use std::sync::Arc;
 
-use weft_compose::ActorName;
+use weft_compose::{ActorName, Limits};
 use weft_lattice::envelope::{Failure, FailureKind};
+use weft_observability::metrics::ShedReason;
 
 use crate::callee::{ActorIndex, Callee};
-use crate::error::CallError;
+use crate::error::{CallError, ErrorKind};
 use crate::group::RemoteActor;
 use crate::rollout::{CanaryCall, Split};
 use crate::snapshot::Snapshot;
@@ -42,6 +43,20 @@ impl CallEnding {
     /// The ending of a call that this host has run or forwarded.
     pub fn of_call<T>(result: &Result<T, CallError>) -> Self {
         Self::failed_if(result.is_err())
+    }
+
+    /// The ending of an event or a job, which Weft repeats if it gets no slot. Such a call can wait too long behind other calls
+    /// in a healthy revision, so the wait counts only against a revision that has lowered the limits.
+    fn of_repeatable<T>(result: &Result<T, CallError>, own: &Limits, current: &Limits) -> Self {
+        let is_lowered = own.concurrency < current.concurrency || own.queue_wait < current.queue_wait;
+        match result {
+            Err(CallError {
+                kind: ErrorKind::Overloaded(ShedReason::QueueTimeout),
+                may_have_started: false,
+                ..
+            }) if !is_lowered => Self::Unrelated,
+            _ => Self::of_call(result),
+        }
     }
 
     /// The ending of a call whose result has the form of the wire protocol.
@@ -124,6 +139,16 @@ impl Snapshot {
             .map_or_else(Entry::default, |split| split.enter(actor, source))
     }
 
+    /// The ending of an event or a job that was assigned to the actor at `at`.
+    pub fn ending_of_assigned<T>(&self, at: ActorIndex, result: &Result<T, CallError>) -> CallEnding {
+        if result.is_ok() {
+            return CallEnding::Served;
+        }
+        let own = &self.actor(at).actor.info;
+        let current = self.callee(&own.name).map_or(own, |current| self.info(current));
+        CallEnding::of_repeatable(result, &own.limits, &current.limits)
+    }
+
     /// The hosts to which a call of `callee` goes, unless it runs here. This host is preferred, but if even the actor's queue
     /// is full, another host may have free slots.
     #[inline]
@@ -162,11 +187,9 @@ mod tests {
 
     use http::StatusCode;
     use weft_compose::rollout::{Affinity, Percent};
-    use weft_observability::metrics::ShedReason;
 
     use super::*;
     use crate::call::remote::failure_of;
-    use crate::error::ErrorKind;
     use crate::rollout::CanaryStats;
     use crate::routes::Routes;
 
@@ -229,6 +252,7 @@ mod tests {
                 let reply = result.as_ref().map_err(failure_of);
                 for ending in [
                     CallEnding::of_call(result),
+                    CallEnding::of_repeatable(result, &Limits::default(), &Limits::default()),
                     CallEnding::of_reply(&reply),
                     CallEnding::of_status(*status),
                 ] {
@@ -248,6 +272,42 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn long_wait_of_a_repeated_call_counts_only_against_lowered_limits() {
+        let waited = Err::<(), _>(CallError::shed(ShedReason::QueueTimeout));
+        let current = Limits::default();
+        let with = |concurrency, queue_wait| Limits {
+            concurrency,
+            queue_wait,
+            ..Limits::default()
+        };
+        for (own, ending) in [
+            (
+                with(current.concurrency, current.queue_wait),
+                CallEnding::Unrelated,
+            ),
+            (
+                with(current.concurrency + 1, current.queue_wait * 2),
+                CallEnding::Unrelated,
+            ),
+            (
+                with(current.concurrency - 1, current.queue_wait),
+                CallEnding::Failed,
+            ),
+            (
+                with(current.concurrency, current.queue_wait / 2),
+                CallEnding::Failed,
+            ),
+        ] {
+            assert_eq!(
+                CallEnding::of_repeatable(&waited, &own, &current),
+                ending,
+                "{own:?}"
+            );
+        }
+        assert_eq!(CallEnding::of_call(&waited), CallEnding::Failed);
     }
 
     #[test]

@@ -228,8 +228,9 @@ async fn call(
     let permit = match state.actor(at).actor.admission.admit(true).await {
         Ok(permit) => permit,
         Err(reason) => {
-            entry.finish(CallEnding::Failed);
-            return Err(CallError::shed(reason).into());
+            let shed = Err(CallError::shed(reason));
+            entry.finish(state.ending_of_assigned(at, &shed));
+            return Ok(shed?);
         }
     };
     let (info, now) = (&state.actor(at).actor.info, Instant::now());

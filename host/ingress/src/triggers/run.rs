@@ -27,7 +27,7 @@ use weft_observability::trace::{Kind, Name, Parent, Tracer};
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::call;
 use weft_runtime::callee::{ActorIndex, Callee};
-use weft_runtime::entry::{CallEnding, CallSource};
+use weft_runtime::entry::CallSource;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::Invocation;
 use weft_runtime::snapshot::Snapshot;
@@ -440,7 +440,7 @@ impl Context {
         let run = call::run(call.clone(), function, step);
         let result = self.tasks.run(&call, run).await;
         let has_failed = ended(&call, result.as_ref().ok());
-        entry.finish(CallEnding::of_call(&result).or_reported(has_failed));
+        entry.finish(state.ending_of_assigned(at, &result).or_reported(has_failed));
         result
     }
 }

@@ -108,6 +108,26 @@ async fn queue_keeps_the_options_of_the_revision_that_serves() {
 }
 
 #[tokio::test]
+async fn revision_that_rejects_jobs_is_rolled_back() {
+    let work = |back, more| Work {
+        back,
+        more,
+        ..Work::with("queue: db, concurrency: 32")
+    };
+    let host = start(work("limits: { concurrency: 32, timeout: 1h }", "")).await;
+    let narrow = "limits: { concurrency: 1, queue: 0, timeout: 1h }";
+    let next = work(narrow, "rollout: { steps: [100%], each: 1h }").file();
+    host.cli(&["deploy", &next.arg(), "--detach"]).await;
+    eventually("the revision is rolled back", async || {
+        enqueue(&host, "how=hang&times=4").await;
+        when(host.api("/v1/problems").to_string(), |problems| {
+            problems.contains("rolled back")
+        })
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn outcome_that_the_database_refuses_does_not_stop_the_queue() {
     let database = Database::start();
     let db = database.backend();
