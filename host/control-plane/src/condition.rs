@@ -82,6 +82,19 @@ impl Condition {
         Self { since, ..self }
     }
 
+    /// Sets the number of attempts since the condition began.
+    pub(crate) fn tried(self, attempts: Option<u64>) -> Self {
+        Self { attempts, ..self }
+    }
+
+    /// Names the object whose failure explains the condition.
+    pub(crate) fn caused_by(self, cause: Cause) -> Self {
+        Self {
+            cause: Some(cause),
+            ..self
+        }
+    }
+
     /// Whether both are the same condition, apart from their times.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.subject, &self.reason) == (other.kind, &other.subject, &other.reason)

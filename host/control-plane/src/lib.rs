@@ -3,7 +3,8 @@
 //! This crate must not know the admin API, backups, moves or recordings. In reading order:
 //!
 //! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied. [`progress`] says how far the
-//!   reconciler has applied it, a [`condition`] says what it has not reached, and [`policy`] checks it against the rules of namespaces.
+//!   reconciler has applied it, a [`condition`] says what it has not reached, and [`policy`] checks
+//!   it against the rules of namespaces.
 //! - [`leader`]: the work that runs once for each lattice. [`events`] records what has happened.
 //! - [`mesh`]: this host among the others of its lattice. [`lattice_identity`] and [`provenance`] tell a lattice from its copies.
 //! - [`secret`]: root keys and the values that they open. [`command`]: the processes of external providers.

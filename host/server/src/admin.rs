@@ -49,12 +49,12 @@ use self::members::{archive, controller, controllers, hosts};
 use self::observe::{conditions, diagnostics, events, logs, profile, recordings, spy, stats, traces};
 use self::security::access::{Guard, authorize};
 use self::security::{confinement, policies, quotas, rights, scope, secrets, tokens};
-pub use self::transport::other_hosts::with_query;
 use self::transport::problem::Problem;
 use self::transport::server::Listener;
 use self::transport::{currency, lattice, server, steps};
 use crate::logs::LogBuffer;
 use crate::monitoring::Monitoring;
+pub use crate::query::with_query;
 use crate::status::HostStatus;
 
 /// The OpenAPI document that `/v1/openapi.json` returns.

@@ -14,4 +14,5 @@ pub mod host;
 pub mod logs;
 mod monitoring;
 pub mod problems;
+mod query;
 pub mod status;

@@ -16,7 +16,7 @@ use weft_api::{
 };
 use weft_os::clock::seconds_now;
 
-use crate::admin::with_query;
+use crate::query::with_query;
 
 /// How long a route may take. The routes are read in two rounds, which together stay below the timeouts of clients.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);

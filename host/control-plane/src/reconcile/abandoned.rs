@@ -112,9 +112,10 @@ fn condition(
              --data SCRATCH`"
         )
     };
-    Condition::in_app(ConditionKind::AbandonedFile, name.app_name(), name, format!(
-            "{shown} on {own} may hold acknowledged writes that the provider lacks, because {home} became its home \
-             without a copy of this file; its last write was {written}. To read it, {how_to_read}. When you have what \
-             you need, rename or delete the file"
-        )).since(seconds_now())
+    let reason = format!(
+        "{shown} on {own} may hold acknowledged writes that the provider lacks, because {home} became its home \
+         without a copy of this file; its last write was {written}. To read it, {how_to_read}. When you have what \
+         you need, rename or delete the file"
+    );
+    Condition::in_app(ConditionKind::AbandonedFile, name.app_name(), name, reason).since(seconds_now())
 }

@@ -1,16 +1,17 @@
 //! Finds the conditions that arise between the reconciler's rounds, such as an unreachable host or provider.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
-use std::time::UNIX_EPOCH;
 
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use weft_api::Cause;
 use weft_compose::release::Feature;
-use weft_compose::{HostName, LinkTarget, ProviderName};
-use weft_ingress::push::hub::Hub;
+use weft_compose::{ActorName, HostName, LinkTarget, ProviderName};
+use weft_ingress::push::hub::{Hub, PushFailure};
 use weft_ingress::schedule_state::ScheduleState;
 use weft_lattice::transport::nats::Exposure;
+use weft_os::clock::unix_seconds;
 use weft_providers::custody::Trouble;
 use weft_providers::has_data;
 use weft_providers::health::HealthState;
@@ -72,139 +73,123 @@ impl LiveConditions {
                 record.map(|record| store_conditions::newest_backup(record, &self.newest_backups, None)),
             );
         }
-        Some(Condition::in_app(ConditionKind::Provider, name.app_name(), name, reason).since(since))
+        Some(of_provider(ConditionKind::Provider, name, reason).since(since))
     }
-}
 
-impl ConditionSource for LiveConditions {
-    /// Reports lattice faults, unplaced and pending actors, failing backups, exceeded quotas, stopped provider
-    /// processes, unreachable homes, and unresponsive providers with each link to them.
-    fn current(&self, progress: &Progress) -> Vec<Condition> {
-        let mut conditions = Vec::from_iter(self.recordings.condition());
-        let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
-        let last_error = mesh.as_ref().and_then(|mesh| mesh.last_error());
-        conditions
-            .extend(last_error.map(|(kind, reason, since)| Condition::of_host(kind, reason).since(since)));
-        if mesh.as_ref().and_then(|mesh| mesh.exposure()) == Some(Exposure::Network) {
-            conditions.push(Condition::of_host(ConditionKind::NatsLogin, "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
-                    admin of the lattice: require a login, for which `weft lattice init` writes the configuration, or \
-                    let NATS listen only on 127.0.0.1"
-                    .to_owned()).since(self.started));
+    /// The conditions of this host as a member of its lattice.
+    fn of_lattice(&self, mesh: &Mesh, desired: &Desired) -> Vec<Condition> {
+        let fault = mesh.last_error();
+        let mut conditions =
+            Vec::from_iter(fault.map(|(kind, reason, since)| Condition::of_host(kind, reason).since(since)));
+        if mesh.exposure() == Some(Exposure::Network) {
+            let reason = "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
+                admin of the lattice: require a login, for which `weft lattice init` writes the configuration, or \
+                let NATS listen only on 127.0.0.1";
+            conditions
+                .push(Condition::of_host(ConditionKind::NatsLogin, reason.to_owned()).since(self.started));
         }
-        conditions.extend(blocked_schedules(&self.schedules, &progress.desired));
-        if let Some(since) = progress.desired.plans.values().map(|plan| plan.at).max()
-            && let Some(Err(reason)) = mesh.as_ref().map(|mesh| mesh.view().require(Feature::Placements))
+        if let Some(since) = desired.plans.values().map(|plan| plan.at).max()
+            && let Err(reason) = mesh.view().require(Feature::Placements)
         {
             conditions.push(Condition::of_host(ConditionKind::Placements, reason).since(since));
         }
-        conditions.extend(self.unplaced(progress));
-        conditions.extend(backup_conditions(progress));
-        conditions.extend(super::web::conditions(&self.state.load()));
-        conditions.extend(failed_loads(&self.state.load()));
-        conditions.extend(self.push.failures().map(|failure| {
-            Condition::in_app(
-                ConditionKind::Push,
-                failure.app.clone(),
-                &failure.app,
-                format!("push failed within the last minute: {}", failure.reason),
-            )
-            .since(failure.since)
-        }));
-        conditions.extend(super::handling::conditions(&self.state.load()));
-        conditions.extend(progress.pending_hosts.iter().map(|(name, pending_hosts)| {
-            let hosts: Vec<&str> = pending_hosts.hosts.iter().map(HostName::as_str).collect();
-            Condition::in_app(ConditionKind::ActorPending, name.app_name(), name, format!(
-                    "the actor is placed on {}, but does not run there yet: calls go to the hosts that already run \
-                     the actor; if this persists, check the log of the new host",
-                    hosts.join(", ")
-                )).since(pending_hosts.since)
-        }));
-        for (namespace, quota) in &*progress.quotas {
-            let refusals = quota.refusals().into_iter();
-            conditions.extend(refusals.map(|(reason, since)| {
-                Condition::of_object(ConditionKind::Quota, namespace, reason).since(since)
-            }));
+        for (name, since) in mesh.providers().without_host(desired) {
+            let reason = crate::mesh::NO_HOST_FOR_COMMAND.to_owned();
+            conditions.push(of_provider(ConditionKind::Process, &name, reason).since(since));
         }
-        conditions.extend(self.commands.iter().flat_map(|commands| commands.conditions()));
-        let unstarted = mesh
-            .iter()
-            .flat_map(|mesh| mesh.providers().without_host(&progress.desired));
-        conditions.extend(unstarted.map(|(name, since)| {
-            Condition::in_app(
-                ConditionKind::Process,
-                name.app_name(),
-                &name,
-                crate::mesh::NO_HOST_FOR_COMMAND.to_owned(),
-            )
-            .since(since)
-        }));
-        let unreachable = mesh
-            .as_ref()
-            .map(|mesh| mesh.unreachable_homes(&progress.desired))
-            .unwrap_or_default();
-        conditions.extend(unreachable.iter().filter_map(|((name, home), since)| {
-            Some(Condition {
-                cause: Some(Cause::Host(home.to_string())),
-                ..Condition::in_app(
-                    ConditionKind::LostHome,
-                    name.app_name(),
-                    name,
-                    self.lost_home(mesh.as_ref()?, &progress.desired, name, home),
-                )
-                .since(*since)
-            })
-        }));
-        let abandoned = self.abandoned.iter().filter(|(path, _)| has_data(path));
-        conditions.extend(abandoned.map(|(_, condition)| condition.clone()));
-        conditions.extend(progress.breaches.iter().cloned());
+        conditions
+    }
+
+    /// The conditions of providers whose home is unreachable or whose backend does not answer, and of the links to them.
+    fn of_providers(&self, mesh: Option<&Mesh>, progress: &Progress) -> Vec<Condition> {
+        let desired = &progress.desired;
+        let mut conditions = Vec::new();
+        let mut homeless = BTreeSet::new();
+        if let Some(mesh) = mesh {
+            for ((name, home), since) in mesh.unreachable_homes(desired) {
+                let reason = self.lost_home(mesh, desired, &name, &home);
+                let condition = of_provider(ConditionKind::LostHome, &name, reason).since(since);
+                conditions.push(condition.caused_by(Cause::Host(home.to_string())));
+                homeless.insert(name);
+            }
+        }
         for (name, guard) in &*progress.guards {
-            conditions.extend(guard.health.full_since().map(|since| Condition::in_app(ConditionKind::DiskLimit, name.app_name(), name, format!(
-                    "the stores of the namespace have reached their disk limit on this host, so writes that add data are \
-                     rejected: an admin can raise the limit with `weft policy limit {} disk SIZE`; deleting objects frees space, \
-                     but deleting keys or rows does not",
-                    name.namespace()
-                )).since(since)));
-            if let Some(trouble) = self.store_trouble(mesh.as_deref(), progress, name) {
+            conditions.extend(
+                guard
+                    .health
+                    .full_since()
+                    .map(|since| disk_limit(name).since(since)),
+            );
+            if let Some(trouble) = self.store_trouble(mesh, progress, name) {
                 conditions.push(trouble);
                 continue;
             }
             let HealthState::Down { reason, since, .. } = guard.health.state() else {
                 continue;
             };
-            if !unreachable.keys().any(|(provider, _)| provider == name) {
-                conditions.push(Condition {
-                    attempts: Some(guard.health.failed_checks()),
-                    ..Condition::in_app(
-                        ConditionKind::ProviderDown,
-                        name.app_name(),
-                        name,
-                        format!(
-                            "the provider's backend does not answer: {}: {reason}",
-                            guard.health.peer().backend_text()
-                        ),
-                    )
-                    .since(since)
-                });
+            let attempts = Some(guard.health.failed_checks());
+            if !homeless.contains(name) {
+                let backend = guard.health.peer().backend_text();
+                let reason = format!("the provider's backend does not answer: {backend}: {reason}");
+                conditions.push(
+                    of_provider(ConditionKind::ProviderDown, name, reason)
+                        .since(since)
+                        .tried(attempts),
+                );
             }
-            let links = progress.desired.links.values().flat_map(|links| links.iter());
-            let to_it = links.filter(
-                |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
-            );
-            conditions.extend(to_it.map(|link| {
-                Condition {
-                    attempts: Some(guard.health.failed_checks()),
-                    cause: Some(Cause::Provider(name.to_string())),
-                    ..Condition::in_app(
-                        ConditionKind::LinkDown,
-                        link.actor.app_name(),
-                        &link.actor,
-                        format!("the provider {name} does not answer: {reason}"),
-                    )
-                    .named(link_subject(link))
-                    .since(since)
-                }
-            }));
+            let links = desired.links.values().flat_map(|links| links.iter());
+            for link in links
+                .filter(|link| matches!(&link.target, LinkTarget::Provider { name: to, .. } if to == name))
+            {
+                let reason = format!("the provider {name} does not answer: {reason}");
+                let condition =
+                    of_actor(ConditionKind::LinkDown, &link.actor, reason).named(link_subject(link));
+                conditions.push(
+                    condition
+                        .caused_by(Cause::Provider(name.to_string()))
+                        .since(since)
+                        .tried(attempts),
+                );
+            }
         }
+        conditions
+    }
+}
+
+impl ConditionSource for LiveConditions {
+    fn current(&self, progress: &Progress) -> Vec<Condition> {
+        let (desired, state) = (&progress.desired, self.state.load());
+        let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
+        let mut conditions = Vec::from_iter(self.recordings.condition());
+        conditions.extend(mesh.iter().flat_map(|mesh| self.of_lattice(mesh, desired)));
+        conditions.extend(blocked_schedules(&self.schedules, desired));
+        conditions.extend(self.unplaced(progress));
+        conditions.extend(backup_conditions(progress));
+        conditions.extend(super::web::conditions(&state));
+        conditions.extend(failed_loads(&state));
+        conditions.extend(self.push.failures().map(|PushFailure { app, reason, since }| {
+            let reason = format!("push failed within the last minute: {reason}");
+            Condition::in_app(ConditionKind::Push, app.clone(), app, reason).since(since)
+        }));
+        conditions.extend(super::handling::conditions(&state));
+        for (name, pending) in &*progress.pending_hosts {
+            let reason = format!(
+                "the actor is placed on {}, but does not run there yet: calls go to the hosts that already run \
+                 the actor; if this persists, check the log of the new host",
+                listed(&pending.hosts)
+            );
+            conditions.push(of_actor(ConditionKind::ActorPending, name, reason).since(pending.since));
+        }
+        for (namespace, quota) in &*progress.quotas {
+            for (reason, since) in quota.refusals() {
+                conditions.push(Condition::of_object(ConditionKind::Quota, namespace, reason).since(since));
+            }
+        }
+        conditions.extend(self.commands.iter().flat_map(|commands| commands.conditions()));
+        conditions.extend(self.of_providers(mesh.as_deref(), progress));
+        let abandoned = self.abandoned.iter().filter(|(path, _)| has_data(path));
+        conditions.extend(abandoned.map(|(_, condition)| condition.clone()));
+        conditions.extend(progress.breaches.iter().cloned());
         conditions
     }
 
@@ -220,70 +205,81 @@ impl ConditionSource for LiveConditions {
     }
 
     fn unplaced(&self, progress: &Progress) -> Vec<Condition> {
-        let placements = &progress.desired.placements;
+        let desired = &progress.desired;
         let Some(mesh) = self.mesh.as_ref().and_then(Weak::upgrade) else {
             return Vec::new();
         };
-        let unplaced = mesh.unplaced(placements).into_iter();
-        let unplaced =
-            unplaced.filter(|(name, _)| placements.get(name).is_some_and(|hosts| !hosts.is_empty()));
-        let unmet =
-            progress.desired.plans_in_effect().filter_map(|(name, plan)| {
-                // The planner leaves an actor on a drained host only if no other host is eligible.
-                let is_drained = |host| {
-                    progress
-                        .desired
-                        .cordons
-                        .get(host)
-                        .is_some_and(|cordon| cordon.drain)
-                };
-                let kind = if plan.hosts.iter().all(is_drained) {
-                    ConditionKind::NoEligibleHost
-                } else {
-                    ConditionKind::TooFewHosts
-                };
-                Some(Condition::in_app(kind, name.app_name(), name, format!(
-                    "{}: start or uncordon a host that matches the placement, or change the placement",
-                    plan.unmet.as_ref()?
-                )).since(plan.at))
-            });
-        let conditions = unplaced.map(|(name, since)| {
-            let hosts = placements.get(&name).into_iter().flat_map(|hosts| hosts.iter());
-            let hosts: Vec<&str> = hosts.map(HostName::as_str).collect();
-            Condition::in_app(ConditionKind::ActorUnplaced, name.app_name(), &name, format!(
-                    "none of the hosts that the actor is placed on ({}) is available, so it runs nowhere: start one \
-                     of those hosts, or place the actor on a host that `weft get hosts` shows",
-                    hosts.join(", ")
-                )).since(since)
+        let unplaced = mesh.unplaced(&desired.placements).into_iter().filter_map(|(name, since)| {
+            let hosts = desired.placements.get(&name).filter(|hosts| !hosts.is_empty())?;
+            let reason = format!(
+                "none of the hosts that the actor is placed on ({}) is available, so it runs nowhere: start one \
+                 of those hosts, or place the actor on a host that `weft get hosts` shows",
+                listed(hosts)
+            );
+            Some(of_actor(ConditionKind::ActorUnplaced, &name, reason).since(since))
         });
-        conditions.chain(unmet).collect()
+        let is_drained = |host| desired.cordons.get(host).is_some_and(|cordon| cordon.drain);
+        let unmet = desired.plans_in_effect().filter_map(|(name, plan)| {
+            let unmet = plan.unmet.as_ref()?;
+            let reason = format!(
+                "{unmet}: start or uncordon a host that matches the placement, or change the placement"
+            );
+            // The planner leaves an actor on a drained host only if no other host is eligible.
+            let kind = if plan.hosts.iter().all(is_drained) {
+                ConditionKind::NoEligibleHost
+            } else {
+                ConditionKind::TooFewHosts
+            };
+            Some(of_actor(kind, name, reason).since(plan.at))
+        });
+        unplaced.chain(unmet).collect()
     }
+}
+
+fn of_actor(kind: ConditionKind, name: &ActorName, reason: String) -> Condition {
+    Condition::in_app(kind, name.app_name(), name, reason)
+}
+
+fn of_provider(kind: ConditionKind, name: &ProviderName, reason: String) -> Condition {
+    Condition::in_app(kind, name.app_name(), name, reason)
+}
+
+fn listed(hosts: &BTreeSet<HostName>) -> String {
+    Vec::from_iter(hosts.iter().map(HostName::as_str)).join(", ")
+}
+
+fn disk_limit(name: &ProviderName) -> Condition {
+    let reason = format!(
+        "the stores of the namespace have reached their disk limit on this host, so writes that add data are \
+         rejected: an admin can raise the limit with `weft policy limit {} disk SIZE`; deleting objects frees space, \
+         but deleting keys or rows does not",
+        name.namespace()
+    );
+    of_provider(ConditionKind::DiskLimit, name, reason)
 }
 
 /// Schedules whose last tick lies in the future.
 fn blocked_schedules(schedules: &ScheduleState, desired: &Desired) -> impl Iterator<Item = Condition> {
     let blocked = schedules.blocked(desired.schedules().map(|schedule| &schedule.name));
-    blocked.into_iter().map(|(name, (until, since))| Condition::in_app(ConditionKind::Schedule, name.app_name(), &name, format!(
+    blocked.into_iter().map(|(name, (until, since))| {
+        let reason = format!(
             "the schedule last ran for {until}, which is in the future on this host, and it does not run again before \
              then: check this host's clock; if that is right, a clock was ahead earlier, and `weft schedule run \
              {name}` runs the schedule now and resumes it"
-        )).since(since))
+        );
+        Condition::in_app(ConditionKind::Schedule, name.app_name(), &name, reason).since(since)
+    })
 }
 
 /// Actors whose component could not be loaded for a call.
 fn failed_loads(state: &Snapshot) -> impl Iterator<Item = Condition> {
     state.actors().iter().filter_map(|state| {
-        let ((reason, since), name) = (state.actor.component.failure()?, &state.actor.info.name);
+        let (reason, since) = state.actor.component.failure()?;
+        let reason =
+            format!("calls on this host fail, and the next call tries again to load the component: {reason}");
         Some(
-            Condition::in_app(
-                ConditionKind::ActorUnloadable,
-                name.app_name(),
-                name,
-                format!(
-                    "calls on this host fail, and the next call tries again to load the component: {reason}"
-                ),
-            )
-            .since(since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()),
+            of_actor(ConditionKind::ActorUnloadable, &state.actor.info.name, reason)
+                .since(unix_seconds(since)),
         )
     })
 }
@@ -303,6 +299,7 @@ fn backup_conditions(progress: &Progress) -> impl Iterator<Item = Condition> {
                 policy.overdue_since(record, now)?,
             ),
         };
-        Some(Condition { attempts: record.failure.as_ref().map(|failure| failure.count.into()), ..Condition::in_app(ConditionKind::Backup, record.provider.app_name(), &record.provider, reason).since(since) })
+        let attempts = record.failure.as_ref().map(|failure| failure.count.into());
+        Some(of_provider(ConditionKind::Backup, &record.provider, reason).since(since).tried(attempts))
     })
 }

@@ -43,10 +43,11 @@ impl Reconciler {
             };
             let open = self.connections_of(namespace, None);
             if open > max {
-                found.push(Condition::of_object(ConditionKind::Quota, namespace, format!(
-                        "the namespace's providers may open up to {open} connections on this host, but their quota is \
-                         {max}: lower their `connections`, or raise the quota with `weft quota put`"
-                    )));
+                let reason = format!(
+                    "the namespace's providers may open up to {open} connections on this host, but their quota is \
+                     {max}: lower their `connections`, or raise the quota with `weft quota put`"
+                );
+                found.push(Condition::of_object(ConditionKind::Quota, namespace, reason));
             }
         }
     }

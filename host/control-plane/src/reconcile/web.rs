@@ -259,6 +259,12 @@ pub(super) fn conditions(state: &Snapshot) -> impl Iterator<Item = Condition> {
         let (keys, url) = (keys.as_ref()?, &record.options.jwt.as_ref()?.jwks);
         let failure = keys.failure()?;
         let effect = if keys.has_keys() { "the last keys stay in use for 24 hours" } else { "requests with a token get 503" };
-        Some(Condition::in_app(ConditionKind::Keys, record.app.clone(), &record.app, format!("failed to fetch the keys at {url}, so {effect}: {}; check the route's `jwt.jwks` and that server", failure.reason)).named(format!("keys of {record} in {}", record.app)).since(failure.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()))
+        let reason = format!(
+            "failed to fetch the keys at {url}, so {effect}: {}; check the route's `jwt.jwks` and that server",
+            failure.reason
+        );
+        let since = failure.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let condition = Condition::in_app(ConditionKind::Keys, record.app.clone(), &record.app, reason);
+        Some(condition.named(format!("keys of {record} in {}", record.app)).since(since.as_secs()))
     })
 }

@@ -4,6 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use weft_host::admin::served_routes;
+use weft_servers::{eventually, when};
 
 use super::{Lattice, component};
 use crate::support::guests::HELLO;
@@ -156,4 +157,31 @@ async fn events_are_followed_with_what_a_subject_proves_of_their_sender() {
     events.wait().unwrap();
     assert_has(&first.unwrap().unwrap(), "host h2 (cordoned)");
     assert_has(&second.unwrap().unwrap(), " via NATS (namespace team");
+}
+
+#[tokio::test]
+async fn the_deployer_of_a_namespace_sees_only_its_problems() {
+    let (lattice, token) = Lattice::with_token("deployer:team").await;
+    let reader = lattice.cli(&["token", "create", "on-call", "--role", "reader"]);
+    for actor in ["team/shop-2/shop-2", "other/blog/blog"] {
+        lattice.cli(&["actor", "place", actor, "--host", "missing"]);
+    }
+    let address = lattice.admin_tcp().trim_start_matches("http://").parse().unwrap();
+    let problems = async |token: &str| {
+        let request = http::Request::get("/v1/problems")
+            .header("host", "localhost")
+            .header("authorization", format!("Bearer {}", token.trim()));
+        send(address, request.body(empty()).unwrap())
+            .await
+            .text()
+            .to_owned()
+    };
+    eventually("a reader sees the problems of both namespaces", async || {
+        when(problems(&reader).await, |all| {
+            all.contains("shop-2") && all.contains("blog")
+        })
+    })
+    .await;
+    let own = problems(&token).await;
+    assert!(own.contains("shop-2") && !own.contains("blog"), "{own}");
 }

@@ -6,9 +6,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use futures::StreamExt as _;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use weft_control_plane::mesh::service::HOST_TARGET;
 use weft_control_plane::mesh::{Mesh, NAMESPACE};
 
@@ -24,22 +22,6 @@ const RESPONSE_LEN_MAX: usize = 16 << 20;
 
 /// Timeout for a query that a host answers from memory.
 pub(crate) const FROM_MEMORY: Duration = Duration::from_secs(2);
-
-/// A path with the fields of `query` that are set.
-pub fn with_query(path: &str, query: &impl Serialize) -> String {
-    let (fields, mut text) = (
-        serde_json::json!(query),
-        url::form_urlencoded::Serializer::new(String::new()),
-    );
-    for (name, value) in fields.as_object().into_iter().flatten() {
-        match value {
-            Value::Null => continue,
-            Value::String(value) => text.append_pair(name, value),
-            value => text.append_pair(name, &value.to_string()),
-        };
-    }
-    format!("{path}?{}", text.finish())
-}
 
 /// Sends a `GET` to all other hosts. Returns their responses, and the names of the hosts that did not respond.
 pub(crate) async fn gather<T: DeserializeOwned>(
