@@ -8,7 +8,7 @@ pub(crate) mod released;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a condition reports. Later versions may add kinds.
+/// The kind of a condition. Later versions may add kinds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConditionKind {
@@ -190,7 +190,7 @@ pub enum Cause {
 /// A difference between the desired and the actual state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
-    /// What the condition reports. Hosts up to Weft 0.3 send neither this field nor the next five.
+    /// The kind of the condition. Hosts up to Weft 0.3 send neither this field nor the next five.
     #[serde(default)]
     pub kind: ConditionKind,
     /// Full name of the actor, provider, app, namespace or schedule concerned. For a link, a queue, a subscription or a watch,
@@ -206,7 +206,7 @@ pub struct Condition {
     /// False if Weft is expected to resolve the condition automatically.
     #[serde(default)]
     pub needs_person: bool,
-    /// What to do, unless `reason` says that.
+    /// The remedy, unless `reason` includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
     /// Full name of the app concerned; null if the condition is not about a single app.

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(table::all);
 
-/// Who may use an operation, besides admins.
+/// The roles that may use an operation, besides admins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Access {
@@ -82,7 +82,7 @@ pub struct Operation {
     pub method: Method,
     /// Its path; a part in braces is a parameter.
     pub path: &'static str,
-    /// Who may use it.
+    /// The roles that may use it.
     pub access: Access,
     /// The host that answers it.
     pub answered_by: AnsweredBy,

@@ -98,9 +98,9 @@ pub struct LatticeProblem {
     pub subject: String,
     /// A headline.
     pub title: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub reason: String,
-    /// What to do, unless `reason` says that.
+    /// The remedy, unless `reason` includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
     /// False if Weft is expected to resolve the problem automatically, or if it is only advice.
@@ -157,7 +157,7 @@ impl LatticeProblem {
     }
 }
 
-/// What is wrong in a lattice.
+/// The problems of a lattice.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Problems {
     /// The problems, with likely causes first.

@@ -9,7 +9,7 @@ use weft_compose::AppName;
 /// A condition of this host. [`weft_api::Condition`] describes the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// What it reports.
+    /// Its kind.
     pub kind: ConditionKind,
     /// The full name of the object that it concerns.
     pub object: String,

@@ -1,4 +1,4 @@
-//! What a host needs from the operating system.
+//! The services of the operating system that a host needs.
 //!
 //! [`clock`] reads the time, [`files`] writes files that survive a power cut, and [`cgroup`] reads and sets the kernel's limits.
 //! [`platform`] has the system calls that only Linux offers, with fallbacks for other systems. This crate must not know Wasm.

@@ -1,7 +1,7 @@
 //! Every call enters an app here, which chooses its revision and counts it for a rollout.
 //!
 //! A source calls [`Snapshot::enter`], runs the call in the revision that the [`Entry`] names, and reports the [`CallEnding`].
-//! What counts as a failure is the same for all sources, except for the wait of a call that Weft repeats.
+//! The same outcomes count as failures for all sources, except for the wait of a call that Weft repeats.
 
 use std::sync::Arc;
 

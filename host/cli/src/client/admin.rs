@@ -323,7 +323,7 @@ impl AdminClient {
         }
     }
 
-    /// What is wrong in the lattice.
+    /// The problems of the lattice.
     pub(crate) fn problems(&self) -> Result<weft_api::problems::Problems, Failure> {
         self.runtime.block_on(async {
             let connection = OnceCell::new();

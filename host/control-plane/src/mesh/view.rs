@@ -1,4 +1,4 @@
-//! What deploys and the leader know of their lattice: its members, its leader, and the answers of other hosts.
+//! The view that deploys and the leader have of their lattice: its members, its leader, and the answers of other hosts.
 //!
 //! [`Mesh`] implements [`LatticeView`] over NATS. Tests implement it with scripted hosts, so that they can run in one process
 //! with a paused clock. The rules that follow from these facts are methods of the trait object, so tests share them.

@@ -1,4 +1,4 @@
-//! Who may send which request, and the routes of tokens, secrets, policies and quotas.
+//! The checks of access to the admin API, and the routes of tokens, secrets, policies and quotas.
 
 pub(super) mod access;
 pub(super) mod confinement;

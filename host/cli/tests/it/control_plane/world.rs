@@ -56,7 +56,7 @@ const STEP: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(60);
 const SLOTS: u32 = 16;
 
-/// What the other hosts do.
+/// The behaviour of the other hosts.
 pub(super) struct Script {
     hosts: BTreeMap<HostName, Details>,
     pub leads: bool,
