@@ -231,14 +231,16 @@ fn host_clippy(project: &Project) -> Command {
     cargo
 }
 
-/// Compiles the examples in the documentation of `weft-provider`, the only public crate, because nextest does not.
+/// Compiles the examples in the documentation of the crates, such as `weft-provider`, because nextest does not.
 fn doctests(project: &Project) -> Command {
     let mut cargo = project.cargo();
-    // A smaller selection of packages would have other features, and compile the dependencies again.
-    cargo.args(["test", "--quiet", "--workspace", "--doc"]);
+    // With `--doc` or fewer packages, cargo would not reuse the build of the tests, and would compile wasmtime again.
+    cargo.args(["test", "--quiet", "--workspace"]);
     if is_lint_build() {
         compile_with_clippy(&mut cargo);
     }
+    // Only the name of a doctest contains its line number.
+    cargo.args(["--", "(line"]);
     cargo
 }
 
