@@ -13,8 +13,9 @@ use tempfile::NamedTempFile;
 
 /// The script that sets up the Rust tools for components. `cargo xtask actors` writes it.
 const RUST_TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/guests/rust-tools.sh");
-/// How long commands may print nothing while a test waits for a line.
-const SILENCE_MAX: Duration = Duration::from_secs(100);
+/// How long commands may print nothing while a test waits for a line. A host initializes an actor silently and at a low
+/// priority, which takes minutes on a busy machine.
+const SILENCE_MAX: Duration = Duration::from_mins(5);
 
 /// Whether a variable configures the build that this test is part of.
 fn is_build_setting(variable: &OsStr) -> bool {
