@@ -28,17 +28,22 @@ enum Language {
 pub(crate) fn checks(project: &Project) -> anyhow::Result<Vec<Command>> {
     let mut files = BTreeMap::new();
     find_new_files(project.root(), Path::new(""), &mut files)?;
-    let linter = |name: &str| -> anyhow::Result<PathBuf> {
-        Ok(venv::ensure(&Cache::open()?, &venv::LINTERS, project)?.with_file_name(name))
+    let python = || venv::ensure(&Cache::open()?, &venv::LINTERS, project);
+    // The scripts of an environment name a Python that has moved, so they can't be started directly.
+    let script = |name: &str| -> anyhow::Result<Command> {
+        let python = python()?;
+        let mut script = Command::new(&python);
+        script.arg(python.with_file_name(name));
+        Ok(script)
     };
     let mut checks = Vec::new();
     for (language, files) in files {
-        let tools: Vec<(PathBuf, &[&str])> = match language {
-            Language::Shell => vec![(linter("shellcheck")?, &[])],
+        let tools: Vec<(Command, &[&str])> = match language {
+            Language::Shell => vec![(Command::new(python()?.with_file_name("shellcheck")), &[])],
             Language::C => vec![
-                (linter("clang-format")?, &["--dry-run", "--Werror"]),
+                (script("clang-format")?, &["--dry-run", "--Werror"]),
                 (
-                    linter("clang-tidy")?,
+                    script("clang-tidy")?,
                     &[
                         "--quiet",
                         "--checks=bugprone-*,clang-analyzer-*",
@@ -48,11 +53,10 @@ pub(crate) fn checks(project: &Project) -> anyhow::Result<Vec<Command>> {
             ],
             Language::Zig => {
                 let zig = compilers::ensure(project, &Cache::open()?)?.join("zig");
-                vec![(zig, &["fmt", "--check", "--ast-check"])]
+                vec![(Command::new(zig), &["fmt", "--check", "--ast-check"])]
             }
         };
-        for (program, args) in tools {
-            let mut check = Command::new(program);
+        for (mut check, args) in tools {
             check.current_dir(project.root()).args(args).args(&files);
             checks.push(check);
         }
