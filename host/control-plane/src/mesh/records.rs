@@ -23,6 +23,8 @@ use super::service::{HOST_TARGET, RECORDS};
 
 /// Changes within this time are written together.
 const WRITE_AFTER: Duration = Duration::from_millis(500);
+/// How often a host that has just joined checks whether it knows a controller.
+const CONTROLLER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A copy that is kept up to date.
 pub struct FollowedReplica {
@@ -102,17 +104,30 @@ pub async fn follow(mesh: Arc<Mesh>, following: FollowedReplica, stop: Cancellat
 
 /// Asks a controller for records.
 pub(super) async fn call(mesh: Arc<Mesh>, body: Bytes, wait: Duration) -> Result<Bytes, Failure> {
-    let call = records_call(&mesh, "follow", body, wait);
-    let answer = match mesh.controller().and_then(|group| group.reach()) {
-        Some(reach) => reach.client.call(&reach.targets, call).await?,
-        // A host that has just joined does not know the controller yet, but can call it by its subject.
+    let call = || records_call(&mesh, "follow", body.clone(), wait);
+    let known_controllers = || mesh.controller().and_then(|group| group.reach());
+    let reach = match known_controllers() {
+        Some(reach) => reach,
+        // A host that has just joined knows no controller yet, but can call one by their subject. Such a call does not
+        // end when its controller is gone, so it is replaced as soon as a controller is known.
         None => {
             let unknown = || Failure::not_started(FailureKind::Unavailable, "no controller is known");
-            let (client, controller) = mesh.ask_controller().ok_or_else(unknown)?;
-            client.call(&controller, call).await?
+            let (client, subject) = mesh.ask_controller().ok_or_else(unknown)?;
+            let until_known = async {
+                loop {
+                    tokio::time::sleep(CONTROLLER_POLL_INTERVAL).await;
+                    if let Some(reach) = known_controllers() {
+                        break reach;
+                    }
+                }
+            };
+            tokio::select! {
+                answer = client.call(&subject, call()) => return Ok(answer?.body),
+                reach = until_known => reach,
+            }
         }
     };
-    Ok(answer.body)
+    Ok(reach.client.call(&reach.targets, call()).await?.body)
 }
 
 /// A call for a host's records.

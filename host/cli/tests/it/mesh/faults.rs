@@ -92,6 +92,15 @@ async fn hosts_keep_serving_without_their_controller_and_report_a_condition() {
 }
 
 #[tokio::test]
+async fn host_that_has_just_joined_stops_waiting_for_changes_from_a_killed_controller() {
+    let mut lattice = Lattice::of(2).await;
+    // The new host looks for known controllers ten times a second. A deploy would end its first poll, and hide the fault.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    lattice.hosts.remove(0).kill();
+    lattice.hosts[0].wait_for_log("is considered gone").await;
+}
+
+#[tokio::test]
 async fn new_host_without_a_controller_reports_a_condition() {
     let nats = Nats::start("");
     let alone = Weft::host(&nats.url(), "h2", &[], Arc::new(tempfile::tempdir().unwrap()));
