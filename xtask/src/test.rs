@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
 const LINT_BUILD: &str = "WEFT_LINT_BUILD";
 const TEST_THREADS: &str = "NEXTEST_TEST_THREADS";
 /// Many tests wait for a deadline or a restart. With more tests than this, the processors are so busy that some time out.
-const TESTS_PER_PROCESSOR: usize = 3;
+const TESTS_PER_PROCESSOR: usize = 4;
 const MACOS: &str = "aarch64-apple-darwin";
 
 /// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the

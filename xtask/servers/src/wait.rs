@@ -8,7 +8,7 @@ use crate::LIMIT;
 
 /// The pause between two checks grows with the time that has passed, because a check may start a process.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The result of one check: a `bool`, or a `Result` whose error describes what was seen instead.
 pub trait Check {
