@@ -64,7 +64,7 @@ use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
 use weft_servers::{Nats, Postgres, eventually, when};
 
 use crate::support::guests::{CALLEE, CALLER, ECHO, HELLO, KV, POSTGRES, SQL};
-use crate::support::{AppFile, WAIT_MAX, Weft, guest, over_unix, weft};
+use crate::support::{AppFile, REAL_TIMERS, WAIT_MAX, Weft, guest, over_unix, weft};
 
 /// The body of an order in the shop.
 const ORDER: &str = r#"{"customer": "Ada", "lines": [{"product": "rug", "quantity": 3}]}"#;
@@ -84,6 +84,11 @@ impl Lattice {
     /// Like [`Lattice::of`], with more server configuration and more arguments for each host.
     async fn of_with(hosts: usize, config: &str, more: &[&str]) -> Self {
         Self::on(Nats::start(config), hosts, more, &[]).await
+    }
+
+    /// Like [`Lattice::of`], with more server configuration and with the timers of a release build.
+    async fn with_real_timers(hosts: usize, config: &str) -> Self {
+        Self::on(Nats::start(config), hosts, &[], REAL_TIMERS).await
     }
 
     /// Like [`Lattice::of`], but on the given server and with environment variables for each host.
@@ -169,9 +174,12 @@ impl Lattice {
         for _ in 0..600 {
             states.clear();
             for host in &self.hosts {
-                let own = host.ready["host"].as_str().unwrap().to_owned();
-                let all = hosts_of(host).await;
-                let own = all.into_iter().find(|seen| seen["host"] == own.as_str()).unwrap();
+                // A request costs far less than a process of `weft get hosts`.
+                let socket = host.data.path().join("admin.sock");
+                let answer = tokio::task::spawn_blocking(move || over_unix(&socket, "/v1/hosts"));
+                let answer: Value = serde_json::from_str(&answer.await.unwrap()).unwrap();
+                let mut all = answer["hosts"].as_array().unwrap().iter();
+                let own = all.find(|seen| seen["host"] == host.ready["host"]).unwrap();
                 states.push((
                     own["applied_index"].as_u64().unwrap(),
                     own["conditions"].as_u64().unwrap(),

@@ -23,6 +23,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use weft_lattice::timer::SPEED_VARIABLE;
 use weft_servers::{eventually, when};
 
 /// How long a test waits for anything before it fails.
@@ -121,10 +122,15 @@ impl AppFile {
     }
 }
 
-/// `weft` with a cache of compiled code that the tests share and that is separate from the user's.
+/// The environment that gives a host the timers of a release build. All hosts of a lattice need the same timers.
+pub(crate) const REAL_TIMERS: &[(&str, &str)] = &[(SPEED_VARIABLE, "1")];
+
+/// `weft` with a cache of compiled code that the tests share and that is separate from the user's. The timers of its
+/// lattice run twice as fast as in a release build.
 pub(crate) fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weft"));
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
+    command.env(SPEED_VARIABLE, "2");
     command
 }
 

@@ -24,6 +24,7 @@ use weft_lattice::membership::{Membership, MembershipError};
 use weft_lattice::rpc::{Call, Client, MonotonicClock, Server};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::{Address, SubjectError};
+use weft_lattice::timer::Timer;
 use weft_lattice::transport::nats::{Exposure, NatsError, NatsTransport, Role};
 use weft_lattice::transport::{Served as Serving, Transport, TransportError};
 use weft_observability::HostMetrics;
@@ -51,7 +52,7 @@ const CLIENTS_END: Duration = Duration::from_secs(1);
 /// How long the server may take to confirm subscriptions. The reconciler waits for it.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often this host checks whether its details have changed.
-const DETAILS_EACH: Duration = Duration::from_secs(1);
+const DETAILS_EACH: Timer = Timer::from_secs(1);
 
 /// The connections and services of this host while it is in the lattice.
 pub(super) struct Joined {
@@ -477,7 +478,7 @@ impl Participant {
         let mut changes = self.joined.membership.changes();
         let mut details = self.mesh.details(links);
         let mut progress = links.progress.clone();
-        let mut again = tokio::time::interval(DETAILS_EACH);
+        let mut again = tokio::time::interval(DETAILS_EACH.get());
         self.refresh();
         loop {
             let desired = progress.borrow().desired.clone();

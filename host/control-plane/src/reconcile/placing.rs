@@ -13,13 +13,14 @@ use tokio::time::Instant;
 use weft_capabilities::Backoff;
 use weft_compose::{ActorName, HostName};
 use weft_lattice::envelope::Standing;
+use weft_lattice::timer::Timer;
 
 use crate::desired::Desired;
 use crate::mesh::{Mesh, seconds_now};
 use crate::progress::PendingHosts;
 
 /// How long a host still serves an actor that now runs elsewhere: by then, the other hosts know that too.
-const OLD_PLACEMENT_GRACE: Duration = Duration::from_secs(3);
+const OLD_PLACEMENT_GRACE: Timer = Timer::from_secs(3);
 
 /// First pause before hosts are asked again; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -124,7 +125,7 @@ impl PlacementTracker {
         placed.is_some_and(|placed| {
             placed
                 .since
-                .is_none_or(|since| since.elapsed() < OLD_PLACEMENT_GRACE)
+                .is_none_or(|since| since.elapsed() < OLD_PLACEMENT_GRACE.get())
         })
     }
 
@@ -155,7 +156,7 @@ impl PlacementTracker {
             .iter()
             .filter_map(since)
             .min()
-            .map(|since| since + OLD_PLACEMENT_GRACE);
+            .map(|since| since + OLD_PLACEMENT_GRACE.get());
         let over = async {
             match until {
                 Some(until) => tokio::time::sleep_until(until).await,

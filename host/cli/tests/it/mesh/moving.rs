@@ -290,7 +290,8 @@ async fn restarted_host_is_ready_even_if_it_cannot_apply_a_migration_step() {
 #[tokio::test]
 async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
     let (one, two) = (Redis::start(), Redis::start());
-    let lattice = Lattice::of(2).await;
+    // The first host has to drain its keys before it takes the suspended host for gone.
+    let lattice = Lattice::with_real_timers(2, "").await;
     lattice.deploy(&on(&one)).await;
     let (first, late) = (&lattice.hosts[0], &lattice.hosts[1]);
     fill(first, "filled", 4).await;

@@ -82,7 +82,7 @@ impl Caller {
 
 /// A lattice of three hosts; `h2` and `h3` run the callee.
 async fn with_two_callees() -> Lattice {
-    let lattice = Lattice::of(3).await;
+    let lattice = Lattice::with_real_timers(3, "").await;
     lattice.deploy(&calls()).await;
     lattice.place("caller", "h1").await;
     lattice.place("callee", "h2").await;
