@@ -199,10 +199,8 @@ impl Provider {
         let subscribe = async |subject: Subject| -> Outcome<Served> {
             let errors = transport.stats().server_errors;
             let served = server.serve_at(&transport, subject).await?;
-            // The NATS server reports a permission violation before it completes this round trip.
-            transport.round_trip().await?;
             anyhow::ensure!(
-                transport.stats().server_errors == errors,
+                crate::settled_server_errors(&transport).await? == errors,
                 ServeError::Refused {
                     subject: shared_subject.to_string()
                 }
