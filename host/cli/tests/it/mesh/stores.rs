@@ -155,16 +155,14 @@ async fn moving_an_actor_to_another_host_fails_no_call() {
     let lattice = Lattice::of(3).await;
     lattice.deploy(&calls()).await;
     lattice.place("callee", "h1").await;
-    let is_over = Cell::new(false);
+    let (is_over, served) = (Cell::new(false), Cell::new(0));
     let calling = async {
-        let mut served = 0;
         while !is_over.get() {
             for host in &lattice.hosts {
                 assert_eq!(host.get("/mix").await.text(), "same\n");
-                served += 1;
+                served.set(served.get() + 1);
             }
         }
-        served
     };
     let placing = async {
         let first = &lattice.hosts[0];
@@ -176,11 +174,12 @@ async fn moving_an_actor_to_another_host_fails_no_call() {
         ] {
             first.cli(&["actor", verb, "callee", "--host", host]).await;
             lattice.settle().await;
+            let before = served.get();
+            eventually("20 more calls are served", async || served.get() > before + 20).await;
         }
         is_over.set(true);
     };
-    let (served, ()) = tokio::join!(calling, placing);
-    assert!(served > 20, "only {served} calls were made meanwhile");
+    tokio::join!(calling, placing);
 }
 
 #[tokio::test]
