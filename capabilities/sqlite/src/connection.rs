@@ -1,5 +1,6 @@
 //! A connection: its settings, the statements that it allows, and how it interrupts a statement that runs too long.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,6 +70,8 @@ pub(crate) struct Connection {
     pub(crate) sqlite: rusqlite::Connection,
     watch: Arc<Mutex<Watch>>,
     rules: Arc<Rules>,
+    /// The last result of [`Self::schema_may_use_fail`], unless a change of the schema may have made it true.
+    may_use_fail: Cell<Option<bool>>,
 }
 
 /// State that is shared with the authorizer.
@@ -145,7 +148,12 @@ impl Connection {
         }));
         let rules = Arc::new(Rules::default());
         set_up(&mut sqlite, options, &watch, &rules).map_err(failed)?;
-        Ok(Self { sqlite, watch, rules })
+        Ok(Self {
+            sqlite,
+            watch,
+            rules,
+            may_use_fail: Cell::new(None),
+        })
     }
 
     /// Runs `work`, and stops it at `deadline` or when the caller of `job_state` leaves. If that is `None`, `work` runs on the
@@ -170,9 +178,36 @@ impl Connection {
         (done, watch.stopped)
     }
 
-    /// Runs one of the backend's own statements.
-    pub(crate) fn own(&self, statement: &str) -> Result<()> {
-        self.unrestricted(|sqlite| sqlite.prepare_cached(statement)?.raw_execute().map(drop))
+    /// Runs the backend's own statements. They are not cached, because SQLite authorizes a statement only when it is
+    /// prepared, and an actor could run a cached one by sending the same text.
+    pub(crate) fn own(&self, statements: &str) -> Result<()> {
+        self.unrestricted(|sqlite| sqlite.execute_batch(statements))
+    }
+
+    /// Loads the schema again if another connection has changed it. SQLite does that by itself only when a statement
+    /// reads a table, so a pragma would describe the old schema.
+    pub(crate) fn refresh_schema(&self) -> Result<()> {
+        self.sqlite.flush_prepared_statement_cache();
+        self.schema_changed();
+        self.sqlite
+            .query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema)", [], |_| Ok(()))
+    }
+
+    /// Whether a constraint or a trigger may resolve a conflict by `FAIL`, which keeps a statement's earlier changes.
+    pub(crate) fn schema_may_use_fail(&self) -> Result<bool> {
+        if let Some(known) = self.may_use_fail.get() {
+            return Ok(known);
+        }
+        let query = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE sql LIKE '%fail%')";
+        let found = self.sqlite.query_row(query, [], |row| row.get(0))?;
+        self.may_use_fail.set(Some(found));
+        Ok(found)
+    }
+
+    /// Notes a change of the schema. A use of `FAIL` is not forgotten, because the change may be rolled back.
+    pub(crate) fn schema_changed(&self) {
+        self.may_use_fail
+            .set(self.may_use_fail.get().filter(|found| *found));
     }
 
     /// Runs `work` without the restrictions on the statements of actors.

@@ -6,14 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
-use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::execution::Output;
 use weft_capabilities::sql::{Rows, SqlError, SqlValue};
 
-use crate::connection::{Connection, Stop};
+use crate::connection::{Connection, Stop, explain};
 use crate::job::{Call, Job, Queue, Task};
 use crate::schema::Schema;
 use crate::statement::{self, Shape};
@@ -22,6 +22,8 @@ use crate::writer::STACK_LEN;
 /// The maximum number of prepared statements on a connection. When it is exceeded, all are dropped, because the actors
 /// are probably generating their SQL dynamically.
 pub(crate) const PREPARED_MAX: usize = 256;
+/// How long a reader trusts its schema. Weft counts its own changes, so this only matters if another program makes one.
+const SCHEMA_LIFE: Duration = Duration::from_secs(30);
 
 /// How a statement runs.
 #[derive(Clone)]
@@ -39,6 +41,8 @@ struct Reader {
     /// The statements for schema number `schema`. All but those for the writer are in the connection's cache.
     known: HashMap<String, Execution>,
     schema: u64,
+    /// When the schema has to be loaded again.
+    schema_expires: Instant,
 }
 
 struct Pool {
@@ -80,6 +84,7 @@ impl Readers {
                 connection,
                 known: HashMap::new(),
                 schema: 0,
+                schema_expires: Instant::now() + SCHEMA_LIFE,
             }
         });
         let readers: Vec<_> = readers.collect();
@@ -129,13 +134,16 @@ impl Readers {
             return Inline::Elsewhere;
         };
         let schema = self.pool.schema.number();
+        let now = Instant::now();
         let (mut reader, shape) = {
             let mut idle = self.pool.idle.lock();
             let Some(idle) = idle.as_mut() else {
                 return Inline::Elsewhere;
             };
             let way = |reader: &Reader| {
-                let known = (reader.schema == schema).then(|| reader.known.get(statement))?;
+                let known = reader
+                    .has_schema(schema, now)
+                    .then(|| reader.known.get(statement))?;
                 known.cloned()
             };
             let knows = idle
@@ -248,12 +256,26 @@ fn serve(pool: &Pool, jobs: &Mutex<mpsc::Receiver<Job>>, writer: &Queue) {
 }
 
 impl Reader {
+    /// Whether the statements were prepared for the schema with this number, and not too long ago.
+    fn has_schema(&self, number: u64, now: Instant) -> bool {
+        self.schema == number && now < self.schema_expires
+    }
+
     /// Runs a read on this thread. Returns `None` if the statement is not a read.
     fn run(&mut self, call: &Call, job: &Job, schema: u64) -> Option<Result<Output, SqlError>> {
-        if self.schema != schema || self.known.len() >= PREPARED_MAX {
+        if !self.has_schema(schema, Instant::now()) || self.known.len() >= PREPARED_MAX {
             self.known.clear();
-            self.connection.sqlite.flush_prepared_statement_cache();
+            let deadline = Some(call.deadline);
+            let (refreshed, stop) = self.connection.run_stoppable(
+                deadline,
+                Some(job.job_state.clone()),
+                Connection::refresh_schema,
+            );
+            if let Err(error) = refreshed {
+                return Some(Err(explain(error, stop)));
+            }
             self.schema = schema;
+            self.schema_expires = Instant::now() + SCHEMA_LIFE;
         }
         let (mut writes, mut way) = (false, Execution::Writer);
         let is_new = !self.known.contains_key(&call.statement);
@@ -266,7 +288,7 @@ impl Reader {
                         prepared.discard();
                         return Ok(Output::Rows(Rows::default()));
                     }
-                    let done = statement::run(connection, &mut prepared, &call.params, Effect::Rows);
+                    let done = statement::run(connection, &mut prepared, call);
                     way = if is_new && connection.reads_virtual_table(&call.statement) {
                         Execution::Thread
                     } else {

@@ -40,7 +40,10 @@ pub(crate) fn run(
         check_foreign_keys(connection)?;
         Ok(schema.change(|| connection.own("COMMIT"))?)
     });
-    done.map_err(|failed: Failed| failed.explain(stop))
+    done.map_err(|failed: Failed| failed.explain(stop))?;
+    // The script is committed. If this fails, the writer loads the schema with its next statement on a table.
+    drop(writer.refresh_schema());
+    Ok(())
 }
 
 /// Runs the statements of `text`, and counts those that complete, because many errors carry no position.

@@ -7,6 +7,7 @@ use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::{BoundedRows, Executed, Rows, SqlError, SqlValue};
 
 use crate::connection::{Connection, Stop, explain};
+use crate::job::Call;
 
 /// Why a statement failed.
 pub(crate) enum Failed {
@@ -72,12 +73,11 @@ pub(crate) fn read(
     Ok(Output::Rows(result.finish()))
 }
 
-/// Runs a statement to its end, for the output of `effect`.
+/// Runs a statement to its end, for the output that `call` wants.
 pub(crate) fn run(
     connection: &Connection,
     statement: &mut Statement<'_>,
-    params: &[SqlValue],
-    effect: Effect,
+    call: &Call,
 ) -> Result<Output, Failed> {
     if statement.column_count() == 0
         && statement.readonly()
@@ -85,7 +85,51 @@ pub(crate) fn run(
     {
         return Err(empty().into());
     }
-    bind(statement, params)?;
+    bind(statement, &call.params)?;
+    if needs_undo(connection, statement, &call.statement)? {
+        all_or_nothing(connection, || step_to_end(connection, statement, call.effect))
+    } else {
+        step_to_end(connection, statement, call.effect)
+    }
+}
+
+/// Whether SQLite may keep changes of a statement that fails. Other writes get no savepoint, because
+/// each savepoint makes FTS5 write out its index.
+fn needs_undo(connection: &Connection, statement: &Statement<'_>, text: &str) -> Result<bool, Failed> {
+    let may_use_fail = || {
+        text.as_bytes()
+            .windows(4)
+            .any(|part| part.eq_ignore_ascii_case(b"fail"))
+    };
+    Ok(!statement.readonly()
+        && (connection.schema_may_use_fail()? || statement.column_count() > 0 || may_use_fail()))
+}
+
+/// Undoes all changes of `write` if it fails. SQLite itself keeps them if the rows of `RETURNING` are not read to their
+/// end, and after a conflict that is resolved by `FAIL`.
+fn all_or_nothing(
+    connection: &Connection,
+    write: impl FnOnce() -> Result<Output, Failed>,
+) -> Result<Output, Failed> {
+    let (begin, keep, undo) = if connection.sqlite.is_autocommit() {
+        ("BEGIN IMMEDIATE", "COMMIT", "ROLLBACK")
+    } else {
+        ("SAVEPOINT s", "RELEASE s", "ROLLBACK TO s; RELEASE s")
+    };
+    connection.own(begin)?;
+    let done = write().and_then(|output| Ok(connection.own(keep).map(|()| output)?));
+    // SQLite has rolled back the whole transaction if the statement was interrupted, or if the disk is full.
+    if done.is_err() && !connection.sqlite.is_autocommit() && connection.own(undo).is_err() {
+        connection.own("ROLLBACK")?;
+    }
+    done
+}
+
+fn step_to_end(
+    connection: &Connection,
+    statement: &mut Statement<'_>,
+    effect: Effect,
+) -> Result<Output, Failed> {
     match effect {
         Effect::Rows => Ok(Output::Rows(rows(statement)?)),
         Effect::Changes => {

@@ -145,7 +145,7 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
             StepTask::Call(call, reply) => {
                 let answer = writer::run(connection, &call, job_state, |connection, statement, changes| {
                     changes_schema |= changes;
-                    statement::run(connection, statement, &call.params, call.effect)
+                    statement::run(connection, statement, &call)
                 });
                 let deadline_exceeded = matches!(answer, Err(SqlError::DeadlineExceeded));
                 if reply.send(answer).is_err() {

@@ -83,7 +83,7 @@ fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema
                         &call,
                         job.job_state,
                         |connection, statement, changes_schema| {
-                            let mut run = || statement::run(connection, statement, &call.params, call.effect);
+                            let mut run = || statement::run(connection, statement, &call);
                             if changes_schema { schema.change(run) } else { run() }
                         },
                     )
@@ -115,6 +115,7 @@ pub(crate) fn run(
         if changes_schema {
             // It won't run again soon, and only its first preparation shows what it changes.
             prepared.discard();
+            connection.schema_changed();
         }
         done
     });

@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
 use weft_capabilities::sql::schema::Script;
+use weft_capabilities::sql::tables::verb;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
 use super::custody::Access::{self, Reads, Writes};
@@ -28,10 +29,7 @@ impl Guarded {
         let Err(message) = gate.health.check_room() else {
             return Ok(());
         };
-        let verb = statement.split_whitespace().next().unwrap_or_default();
-        let frees = ["DELETE", "DROP"]
-            .iter()
-            .any(|known| known.eq_ignore_ascii_case(verb));
+        let frees = matches!(&*verb(statement), "DELETE" | "DROP");
         if frees || gate.store().only_reads(statement) {
             Ok(())
         } else {

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use weft_capabilities::conformance::{self, SqlDialect};
+use weft_capabilities::sql::execution::deadline_of;
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_sqlite::{OpenError, SqliteOptions, SqliteSql};
 
@@ -142,6 +144,88 @@ async fn a_statement_follows_a_schema_that_changes_under_it() {
         ask(&database, "SELECT * FROM t").await,
         Err(SqlError::Syntax { .. })
     ));
+}
+
+#[tokio::test]
+async fn pragma_describes_the_newest_schema_on_readers_and_in_transactions() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = SqliteOptions {
+        readers: 1,
+        ..SqliteOptions::default()
+    };
+    let database = SqliteSql::open(&folder.path().join("a.sqlite"), options).unwrap();
+    run(&database, "CREATE TABLE t (a INTEGER)").await.unwrap();
+    let indexes = "PRAGMA index_list(t)";
+    for count in 1..=4 {
+        assert_eq!(ask(&database, "SELECT * FROM t").await.unwrap().len(), 0);
+        let body = format!("CREATE INDEX i{count} ON t (a)");
+        if count % 2 == 0 {
+            run(&database, &body).await.unwrap();
+        } else {
+            let script = Script {
+                before: String::new(),
+                body,
+                after: String::new(),
+                is_atomic: true,
+            };
+            database.run_script(script, deadline_of(None)).await.unwrap();
+        }
+        assert_eq!(ask(&database, indexes).await.unwrap().len(), count);
+        let mut transaction = database.begin(None).await.unwrap();
+        assert_eq!(
+            transaction.query(indexes, Vec::new()).await.unwrap().rows.len(),
+            count
+        );
+    }
+}
+
+#[tokio::test]
+async fn write_that_fails_midway_keeps_no_row_alone_or_in_a_transaction() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("a.sqlite")).unwrap();
+    run(&database, "CREATE TABLE t (n INTEGER UNIQUE)").await.unwrap();
+    let trigger = "CREATE TRIGGER odd BEFORE INSERT ON t WHEN new.n = 9 BEGIN SELECT RAISE(FAIL, 'no'); END";
+    for (setup, failing) in [
+        ("SELECT 1", "INSERT OR FAIL INTO t VALUES (1), (1)"),
+        (
+            "SELECT 1",
+            "INSERT INTO t VALUES (1), (2) RETURNING zeroblob(5000000)",
+        ),
+        (trigger, "INSERT INTO t VALUES (1), (9)"),
+    ] {
+        run(&database, setup).await.unwrap();
+        ask(&database, failing).await.unwrap_err();
+        assert_eq!(
+            ask(&database, "SELECT n FROM t").await.unwrap().len(),
+            0,
+            "{failing}"
+        );
+
+        let mut transaction = database.begin(None).await.unwrap();
+        transaction
+            .execute("INSERT INTO t VALUES (0)", Vec::new())
+            .await
+            .unwrap();
+        transaction.query(failing, Vec::new()).await.unwrap_err();
+        transaction.commit().await.unwrap();
+        let kept = ask(&database, "DELETE FROM t RETURNING n").await.unwrap();
+        assert_eq!(kept, [[SqlValue::Integer(0)]], "{failing}");
+    }
+}
+
+#[tokio::test]
+async fn violation_of_a_deferred_key_leaves_no_transaction_open() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("a.sqlite")).unwrap();
+    let create = "CREATE TABLE t (id INTEGER PRIMARY KEY, parent REFERENCES t DEFERRABLE INITIALLY DEFERRED)";
+    run(&database, create).await.unwrap();
+    let orphan = ask(&database, "INSERT INTO t VALUES (1, 7) RETURNING id").await;
+    assert!(matches!(orphan, Err(SqlError::Constraint { .. })), "{orphan:?}");
+    run(&database, "INSERT INTO t VALUES (2, 2)").await.unwrap();
+    assert_eq!(
+        ask(&database, "SELECT id FROM t").await.unwrap(),
+        [[SqlValue::Integer(2)]]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
