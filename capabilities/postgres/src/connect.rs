@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -28,6 +28,7 @@ use weft_tls::Trust;
 use crate::address::{Address, SslMode};
 use crate::bounded::{Bounded, Overrun};
 use crate::error::{self, OpenError};
+use crate::notifications::SCHEMA_CHANNEL;
 use crate::pooler;
 use crate::session::Session;
 use crate::target::{ServerRole, Target};
@@ -98,6 +99,8 @@ pub(crate) struct Connector {
     tasks: TaskTracker,
     /// Gets the payloads of the notifications about jobs.
     pub(crate) notifications: broadcast::Sender<String>,
+    /// Counts the changes of the schema that this host has made, heard of, or may have missed.
+    pub(crate) schema_changes: Arc<AtomicU64>,
 }
 
 impl Connector {
@@ -142,6 +145,7 @@ impl Connector {
             tls,
             runtime: Handle::current(),
             notifications: broadcast::Sender::new(NOTIFICATIONS_MAX),
+            schema_changes: Arc::default(),
             tasks,
         })
     }
@@ -298,11 +302,18 @@ impl Connector {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let notifications = self.notifications.clone();
+        let schema_changes = self.schema_changes.clone();
         Box::pin(async move {
             while let Some(message) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
-                if let AsyncMessage::Notification(notification) = message? {
-                    // Sending fails only if nobody waits for notifications.
-                    let _ = notifications.send(notification.payload().to_owned());
+                match message? {
+                    AsyncMessage::Notification(notification) if notification.channel() == SCHEMA_CHANNEL => {
+                        schema_changes.fetch_add(1, Relaxed);
+                    }
+                    AsyncMessage::Notification(notification) => {
+                        // Sending fails only if nobody waits for notifications.
+                        let _ = notifications.send(notification.payload().to_owned());
+                    }
+                    _ => {}
                 }
             }
             Ok(())
@@ -370,6 +381,15 @@ impl Canceller {
     /// Replaces all sessions of this generation.
     pub(crate) fn retire(&self) {
         self.connector.generation.fetch_max(self.generation + 1, Relaxed);
+    }
+
+    /// The number of changes of the schema that this host knows of.
+    pub(crate) fn schema_changes(&self) -> u64 {
+        self.connector.schema_changes.load(Relaxed)
+    }
+
+    pub(crate) fn count_schema_change(&self) {
+        self.connector.schema_changes.fetch_add(1, Relaxed);
     }
 
     /// Whether sessions of this generation are still usable.

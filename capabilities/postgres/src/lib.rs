@@ -10,7 +10,8 @@
 //! Nothing that one user of a connection does is visible to the next one.
 //!
 //! Read next: `session.rs` for how statements run and how sessions are cleaned up, `plain.rs` for statements that need
-//! no cleanup, `pool.rs` for who gets which connection, `connect.rs` for how they are opened, `pooler.rs` for
+//! no cleanup, `standalone.rs` for statements outside transactions, `prepared.rs` for the cache of statements,
+//! `pool.rs` for who gets which connection, `connect.rs` for how they are opened, `pooler.rs` for
 //! what differs behind PgBouncer.
 
 mod address;
@@ -23,8 +24,11 @@ mod param;
 mod plain;
 mod pool;
 mod pooler;
+mod prepared;
+mod reset;
 mod script;
 mod session;
+mod standalone;
 mod statement;
 mod tables;
 mod target;
@@ -196,6 +200,9 @@ impl PostgresSql {
         check_statement(text, &params)?;
         let deadline = deadline_of(deadline);
         let mut lease = Lease::new(pool.get(deadline).await?);
+        if !params.is_empty() {
+            self.listener.start(&self.connector);
+        }
         let mut ran = lease.run_alone(text, &params, effect, deadline).await;
         // Behind a pooler, only a new session learns a type that was created since.
         if matches!(ran, Err(Failure::Reported(SqlError::Busy))) && lease.is_retired() {
@@ -246,6 +253,7 @@ impl Sql for PostgresSql {
         async move {
             let deadline = deadline_of(deadline);
             let lease = self.lease(deadline).await?;
+            self.listener.start(&self.connector);
             let transaction =
                 Transaction::begin(lease, self.isolation.begin(), deadline, &self.connector).await?;
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)

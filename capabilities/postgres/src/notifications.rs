@@ -1,10 +1,11 @@
-//! Sends and receives the notifications that announce new jobs.
+//! Sends and receives the notifications that announce new jobs and changes of the schema.
 //!
-//! A notification is sent after the job's transaction, because Postgres commits all transactions that contain a `NOTIFY`
+//! A notification is sent after its transaction, because Postgres commits all transactions that contain a `NOTIFY`
 //! one at a time. The listener has one connection outside the pool.
 //!
-//! That connection is opened for the first subscriber, and closed soon after the last one has left. A pooler hands its server
-//! connections to other clients between transactions, so there are no notifications behind a pooler.
+//! That connection is opened for the first subscriber to jobs, or when a statement with parameters may be prepared. A pooler
+//! hands its server connections to other clients between transactions, so a host behind a pooler receives no notifications.
+//! It keeps no prepared statements either.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::time::{sleep, timeout};
+use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::SqlValue;
 use weft_capabilities::sql::execution::Effect;
@@ -24,8 +26,14 @@ use crate::connect::Connector;
 use crate::pool::Pool;
 use crate::session::{Lease, Session};
 
+/// The channel on which a host announces that it has changed the schema.
+pub(crate) const SCHEMA_CHANNEL: &str = "weft_schema";
+
 /// How often the listener checks its connection, or tries to open one. Hosts also poll for jobs, so this need not be short.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The pause after a server has refused to listen, as a standby does.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// How long a notification may take. By then, other hosts have found the job by polling.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -87,14 +95,19 @@ pub(crate) struct Listener {
 impl Listener {
     pub(crate) fn subscribe(&self, connector: &Arc<Connector>) -> broadcast::Receiver<String> {
         let receiver = connector.notifications.subscribe();
-        if !self.is_started.swap(true, Relaxed) {
+        self.start(connector);
+        receiver
+    }
+
+    /// Starts to listen, unless that has been done.
+    pub(crate) fn start(&self, connector: &Arc<Connector>) {
+        if !self.is_started.load(Relaxed) && !self.is_started.swap(true, Relaxed) {
             let listening = self
                 .stop
                 .clone()
                 .run_until_cancelled_owned(listen(connector.clone()));
             drop(connector.spawn(listening));
         }
-        receiver
     }
 
     pub(crate) fn close(&self) {
@@ -109,9 +122,10 @@ impl Drop for Listener {
 }
 
 async fn listen(connector: Arc<Connector>) {
+    let commands = format!("LISTEN {CHANNEL}; LISTEN {SCHEMA_CHANNEL}");
     let mut session: Option<Session> = None;
     loop {
-        if connector.notifications.receiver_count() == 0 || connector.is_pooler() {
+        if connector.is_pooler() {
             session = None;
         } else if let Some(open) = &session {
             if open.is_closed() || timeout(CHECK_INTERVAL, open.ask()).await != Ok(true) {
@@ -120,9 +134,19 @@ async fn listen(connector: Arc<Connector>) {
             }
         } else if let Ok(open) = connector.clone().session().await
             && !connector.is_pooler()
-            && let Ok(Ok(())) = timeout(CHECK_INTERVAL, open.own(&format!("LISTEN {CHANNEL}"))).await
         {
-            session = Some(open);
+            match timeout(CHECK_INTERVAL, open.listen(&commands)).await {
+                Ok(Ok(())) => {
+                    // The schema may have changed while nobody listened.
+                    connector.schema_changes.fetch_add(1, Relaxed);
+                    session = Some(open);
+                }
+                Ok(Err(error)) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
+                    drop(open);
+                    sleep(REFUSAL_PAUSE).await;
+                }
+                _ => {}
+            }
         }
         sleep(CHECK_INTERVAL).await;
     }

@@ -52,8 +52,9 @@ impl ToSql for Param<'_> {
             SqlValue::Boolean(true) => out.extend_from_slice(b"true"),
             SqlValue::Boolean(false) => out.extend_from_slice(b"false"),
             SqlValue::Integer(number) => write!(out, "{number}")?,
-            // The shortest text that parses as the same number. Postgres accepts `NaN` and `inf`, too.
-            SqlValue::Real(number) => write!(out, "{number:e}")?,
+            // The shortest plain decimal of the number, which a text column stores as it is. Postgres accepts `NaN` and
+            // `inf`, too.
+            SqlValue::Real(number) => write!(out, "{number}")?,
             SqlValue::Text(text) => out.extend_from_slice(text.as_bytes()),
             SqlValue::Blob(bytes) => out.extend_from_slice(bytes),
         }

@@ -41,6 +41,11 @@ pub(crate) fn with_settings(begin: &str, time: Duration) -> String {
     )
 }
 
+/// The settings as commands whose effect outlasts their transaction. The caller must reset the connection before it leaves it.
+pub(crate) fn lasting_settings(time: Duration) -> String {
+    format!("SET client_encoding=UTF8; SET {}", settings(time).join("; SET "))
+}
+
 /// Whether a login failed for its options, in the words of PgBouncer and of RDS Proxy.
 pub(crate) fn refuses_options(error: &Error) -> bool {
     error.as_db_error().is_some_and(|error| {

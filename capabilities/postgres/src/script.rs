@@ -1,16 +1,21 @@
 //! Runs an operator's script. Each part is sent whole with the simple query protocol. The caller resets the session
 //! afterwards.
+//!
+//! A pooler gives the server's connection to another client whenever no transaction is open. Behind a pooler, a
+//! script therefore begins a new transaction in the same message that ends one, and its last message resets the connection.
 
 use std::pin::pin;
 use std::time::Instant;
 
 use futures::StreamExt as _;
-use tokio_postgres::error::ErrorPosition;
+use tokio_postgres::error::{ErrorPosition, SqlState};
 use tokio_postgres::{Client, SimpleQueryMessage};
 use weft_capabilities::sql::SqlError;
-use weft_capabilities::sql::lexer::{line_at, statements};
+use weft_capabilities::sql::lexer::{Piece, line_at, pieces, statements};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::Dialect;
+
+use crate::{pooler, reset};
 
 /// How long a statement waits for a lock, unless the script sets it: actors' statements on that table queue behind it.
 const LOCK_TIMEOUT: &str = "10s";
@@ -21,6 +26,14 @@ pub(crate) async fn run(
     is_pooled: bool,
     deadline: Instant,
 ) -> Result<(), SqlError> {
+    if is_pooled {
+        let ran = run_behind_pooler(client, script, deadline).await;
+        if ran.is_err() {
+            // If this fails too, the connection is lost, and the pooler closes the server's.
+            drop(client.batch_execute(&format!("ROLLBACK; {}", full_reset())).await);
+        }
+        return ran;
+    }
     let Script {
         before,
         body,
@@ -32,12 +45,8 @@ pub(crate) async fn run(
         .saturating_duration_since(Instant::now())
         .as_millis()
         .max(1);
-    // Outside of a transaction, a pooler would pass the settings on to other clients.
-    let before = if is_pooled && !is_atomic {
-        before.clone()
-    } else {
-        format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'")
-    };
+    let before =
+        format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'");
     let after = format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {commit}");
     for text in [&before, body, &after] {
         run_all(client, text).await?;
@@ -45,13 +54,82 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Runs the statements of `text`, and counts those that complete, because many errors carry no position.
+async fn run_behind_pooler(client: &Client, script: &Script, deadline: Instant) -> Result<(), SqlError> {
+    let Script { before, after, .. } = script;
+    let settings = pooler::lasting_settings(deadline.saturating_duration_since(Instant::now()));
+    let commit = if script.is_atomic { "" } else { "COMMIT; BEGIN" };
+    // The settings are committed, so that they survive a `ROLLBACK` in the script, like those of a login.
+    let before =
+        format!("BEGIN; {settings}; COMMIT; BEGIN; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'; {commit}");
+    run_all(client, &before).await?;
+    let body = with_transactions_reopened(&script.body);
+    let is_alone = !script.is_atomic && statements(&script.body, Dialect::Postgres).len() == 1;
+    match run_counted(client, &body).await {
+        Err((error, _)) if is_alone && needs_no_transaction(&error) => {
+            run_all(client, &format!("ROLLBACK; {}", full_reset())).await?;
+            run_all(client, &script.body).await?;
+            run_all(client, "BEGIN").await?;
+        }
+        ran => ran.map_err(|(error, completed)| with_line(&error, &body, completed))?,
+    }
+    // Deferred triggers still see the script's settings.
+    run_all(
+        client,
+        &format!("SET CONSTRAINTS ALL IMMEDIATE; {}; {after}; COMMIT", full_reset()),
+    )
+    .await
+}
+
+/// Resets a connection that keeps no prepared statements.
+fn full_reset() -> String {
+    reset::commands() + "; DEALLOCATE ALL"
+}
+
+/// Inserts `BEGIN` after each statement of `text` that ends a transaction. All statements keep their lines.
+fn with_transactions_reopened(text: &str) -> String {
+    let (mut changed, mut copied) = (String::new(), 0);
+    for range in statements(text, Dialect::Postgres) {
+        let mut code = pieces(&text[range.clone()], Dialect::Postgres).filter(Piece::is_code);
+        let is_end = |first: Piece<'_>| {
+            ["ABORT", "COMMIT", "END", "ROLLBACK"]
+                .iter()
+                .any(|word| first.is(word))
+        };
+        if code.next().is_some_and(is_end) && !code.any(|piece| piece.is("TO")) {
+            changed.push_str(&text[copied..range.end]);
+            // The last statement may lack its semicolon, and end with a comment.
+            changed.push_str(if range.end < text.len() {
+                " BEGIN;"
+            } else {
+                "\n; BEGIN;"
+            });
+            copied = range.end;
+        }
+    }
+    changed + &text[copied..]
+}
+
+/// Whether a statement was refused because it cannot run in a transaction, or ends transactions itself.
+fn needs_no_transaction(error: &tokio_postgres::Error) -> bool {
+    let refusals = [
+        SqlState::ACTIVE_SQL_TRANSACTION,
+        SqlState::INVALID_TRANSACTION_TERMINATION,
+    ];
+    error.code().is_some_and(|code| refusals.contains(code))
+}
+
 async fn run_all(client: &Client, text: &str) -> Result<(), SqlError> {
+    let ran = run_counted(client, text).await;
+    ran.map_err(|(error, completed)| with_line(&error, text, completed))
+}
+
+/// Runs the statements of `text`. An error comes with the number of completed ones, because many errors carry no position.
+async fn run_counted(client: &Client, text: &str) -> Result<(), (tokio_postgres::Error, usize)> {
     let messages = client.simple_query_raw(text).await;
-    let mut messages = pin!(messages.map_err(|error| with_line(&error, text, 0))?);
+    let mut messages = pin!(messages.map_err(|error| (error, 0))?);
     let mut completed = 0;
     while let Some(message) = messages.next().await {
-        let message = message.map_err(|error| with_line(&error, text, completed))?;
+        let message = message.map_err(|error| (error, completed))?;
         completed += usize::from(matches!(message, SimpleQueryMessage::CommandComplete(_)));
     }
     Ok(())

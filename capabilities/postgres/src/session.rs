@@ -1,6 +1,5 @@
 //! One connection: its prepared statements, how a statement runs, and how the connection is cleaned up for the pool.
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,25 +11,21 @@ use tokio::time::{timeout, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 use weft_capabilities::sql::execution::{Effect, Output};
-use weft_capabilities::sql::jobs::SHORT_LIVED_PLAN;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{BoundedRows, Executed, SqlError, SqlValue};
 
 use crate::bounded::Overrun;
 use crate::connect::Canceller;
 use crate::direct::DirectError;
+use crate::notifications::SCHEMA_CHANNEL;
 use crate::param::{self, Param};
 use crate::plain::leaves_no_state;
 use crate::pool::PooledSession;
+use crate::prepared::{Prepared, PreparedStatements};
+use crate::standalone::Standalone;
 use crate::statement::{self, Kind};
-use crate::{error, pooler, script, value};
+use crate::{error, pooler, reset, script, value};
 
-/// The maximum number of prepared statements of a connection. Each has a plan in the server's memory.
-const STATEMENTS_MAX: usize = 128;
-/// The longest statement that is cached: together they take half a megabyte.
-const STATEMENT_KEPT_LEN_MAX: usize = 4 << 10;
-/// How long a statement that ends with [`SHORT_LIVED_PLAN`] stays prepared.
-const SHORT_PLAN_LIFE: Duration = Duration::from_secs(1);
 /// The maximum time that a cancelled statement, or the cleanup of a connection, may take. After that, the connection is
 /// closed.
 const END_WAIT: Duration = Duration::from_secs(5);
@@ -39,16 +34,10 @@ const END_WAIT: Duration = Duration::from_secs(5);
 const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of attempts to clean up a connection: a late cancel request may interrupt one.
 const END_TRIES: usize = 3;
-/// Resets a connection to its initial state like `DISCARD ALL`, but keeps the client's prepared statements. The
-/// commands are sent in one message, so they take effect completely or not at all. `RESET ALL` restores the settings
-/// with which the connection was opened, including the pool's own. Settings are reset first, because a changed search
-/// path could resolve to other functions.
-///
-/// Returns whether there is a prepared statement that the client did not prepare. It may have replaced one of the
-/// client's, and then the connection is unusable.
-const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UNLISTEN *; \
-                     SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD SEQUENCES; DISCARD TEMP; \
-                     SELECT EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE from_sql)";
+/// The warning for a change of the schema that could not be announced.
+const NOT_ANNOUNCED: &str = "failed to announce a change of the schema in Postgres: other hosts may use the former types of columns for 30 s";
+/// How long the announcement of a schema change may take. Hosts that miss it follow when their statements expire.
+const ANNOUNCE_WAIT: Duration = Duration::from_secs(1);
 
 /// Reads the roles that a transaction has set, and returns to those of the login until the transaction ends.
 const LEAVE_ROLE: &str = "SELECT pg_catalog.format('SET LOCAL SESSION AUTHORIZATION %L; SET LOCAL ROLE %L', \
@@ -66,19 +55,15 @@ pub(crate) struct Session {
     driver: AbortHandle,
     overrun: Overrun,
     canceller: Arc<Canceller>,
-    statements: HashMap<String, CachedStatement>,
+    statements: PreparedStatements,
     /// Whether a statement may have left something on the connection.
     needs_reset: bool,
-    uses: u64,
+    /// Whether the present user has created, altered or dropped an object. Statements are then not kept, because they could
+    /// be prepared for a temporary table, or for a change that is rolled back.
+    has_own_schema: bool,
+    /// Whether the present user has altered or dropped an object, which other sessions have yet to learn.
+    must_announce: bool,
     used: Instant,
-}
-
-struct CachedStatement {
-    statement: Statement,
-    kind: Kind,
-    leaves_no_state: bool,
-    used: u64,
-    expires: Option<Instant>,
 }
 
 /// Why a statement has no output.
@@ -107,9 +92,10 @@ impl Session {
             driver,
             overrun,
             canceller: Arc::new(canceller),
-            statements: HashMap::new(),
+            statements: PreparedStatements::default(),
             needs_reset: false,
-            uses: 0,
+            has_own_schema: false,
+            must_announce: false,
             used: Instant::now(),
         }
     }
@@ -135,6 +121,25 @@ impl Session {
             .map_err(|error| self.failure(error))
     }
 
+    /// Runs `LISTEN` commands. A standby refuses them, which is no reason to leave that server.
+    pub(crate) async fn listen(&self, commands: &str) -> Result<(), tokio_postgres::Error> {
+        self.client.batch_execute(commands).await
+    }
+
+    /// Makes the sessions of all hosts drop their prepared statements. No transaction may be open. Returns whether the
+    /// connection is still usable.
+    async fn announce_schema_change(&mut self) -> bool {
+        self.must_announce = false;
+        self.canceller.count_schema_change();
+        let command = format!("NOTIFY {SCHEMA_CHANNEL}");
+        let sent = timeout(ANNOUNCE_WAIT, self.client.batch_execute(&command)).await;
+        let is_sent = matches!(sent, Ok(Ok(())));
+        if !is_sent {
+            tracing::warn!("{NOT_ANNOUNCED}");
+        }
+        is_sent
+    }
+
     /// Ends a transaction behind a pooler. The reset is sent in the same message, because the pooler then gives the
     /// connection to another client.
     async fn end_pooled(&mut self, command: &str) -> Result<(), Failure> {
@@ -142,10 +147,13 @@ impl Session {
             (false, _) => self.own(command).await,
             // Deferred triggers still see the transaction's settings.
             (true, "COMMIT") => {
-                self.own(&format!("SET CONSTRAINTS ALL IMMEDIATE; {RESET}; COMMIT"))
-                    .await
+                self.own(&format!(
+                    "SET CONSTRAINTS ALL IMMEDIATE; {}; COMMIT",
+                    reset::commands()
+                ))
+                .await
             }
-            (true, _) => self.own(&format!("{command}; {RESET}")).await,
+            (true, _) => self.own(&format!("{command}; {}", reset::commands())).await,
         }?;
         self.needs_reset = false;
         Ok(())
@@ -154,6 +162,7 @@ impl Session {
     /// Ends the transaction, if there is one, and resets the connection if necessary. Returns whether it is still
     /// usable.
     async fn clear(&mut self, has_transaction: bool) -> Result<bool, Failure> {
+        self.has_own_schema = false;
         if self.is_pooled {
             return self.end_pooled("ROLLBACK").await.map(|()| true);
         }
@@ -161,7 +170,7 @@ impl Session {
             self.own("ROLLBACK").await?;
         }
         if self.needs_reset {
-            let answers = self.client.simple_query(RESET).await;
+            let answers = self.client.simple_query(&reset::commands()).await;
             let answers = answers.map_err(|error| self.failure(error))?;
             let last = answers.iter().rev().find_map(|answer| match answer {
                 SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
@@ -201,20 +210,19 @@ impl Session {
 
     /// Prepares the statement, if an actor may run it.
     async fn prepared(&mut self, text: &str, in_transaction: bool) -> Result<(Statement, Kind), Failure> {
-        self.uses += 1;
-        if let Some(kept) = self
-            .statements
-            .get_mut(text)
-            .filter(|kept| in_transaction || kept.kind != Kind::SetsLocally)
-            .filter(|kept| kept.expires.is_none_or(|expires| Instant::now() < expires))
-        {
-            kept.used = self.uses;
+        let kept = self.statements.get(text, self.canceller.schema_changes());
+        if let Some(kept) = kept.filter(|kept| in_transaction || kept.kind != Kind::SetsLocally) {
             self.needs_reset |= !kept.leaves_no_state;
             return Ok((kept.statement.clone(), kept.kind));
         }
         let kind = statement::check(text, in_transaction).map_err(Failure::Reported)?;
         let leaves_no_state = leaves_no_state(text);
         self.needs_reset |= !leaves_no_state;
+        if matches!(kind, Kind::Creates | Kind::Alters) {
+            self.has_own_schema = true;
+            self.must_announce |= kind == Kind::Alters;
+            self.statements.clear();
+        }
         let statement = match self.client.prepare(text).await {
             Ok(statement) => statement,
             Err(error) if self.is_pooled && error::is_stale(&error) => {
@@ -223,23 +231,14 @@ impl Session {
             }
             Err(error) => return Err(self.failure(error)),
         };
-        if !self.is_pooled && text.len() <= STATEMENT_KEPT_LEN_MAX {
-            if self.statements.len() >= STATEMENTS_MAX && !self.statements.contains_key(text) {
-                let oldest = self.statements.iter().min_by_key(|(_, kept)| kept.used);
-                if let Some(oldest) = oldest.map(|(text, _)| text.clone()) {
-                    self.statements.remove(&oldest);
-                }
-            }
-            let kept = CachedStatement {
+        if !self.is_pooled && !self.has_own_schema {
+            let prepared = Prepared {
                 statement: statement.clone(),
                 kind,
                 leaves_no_state,
-                used: self.uses,
-                expires: text
-                    .ends_with(SHORT_LIVED_PLAN)
-                    .then(|| Instant::now() + SHORT_PLAN_LIFE),
+                standalone: Standalone::classify(text, leaves_no_state),
             };
-            self.statements.insert(text.to_owned(), kept);
+            self.statements.insert(text, prepared);
         }
         Ok((statement, kind))
     }
@@ -267,7 +266,7 @@ impl Session {
             while stream.try_next().await?.is_some() {}
             let rows_affected = match kind {
                 Kind::Reads | Kind::SetsLocally => 0,
-                Kind::MayWrite => stream.rows_affected().unwrap_or(0),
+                Kind::MayWrite | Kind::Creates | Kind::Alters => stream.rows_affected().unwrap_or(0),
             };
             return Ok(Ok(Output::Executed(Executed { rows_affected })));
         }
@@ -366,19 +365,33 @@ impl Lease {
     /// Runs an operator's script, and cancels it at `deadline`.
     pub(crate) async fn run_script(mut self, script: &Script, deadline: Instant) -> Result<(), SqlError> {
         let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
-        (self.left, session.needs_reset) = (Cleanup::Statement, true);
+        (self.left, session.needs_reset, session.must_announce) = (Cleanup::Statement, true, true);
         let ran = timeout_at(
             deadline.into(),
             script::run(&session.client, script, session.is_pooled, deadline),
         )
         .await;
         let ran = ran.map_err(|_| SqlError::DeadlineExceeded)?;
-        self.left = if ran.is_ok() {
-            Cleanup::Nothing
-        } else {
-            Cleanup::Transaction
-        };
+        match ran {
+            Ok(()) => self.committed().await,
+            Err(_) => self.left = Cleanup::Transaction,
+        }
         ran
+    }
+
+    /// Reports that the user's statements are committed, and announces any change of the schema among them.
+    pub(crate) async fn committed(&mut self) {
+        if let Some(session) = self
+            .session
+            .as_deref_mut()
+            .filter(|session| session.must_announce)
+        {
+            self.left = Cleanup::Statement;
+            if !session.announce_schema_change().await {
+                return;
+            }
+        }
+        self.ended();
     }
 
     /// Makes the open transaction continue with the role of the login. Returns the command that restores the present
@@ -442,13 +455,57 @@ impl Lease {
         effect: Effect,
         deadline: Instant,
     ) -> Result<Output, Failure> {
-        if !self.session.as_ref().is_some_and(|session| session.is_pooled) {
-            return self.run(text, params, effect, deadline).await;
+        let session = self.session.as_deref().ok_or(Failure::Lost)?;
+        let standalone = match session.statements.standalone(text) {
+            Some(known) => known,
+            None => {
+                statement::check(text, false).map_err(Failure::Reported)?;
+                Standalone::classify(text, leaves_no_state(text))
+            }
+        };
+        let begin = match standalone {
+            Standalone::ReadsSequences => Some("BEGIN; DISCARD SEQUENCES"),
+            Standalone::CommitsAfterResult if effect == Effect::Rows => Some("BEGIN"),
+            _ => session.is_pooled.then_some("BEGIN"),
+        };
+        let ran = match begin {
+            Some(begin) => self.run_and_commit(begin, text, params, effect, deadline).await,
+            None => match self.run(text, params, effect, deadline).await {
+                Err(Failure::ResultRefused(_)) if standalone != Standalone::Reads => Err(Failure::Lost),
+                ran => ran,
+            },
+        };
+        // A statement that succeeded as its deadline passed has left a cancel request, which needs a cleanup.
+        if ran.is_ok() && self.left == Cleanup::Nothing {
+            self.committed().await;
         }
-        statement::check(text, false).map_err(Failure::Reported)?;
+        ran
+    }
+
+    /// Runs a statement in a transaction that starts with `begin`, and commits it after its result has been read.
+    async fn run_and_commit(
+        &mut self,
+        begin: &str,
+        text: &str,
+        params: &[SqlValue],
+        effect: Effect,
+        deadline: Instant,
+    ) -> Result<Output, Failure> {
+        let is_kept = |lease: &Self| {
+            let session = lease.session.as_ref();
+            session.is_some_and(|session| session.statements.standalone(text).is_some())
+        };
         let ran = async {
-            self.own("BEGIN", deadline).await?;
-            self.run(text, params, effect, deadline).await
+            let was_kept = is_kept(self);
+            self.own(begin, deadline).await?;
+            match self.run(text, params, effect, deadline).await {
+                // The prepared statement no longer fitted the schema, and was dropped.
+                Err(Failure::Reported(SqlError::Busy)) if was_kept && !is_kept(self) => {
+                    self.own(&format!("ROLLBACK; {begin}"), deadline).await?;
+                    self.run(text, params, effect, deadline).await
+                }
+                ran => ran,
+            }
         };
         let output = ran.await.map_err(|failure| match failure {
             Failure::Lost if Instant::now() >= deadline => Failure::Reported(SqlError::DeadlineExceeded),
@@ -509,7 +566,10 @@ impl Drop for Lease {
         let Some(session) = self.session.take() else {
             return;
         };
-        if self.left == Cleanup::Nothing && !session.needs_reset {
+        if session.must_announce {
+            // The change may have been committed, although its caller got an error.
+            session.canceller.count_schema_change();
+        } else if self.left == Cleanup::Nothing && !session.needs_reset {
             return session.return_to_pool();
         }
         let canceller = session.canceller.clone();
@@ -539,13 +599,21 @@ async fn clean_up_and_return(mut session: PooledSession, mut left: Cleanup) {
             session.clear(left != Cleanup::Nothing).await
         };
         match timeout(END_WAIT, cleared).await {
-            Ok(Ok(true)) => return session.return_to_pool(),
+            Ok(Ok(true)) => {
+                if session.must_announce && !session.announce_schema_change().await {
+                    break;
+                }
+                return session.return_to_pool();
+            }
             // The cancel request was late.
             Ok(Err(Failure::Reported(SqlError::DeadlineExceeded))) if left != Cleanup::Nothing => {
                 left = Cleanup::Transaction;
             }
             _ => break,
         }
+    }
+    if session.must_announce {
+        tracing::warn!("{NOT_ANNOUNCED}");
     }
     // No more answers are expected.
     session.driver.abort();

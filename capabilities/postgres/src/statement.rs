@@ -46,6 +46,10 @@ pub(crate) enum Kind {
     MayWrite,
     /// It changes a setting until its transaction ends.
     SetsLocally,
+    /// It creates an object, which may hide another one from this session.
+    Creates,
+    /// It alters, replaces or drops an object, which the prepared statements of any session may use.
+    Alters,
 }
 
 /// Refuses statements that actors may not run.
@@ -67,7 +71,9 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
             message: "the statement contains a NUL byte".to_owned(),
         });
     }
-    if in_transaction && is(&"SET") && code.next().is_some_and(|second| second.is("LOCAL")) {
+    let second = code.next();
+    let is_followed_by = |word| second.is_some_and(|second| second.is(word));
+    if in_transaction && is(&"SET") && is_followed_by("LOCAL") {
         return Ok(Kind::SetsLocally);
     }
     if DENIED.iter().any(is) {
@@ -76,10 +82,8 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
         });
     }
     // It has the effect of `SET`. If it is written in another way, it runs, and the connection is reset afterwards.
-    let lower = statement.to_ascii_lowercase();
-    if lower.contains("set_config") {
-        let is_local = |call: &str| call.replace(char::is_whitespace, "").contains(",true)");
-        if in_transaction && is(&"SELECT") && lower.split("set_config").skip(1).all(is_local) {
+    if let Some(is_local) = set_config_is_local(statement) {
+        if in_transaction && is(&"SELECT") && is_local {
             return Ok(Kind::SetsLocally);
         }
         return Err(SqlError::Denied {
@@ -89,7 +93,33 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     if READS.iter().any(is) || word == "(" {
         return Ok(Kind::Reads);
     }
-    Ok(Kind::MayWrite)
+    if is(&"ALTER") || is(&"DROP") || is(&"CREATE") && is_followed_by("OR") {
+        return Ok(Kind::Alters);
+    }
+    Ok(if is(&"CREATE") {
+        Kind::Creates
+    } else {
+        Kind::MayWrite
+    })
+}
+
+/// Whether the last argument of each call of `set_config` is `true`. `None` if the statement has no such call.
+fn set_config_is_local(statement: &str) -> Option<bool> {
+    let mut all_are_local = None;
+    // For each open parenthesis, whether it belongs to such a call.
+    let mut open = Vec::new();
+    let (mut before_last, mut last) = ("", "");
+    for piece in pieces(statement, Dialect::Postgres).filter(Piece::is_code) {
+        match piece.text {
+            "(" => open.push(last.eq_ignore_ascii_case("set_config") || last == "\"set_config\""),
+            ")" if open.pop() == Some(true) => {
+                *all_are_local.get_or_insert(true) &= before_last == "," && last.eq_ignore_ascii_case("true");
+            }
+            _ => {}
+        }
+        (before_last, last) = (last, piece.text);
+    }
+    all_are_local
 }
 
 #[cfg(test)]
@@ -118,6 +148,30 @@ mod tests {
                 matches!(check(statement), Err(SqlError::Denied { .. })),
                 "{statement}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_call_of_set_config_is_restricted() {
+        for harmless in [
+            "SELECT name FROM asset_config",
+            "INSERT INTO asset_config (name) VALUES ('set_config(1)') -- set_config(",
+            "SELECT set_config FROM t",
+        ] {
+            assert!(check(harmless).is_ok(), "{harmless}");
+        }
+        for (call, is_local) in [
+            ("SELECT set_config('a', lower($1), /* local */ TRUE)", true),
+            ("SELECT pg_catalog.\"set_config\" ('a', 'b', true)", true),
+            ("SELECT set_config('a', coalesce($1, true), false)", false),
+            ("SELECT set_config('a', ',true)', false)", false),
+            (
+                "SELECT set_config('a', 'b', false), set_config('a', 'b', true)",
+                false,
+            ),
+        ] {
+            assert!(matches!(check(call), Err(SqlError::Denied { .. })), "{call}");
+            assert_eq!(super::check(call, true).is_ok(), is_local, "{call}");
         }
     }
 

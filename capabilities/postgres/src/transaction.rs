@@ -123,7 +123,7 @@ impl Execute for Transaction {
         let mut lease = lease.ok_or_else(|| self.ended.error())?;
         match lease.own("COMMIT", self.deadline).await {
             Ok(()) => {
-                lease.ended();
+                lease.committed().await;
                 Ok(())
             }
             Err(Failure::Reported(error)) => {

@@ -117,12 +117,20 @@ fn value(of_type: &Type, raw: &[u8]) -> Option<SqlValue> {
         Type::INT4 => SqlValue::Integer(i32::from_be_bytes(raw.try_into().ok()?).into()),
         Type::INT8 => SqlValue::Integer(i64::from_be_bytes(raw.try_into().ok()?)),
         Type::OID => SqlValue::Integer(u32::from_be_bytes(raw.try_into().ok()?).into()),
-        Type::FLOAT4 => SqlValue::Real(f32::from_be_bytes(raw.try_into().ok()?).into()),
+        Type::FLOAT4 => SqlValue::Real(widen(f32::from_be_bytes(raw.try_into().ok()?))),
         Type::FLOAT8 => SqlValue::Real(f64::from_be_bytes(raw.try_into().ok()?)),
         Type::BYTEA => SqlValue::Blob(Bytes::copy_from_slice(raw)),
         Type::VOID => SqlValue::Null,
         _ => SqlValue::Text(text_of(of_type, raw)?),
     })
+}
+
+/// Converts a `real` by its shortest decimal, so that 19.99 does not become 19.989999771118164.
+fn widen(narrow: f32) -> f64 {
+    let wide = narrow.to_string().parse::<f64>().ok();
+    // Rounding twice can give a neighbour of the number.
+    let is_reversible = |wide: &f64| (*wide as f32).to_bits() == narrow.to_bits();
+    wide.filter(is_reversible).unwrap_or(narrow.into())
 }
 
 /// The text of a value, from its binary form.

@@ -40,6 +40,7 @@ pub async fn sql(open: impl Fn() -> Arc<dyn Sql>, dialect: SqlDialect) {
     rows_affected_are_counted(&*open()).await;
     broken_constraints_are_typed(&*open()).await;
     a_statement_that_fails_has_no_effect(&*open()).await;
+    a_write_whose_result_is_too_large_has_no_effect(&*open()).await;
     a_transaction_is_seen_only_once_committed(&*open()).await;
     a_transaction_that_is_dropped_is_rolled_back(&*open()).await;
     a_failed_query_leaves_the_database_usable(&*open()).await;
@@ -297,6 +298,25 @@ async fn add_one_in_a_transaction(database: &dyn Sql) -> Result<(), SqlError> {
     transaction.commit().await
 }
 
+async fn a_write_whose_result_is_too_large_has_no_effect(database: &dyn Sql) {
+    run(database, "CREATE TABLE outbox (n INTEGER, body TEXT)").await;
+    for _ in 0..3 {
+        let body = vec![text(&"x".repeat(3 << 20))];
+        let insert = database.execute("INSERT INTO outbox VALUES (1, $1)", body, None);
+        insert.await.unwrap();
+    }
+    for write in [
+        "DELETE FROM outbox RETURNING body",
+        "UPDATE outbox SET n = 2 RETURNING body",
+        "INSERT INTO outbox SELECT * FROM outbox RETURNING body",
+    ] {
+        let error = database.query(write, Vec::new(), None).await.unwrap_err();
+        assert!(matches!(error, SqlError::TooLarge { .. }), "{write}: {error:?}");
+        let sum = number(database, "SELECT coalesce(sum(n), 0) FROM outbox").await;
+        assert_eq!(sum, 3, "{write}");
+    }
+}
+
 async fn results_have_bounds(database: &dyn Sql) {
     let too_large = |error: SqlError| matches!(error, SqlError::TooLarge { .. });
     let count = |to: usize| {
@@ -415,7 +435,17 @@ async fn begun_with_a_row(
 }
 
 async fn statements_can_not_begin_transactions_by_themselves(database: &dyn Sql) {
-    for statement in ["BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT s"] {
+    // The backend's own statements must not become available to callers by having run.
+    database.begin(None).await.unwrap().commit().await.unwrap();
+    database.begin(None).await.unwrap().rollback().await.unwrap();
+    for statement in [
+        "BEGIN",
+        ";BEGIN",
+        "BEGIN IMMEDIATE",
+        "COMMIT",
+        "ROLLBACK",
+        "SAVEPOINT s",
+    ] {
         assert!(
             database.execute(statement, Vec::new(), None).await.is_err(),
             "{statement} was run"

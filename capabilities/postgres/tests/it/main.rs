@@ -61,5 +61,7 @@ async fn copies_tables_between_databases() {
 mod addresses;
 mod faults;
 mod pooler;
+mod schema_changes;
 mod sessions;
+mod standalone;
 mod types;

@@ -115,6 +115,60 @@ async fn clients_that_share_one_connection_of_a_pooler_leave_nothing_on_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn script_has_the_settings_of_a_direct_session_and_leaves_nothing_behind_a_pooler() {
+    let server = Postgres::start_with(&["TimeZone=Asia/Tokyo"]);
+    let pooler = PgBouncer::start(&server, "pool_mode = transaction\ndefault_pool_size = 1");
+    let [database, other] = [(); 2].map(|()| open(&server.url_at(pooler.port())));
+    run(&database, "CREATE TABLE seen (settings text)").await;
+    let note =
+        "INSERT INTO public.seen SELECT current_setting('TimeZone') || current_setting('lock_timeout')";
+    let leave = "PREPARE p AS SELECT 1; SET search_path = left_behind; SELECT pg_advisory_lock(1)";
+    let state = "SELECT current_setting('search_path') || (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory')";
+    let clean = text(&other, state).await;
+    let run_script = async |body: &str, is_atomic| {
+        let script = Script {
+            before: "SELECT 1".to_owned(),
+            body: body.to_owned(),
+            after: "SELECT 1".to_owned(),
+            is_atomic,
+        };
+        database
+            .run_script(script, Instant::now() + Duration::from_secs(60))
+            .await
+    };
+    for body in [
+        format!("{note} -- the end"),
+        format!("{leave}; {note}"),
+        format!("BEGIN; {leave}; COMMIT; {note}; COMMIT -- again"),
+    ] {
+        for is_atomic in [true, false] {
+            run_script(&body, is_atomic).await.unwrap();
+            assert_eq!(text(&other, state).await, clean, "{body}");
+            assert_eq!(
+                text(&other, "DELETE FROM seen RETURNING settings").await,
+                "UTC10s",
+                "{body}"
+            );
+        }
+    }
+    let own_zone = format!("SET TimeZone = 'Europe/Berlin'; COMMIT; {note}");
+    run_script(&own_zone, true).await.unwrap();
+    assert_eq!(
+        text(&other, "DELETE FROM seen RETURNING settings").await,
+        "Europe/Berlin10s"
+    );
+    run_script("CREATE INDEX CONCURRENTLY i ON seen (settings)", false)
+        .await
+        .unwrap();
+    assert_eq!(text(&other, "SELECT 'i'::regclass::text").await, "i");
+
+    let failed = run_script(&format!("{leave};\nCOMMIT;\nSELECT 1 / 0;\nSELECT 1;"), true).await;
+    let message = failed.unwrap_err().to_string();
+    assert!(message.contains("line 3: division by zero"), "{message}");
+    assert_eq!(text(&other, state).await, clean);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn row_level_security_sees_the_tenant_of_its_transaction_alone() {
     let server = Postgres::start();
     let pooler = PgBouncer::start(&server, MODES[1]);

@@ -21,7 +21,7 @@ async fn function(admin: &dyn Sql, name: &str, commands: &[&str]) {
 }
 
 /// A database whose users share a single connection, one after the other.
-fn of_one_connection(server: &Postgres) -> PostgresSql {
+pub(crate) fn of_one_connection(server: &Postgres) -> PostgresSql {
     let options = PostgresOptions {
         connections: 1,
         ..PostgresOptions::new(server.url())
@@ -29,7 +29,7 @@ fn of_one_connection(server: &Postgres) -> PostgresSql {
     PostgresSql::open(&options).unwrap()
 }
 
-async fn ask(database: &dyn Sql, statement: &str) -> SqlValue {
+pub(crate) async fn ask(database: &dyn Sql, statement: &str) -> SqlValue {
     let rows = database.query(statement, Vec::new(), None).await;
     let mut rows = rows.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
     rows.rows.remove(0).remove(0)
@@ -125,6 +125,33 @@ async fn session_state_never_reaches_the_next_user_of_a_connection() {
     transaction.rollback().await.unwrap();
     let others = database.query("SELECT lastval()", Vec::new(), None).await;
     assert!(matches!(others, Err(SqlError::Syntax { .. })), "{others:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn seed_and_last_values_of_sequences_never_reach_the_next_user() {
+    let server = Postgres::start();
+    let database = of_one_connection(&server);
+    let mut numbers = Vec::new();
+    for _ in 0..2 {
+        run(&database, "SELECT setseed(0.5)").await;
+        numbers.push(ask(&database, "SELECT random()").await);
+    }
+    assert_ne!(numbers[0], numbers[1]);
+
+    run(&database, "CREATE TABLE orders (id serial, parent integer)").await;
+    for reads in [
+        "SELECT lastval()",
+        "UPDATE orders SET parent = currval('orders_id_seq')",
+    ] {
+        run(&database, "INSERT INTO orders DEFAULT VALUES").await;
+        let others = database.execute(reads, Vec::new(), None).await;
+        assert!(
+            matches!(others, Err(SqlError::Syntax { .. })),
+            "{reads}: {others:?}"
+        );
+    }
+    let own = "INSERT INTO orders VALUES (DEFAULT, currval('orders_id_seq')) RETURNING id = parent";
+    assert_eq!(ask(&database, own).await, SqlValue::Boolean(true));
 }
 
 #[tokio::test(flavor = "multi_thread")]

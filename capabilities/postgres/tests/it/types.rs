@@ -139,6 +139,11 @@ async fn numbers_are_converted_to_the_parameters_type() {
     for (of_type, given, got) in [
         ("smallint", SqlValue::Integer(-7), SqlValue::Integer(-7)),
         ("real", SqlValue::Real(0.5), SqlValue::Real(0.5)),
+        ("real", SqlValue::Real(19.99), SqlValue::Real(19.99)),
+        ("real", SqlValue::Real(1e-30), SqlValue::Real(1e-30)),
+        ("text", SqlValue::Real(19.99), text("19.99")),
+        ("text", SqlValue::Real(-0.000_000_1), text("-0.0000001")),
+        ("jsonb", SqlValue::Real(1500.0), text("1500")),
         ("double precision", SqlValue::Integer(3), SqlValue::Real(3.0)),
         (
             "double precision",
