@@ -79,6 +79,9 @@ const TRIES_MAX: usize = 5;
 /// How long this host may take to apply a change. Components are compiled before, so they only have to be loaded.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a change waits for the stores of a host that has just started, which opens them only once it is confirmed.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
+
 /// How long a deploy and the start of a migration wait for each other.
 const LOCK_WAIT: Duration = Duration::from_secs(30);
 
@@ -594,7 +597,12 @@ impl Deployer {
     /// Waits until this host has applied `index`, and returns its conditions. A timeout is reported as a condition.
     async fn conditions_at(&self, index: Index) -> Vec<Condition> {
         let mut progress = self.progress.clone();
-        let reached = progress.wait_for(|progress| progress.applied >= index);
+        let reached = async {
+            progress.wait_for(|progress| progress.applied >= index).await?;
+            let has_opened_stores = |progress: &Progress| progress.withheld.unconfirmed.is_empty();
+            drop(timeout(CONFIRMATION_WAIT, progress.wait_for(has_opened_stores)).await);
+            Ok::<_, watch::error::RecvError>(progress.borrow().clone())
+        };
         match traced(step!("wait until applied"), timeout(APPLY_TIMEOUT, reached)).await {
             Ok(Ok(progress)) => [progress.conditions.clone(), progress.unplaced()].concat(),
             _ => vec![Condition::of_host(

@@ -184,6 +184,16 @@ async fn home_that_is_cut_off_keeps_serving_and_its_files_can_be_read_as_the_con
 }
 
 #[tokio::test]
+async fn stores_are_open_when_a_deploy_returns_on_a_controller_that_has_just_started() {
+    for _ in 0..5 {
+        let nats = weft_servers::Nats::start("");
+        let host = Weft::host(&nats.url(), "h1", &["--controller"], super::controllers::fresh());
+        host.cli(&["deploy", &app("h1").arg()]).await;
+        assert_eq!(host.api("/v1/conditions")["conditions"], serde_json::json!([]));
+    }
+}
+
+#[tokio::test]
 async fn home_whose_controllers_are_gone_serves_after_the_local_override() {
     let mut lattice = Lattice::of(2).await;
     deploy(&lattice, "h2").await;
