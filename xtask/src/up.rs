@@ -39,7 +39,7 @@ pub(crate) fn run(project: &Project, release: bool, args: &[String]) -> anyhow::
         // xtask/examples/features.rs explains this.
         cargo.args(["--example", "features"]);
         eprintln!(
-            "Building weft for development, which takes about 16 minutes on two cores the first time. `cargo xtask up --release` builds it for \
+            "Building weft for development, which takes about 13 minutes on two cores the first time. `cargo xtask up --release` builds it for \
              production: slower to build, several times as fast"
         );
     }
