@@ -220,9 +220,10 @@ pub(crate) async fn import(
     let now = admin.services.deployer.progress().desired;
     let archived = Desired::of_entries(&entries, Index(import.index));
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);
-    let (entries, mut notes) =
+    let (mut entries, mut notes) =
         adapted.map_err(|detail| Problem::new(StatusCode::CONFLICT, "conflict", detail))?;
     notes.extend(homes::place_warnings(mesh, &archived, &entries));
+    homes::mark_providers_modified(&mut entries, Index(store.index().max(wanted.beyond).0 + 1));
     let records = entries.len() as u64;
     let index = if import.dry_run {
         store.index()

@@ -39,6 +39,18 @@ pub(crate) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
     files
 }
 
+/// Marks the records of providers as written by the commit `index`, which no present record has.
+///
+/// The leader records a store's identity only if the provider's record is unchanged. An archive of another lattice can have that
+/// record at the same commit, and a write that was prepared before the import would then replace the archive's identity.
+pub(super) fn mark_providers_modified(entries: &mut [Entry], index: Index) {
+    for entry in entries {
+        if matches!(key::parse(&entry.key), Some(Key::Provider(_))) {
+            entry.modified = index;
+        }
+    }
+}
+
 /// Returns `entries` with the current homes of providers, and notes for the operator. `own` is the controller's name,
 /// `now` is its current desired state, and `index` is the archive's index.
 ///
