@@ -395,11 +395,13 @@ async fn an_app_is_deployed_listed_changed_and_deleted_while_the_host_runs() {
     );
 }
 
-#[test]
-fn refused_manifest_changes_nothing_and_the_error_names_the_line() {
+#[tokio::test]
+async fn refused_manifest_changes_nothing_and_the_error_names_the_line() {
     let shop = Shop::start(&[]);
     let file = shop.file();
     let index = || shop.json(&["get", "apps"])["index"].clone();
+    // After the deploy, the host records the identities of its two stores.
+    weft_servers::eventually("the stores are recorded", async || index() == 3).await;
     let before = index();
     // An error that only the components reveal.
     let wrong = manifest().replace(

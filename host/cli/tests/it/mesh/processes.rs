@@ -129,9 +129,11 @@ async fn provider_process_is_restarted_when_it_exits_and_stopped_with_its_host()
     assert_eq!(process(&host).await["ends"], 0);
     // The output of the process is logged with the provider's name.
     let name = "default/store/values";
-    let log = host.log();
     let told = |line: &str| line.contains("serves") && line.contains(name) && line.contains("stderr");
-    assert!(log.lines().any(told), "{log}");
+    eventually("the log has the output of the process", async || {
+        host.log().lines().any(told)
+    })
+    .await;
 
     let of_program =
         |id: &u32| std::fs::read_link(format!("/proc/{id}/exe")).is_ok_and(|exe| exe.ends_with("carts"));
