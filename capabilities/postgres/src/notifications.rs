@@ -32,7 +32,7 @@ pub(crate) const SCHEMA_CHANNEL: &str = "weft_schema";
 /// How often the listener checks its connection, or tries to open one. Hosts also poll for jobs, so this need not be short.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The pause after a server has refused to listen, as a standby does.
+/// The pause after a standby has refused `LISTEN`.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// How long a notification may take. By then, other hosts have found the job by polling.

@@ -58,7 +58,7 @@ async fn run_behind_pooler(client: &Client, script: &Script, deadline: Instant) 
     let Script { before, after, .. } = script;
     let settings = pooler::lasting_settings(deadline.saturating_duration_since(Instant::now()));
     let commit = if script.is_atomic { "" } else { "COMMIT; BEGIN" };
-    // The settings are committed, so that they survive a `ROLLBACK` in the script, like those of a login.
+    // The settings are committed, so that a `ROLLBACK` in the script does not undo them.
     let before =
         format!("BEGIN; {settings}; COMMIT; BEGIN; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'; {commit}");
     run_all(client, &before).await?;

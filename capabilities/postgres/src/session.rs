@@ -499,7 +499,7 @@ impl Lease {
             let was_kept = is_kept(self);
             self.own(begin, deadline).await?;
             match self.run(text, params, effect, deadline).await {
-                // The prepared statement no longer fitted the schema, and was dropped.
+                // The statement was dropped from the cache because it does not fit the schema, so it is prepared again.
                 Err(Failure::Reported(SqlError::Busy)) if was_kept && !is_kept(self) => {
                     self.own(&format!("ROLLBACK; {begin}"), deadline).await?;
                     self.run(text, params, effect, deadline).await

@@ -194,7 +194,7 @@ pub async fn serve(settings: &Settings, backend: Backend) -> Result<Running, Ser
 
 /// The number of errors that the NATS server has reported, including the refusals of all earlier subscriptions.
 async fn settled_server_errors(transport: &NatsTransport) -> Result<u64, TransportError> {
-    /// The NATS client reports errors from a task of its own, which on a busy machine can run after the reply has arrived.
+    /// The NATS client reports errors from a separate task, which on a busy machine can run after the reply has arrived.
     const REPORT_WAIT: Duration = Duration::from_millis(100);
     // The server reports a permission violation before it completes this round trip.
     transport.round_trip().await?;

@@ -184,7 +184,7 @@ impl Connection {
         self.unrestricted(|sqlite| sqlite.execute_batch(statements))
     }
 
-    /// Loads the schema again if another connection has changed it. SQLite does that by itself only when a statement
+    /// Loads the schema again if another connection has changed it. SQLite reloads it only when a statement
     /// reads a table, so a pragma would describe the old schema.
     pub(crate) fn refresh_schema(&self) -> Result<()> {
         self.sqlite.flush_prepared_statement_cache();
