@@ -41,6 +41,8 @@ n=1
 while [ "$n" -le "$count" ]; do
     role=
     [ "$n" -ne 1 ] || role=--controller
+    # The background job opens the file only once it runs. Until then, the file could be missing, or hold the line of an earlier start.
+    : >"$folder/h$n.out"
     # shellcheck disable=SC2086
     "$weft" host --nats "$url" --name "h$n" $role --label "zone=z$n" --data "$folder/h$n" \
         --http "127.0.0.1:$((first + n - 1))" >"$folder/h$n.out" 2>"$folder/h$n.log" &
