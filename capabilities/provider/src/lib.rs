@@ -178,7 +178,7 @@ pub async fn serve(settings: &Settings, backend: Backend) -> Result<Running, Ser
     // Subscribe to this process's own subject first, because replies on the shared subject direct callers to it.
     let own = server.serve_at(&transport, own).await.map_err(lost)?;
     let shared = server.serve_at(&transport, shared).await.map_err(lost)?;
-    if settled_server_errors(&transport).await.map_err(lost)? > 0 {
+    if transport.settled_server_errors().await.map_err(lost)? > 0 {
         transport.close().await;
         return Err(ServeError::Refused { subject });
     }
@@ -190,16 +190,6 @@ pub async fn serve(settings: &Settings, backend: Backend) -> Result<Running, Ser
         shared,
         own,
     })
-}
-
-/// The number of errors that the NATS server has reported, including the refusals of all earlier subscriptions.
-async fn settled_server_errors(transport: &NatsTransport) -> Result<u64, TransportError> {
-    /// The NATS client reports errors from a separate task, which on a busy machine can run after the reply has arrived.
-    const REPORT_WAIT: Duration = Duration::from_millis(100);
-    // The server reports a permission violation before it completes this round trip.
-    transport.round_trip().await?;
-    tokio::time::sleep(REPORT_WAIT).await;
-    Ok(transport.stats().server_errors)
 }
 
 impl Running {

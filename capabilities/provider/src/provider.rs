@@ -200,7 +200,7 @@ impl Provider {
             let errors = transport.stats().server_errors;
             let served = server.serve_at(&transport, subject).await?;
             anyhow::ensure!(
-                crate::settled_server_errors(&transport).await? == errors,
+                transport.settled_server_errors().await? == errors,
                 ServeError::Refused {
                     subject: shared_subject.to_string()
                 }

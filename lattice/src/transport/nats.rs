@@ -25,6 +25,7 @@ use bytes::Bytes;
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -43,6 +44,9 @@ const SEND_WAIT: Duration = Duration::from_secs(1);
 
 /// How long the server has to register a subscription.
 const BARRIER_WAIT: Duration = Duration::from_secs(5);
+
+/// The end of a subject that no server accepts, because `>` must be the last token.
+const INVALID_END: &str = ".>.invalid";
 
 /// How often the round trip to the server is measured: two messages, which idle hosts hardly notice.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,6 +73,8 @@ struct Counters {
     disconnects: AtomicU64,
     slow_consumers: AtomicU64,
     server_errors: AtomicU64,
+    /// The errors that [`NatsTransport::settled_server_errors`] has caused.
+    marker_errors: watch::Sender<()>,
     send_timeouts: AtomicU64,
     strays: AtomicU64,
     refused: AtomicU64,
@@ -179,6 +185,33 @@ impl NatsTransport {
     /// If there is no connection, or if it takes more than some seconds.
     pub async fn round_trip(&self) -> Result<Duration, TransportError> {
         self.path().round_trip().await
+    }
+
+    /// The number of errors that the server has reported, including the refusals of all earlier subscriptions.
+    ///
+    /// The client reports errors from a separate task, so they can arrive after a reply that the server sent later. This
+    /// therefore causes one more error, which is harmless and is not counted, and waits for it.
+    ///
+    /// # Errors
+    /// If the server does not answer.
+    pub async fn settled_server_errors(&self) -> Result<u64, TransportError> {
+        let Sender { client, counters } = &self.0.sender;
+        let mut reported = counters.marker_errors.subscribe();
+        let settled = async {
+            let _invalid = client
+                .subscribe(&format!("{}{INVALID_END}", self.0.inbox), None)
+                .await
+                .ok()?;
+            reported.changed().await.ok()
+        };
+        match tokio::time::timeout(BARRIER_WAIT, settled).await {
+            Ok(Some(())) => Ok(counters.server_errors.load(Relaxed)),
+            Ok(None) => Err(TransportError::Disconnected),
+            Err(_) => Err(TransportError::Timeout {
+                subject: Subject::of_inbox(&self.0.inbox),
+                may_have_started: false,
+            }),
+        }
     }
 
     /// Counters since the start.
@@ -300,12 +333,18 @@ fn on_event(role: Role, replies: &Replies, counters: &Counters, event: &Event) {
                 "messages were dropped because a subscription's queue was full"
             );
         }
+        Event::ServerError(error) if is_marker(&error.to_string()) => counters.marker_errors.send_replace(()),
         Event::ServerError(error) => {
             count(&counters.server_errors);
             warn!(role = role.as_str(), %error, "the NATS server reported an error");
         }
         event => info!(role = role.as_str(), %event, "event of the NATS client"),
     }
+}
+
+/// Whether an error answers a subscription to a subject with [`INVALID_END`]. The server checks permissions first.
+fn is_marker(error: &str) -> bool {
+    error.contains(INVALID_END) || error.to_ascii_lowercase().contains("invalid subject")
 }
 
 /// Waits for the reply until `deadline`.
