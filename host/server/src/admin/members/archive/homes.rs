@@ -250,6 +250,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_records_of_providers_count_as_written_by_the_import() {
+        let entry = |key: &str| Entry {
+            key: key.to_owned(),
+            value: "{}".into(),
+            modified: Index(7),
+        };
+        let mut entries = [entry("provider/default/shop/db"), entry("app/default/shop")];
+        mark_providers_modified(&mut entries, Index(20));
+        assert_eq!(entries.map(|entry| entry.modified), [Index(20), Index(7)]);
+    }
+
+    #[test]
     fn home_is_the_host_with_the_newest_file() {
         let record = r#"{"v":1,"name":"default/shop/db","revision":1,"capability":"sql","backend":"sqlite","config":{}}"#;
         let record: ProviderRecord = decode("provider/default/shop/db", record.as_bytes()).unwrap();
