@@ -5,6 +5,7 @@
 
 pub mod execution;
 pub mod jobs;
+pub mod last_row;
 pub mod lexer;
 pub mod schema;
 pub mod tables;

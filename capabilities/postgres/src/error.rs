@@ -30,6 +30,9 @@ pub enum OpenError {
     CaFileWithoutTls,
 }
 
+/// The message for a procedure that commits although it runs within a transaction.
+pub(crate) const COMMITS_ITSELF: &str = "a procedure cannot end the transaction in which it is called";
+
 /// Converts a failure to connect, for callers that wait for a connection.
 pub(crate) fn of_connect(error: &tokio_postgres::Error) -> SqlError {
     let message = match error.as_db_error() {
@@ -73,6 +76,9 @@ fn of_server(error: &DbError) -> Option<SqlError> {
         | SqlState::T_R_DEADLOCK_DETECTED
         | SqlState::LOCK_NOT_AVAILABLE
         | SqlState::TOO_MANY_CONNECTIONS => SqlError::Busy,
+        SqlState::INVALID_TRANSACTION_TERMINATION => SqlError::Syntax {
+            message: COMMITS_ITSELF.to_owned(),
+        },
         SqlState::QUERY_CANCELED => SqlError::DeadlineExceeded,
         SqlState::INSUFFICIENT_PRIVILEGE => SqlError::Denied {
             what: format!("this statement ({message})"),

@@ -54,8 +54,10 @@ use crate::address::{Address, SslMode};
 use crate::connect::{Connections, Connector};
 pub use crate::error::OpenError;
 use crate::notifications::{Announcer, Listener};
+use crate::plain::leaves_no_state;
 use crate::pool::Pool;
 use crate::session::{Failure, Lease};
+use crate::standalone::{MAY_WRITE_THROUGH_VIEW, Standalone};
 use crate::transaction::Transaction;
 
 /// The default number of connections. It is a tenth of a server's default limit, because other hosts need connections
@@ -77,11 +79,13 @@ pub enum Isolation {
 }
 
 impl Isolation {
+    /// The commands that begin a transaction. They first discard the values of `lastval` and `currval` that an earlier user
+    /// of the connection has left. That takes a snapshot, so it needs a separate transaction if the snapshot would be kept.
     fn begin(self) -> &'static str {
         match self {
-            Self::Serializable => "BEGIN ISOLATION LEVEL SERIALIZABLE",
-            Self::RepeatableRead => "BEGIN ISOLATION LEVEL REPEATABLE READ",
-            Self::ReadCommitted => "BEGIN ISOLATION LEVEL READ COMMITTED",
+            Self::Serializable => "BEGIN; DISCARD SEQUENCES; COMMIT; BEGIN ISOLATION LEVEL SERIALIZABLE",
+            Self::RepeatableRead => "BEGIN; DISCARD SEQUENCES; COMMIT; BEGIN ISOLATION LEVEL REPEATABLE READ",
+            Self::ReadCommitted => "BEGIN ISOLATION LEVEL READ COMMITTED; DISCARD SEQUENCES",
         }
     }
 }
@@ -210,6 +214,21 @@ impl PostgresSql {
             ran = Lease::new(pool.get(deadline).await?)
                 .run_alone(text, &params, effect, deadline)
                 .await;
+        } else if matches!(ran, Err(Failure::ResultRefused(_)))
+            && Standalone::classify(text, leaves_no_state(text)) == Standalone::Reads
+        {
+            // The server has committed the query, which changed nothing unless a view has called a function.
+            drop(lease);
+            let (mut lease, params) = (
+                Lease::new(pool.get(deadline).await?),
+                [SqlValue::Text(text.to_owned())],
+            );
+            let answer = lease
+                .run_alone(MAY_WRITE_THROUGH_VIEW, &params, Effect::Rows, deadline)
+                .await;
+            if !answer.is_ok_and(|answer| answer.rows().rows == [[SqlValue::Boolean(false)]]) {
+                return Err(SqlError::MayHaveCommitted);
+            }
         }
         ran.map_err(|failure| match failure {
             Failure::Reported(error) | Failure::ResultRefused(error) => error,

@@ -65,10 +65,18 @@ async fn run_behind_pooler(client: &Client, script: &Script, deadline: Instant) 
     let body = with_transactions_reopened(&script.body);
     let is_alone = !script.is_atomic && statements(&script.body, Dialect::Postgres).len() == 1;
     match run_counted(client, &body).await {
-        Err((error, _)) if is_alone && needs_no_transaction(&error) => {
+        Err((error, _)) if is_alone && error.code() == Some(&SqlState::ACTIVE_SQL_TRANSACTION) => {
             run_all(client, &format!("ROLLBACK; {}", full_reset())).await?;
             run_all(client, &script.body).await?;
             run_all(client, "BEGIN").await?;
+        }
+        // Such a block could neither get its settings nor be cleaned up, because that needs a transaction around it.
+        Err((error, _)) if error.code() == Some(&SqlState::INVALID_TRANSACTION_TERMINATION) => {
+            let message = "a block or a procedure cannot commit behind a pooler: remove its COMMIT, or run this migration with a \
+                url that leads directly to the server";
+            return Err(SqlError::Syntax {
+                message: message.to_owned(),
+            });
         }
         ran => ran.map_err(|(error, completed)| with_line(&error, &body, completed))?,
     }
@@ -107,15 +115,6 @@ fn with_transactions_reopened(text: &str) -> String {
         }
     }
     changed + &text[copied..]
-}
-
-/// Whether a statement was refused because it cannot run in a transaction, or ends transactions itself.
-fn needs_no_transaction(error: &tokio_postgres::Error) -> bool {
-    let refusals = [
-        SqlState::ACTIVE_SQL_TRANSACTION,
-        SqlState::INVALID_TRANSACTION_TERMINATION,
-    ];
-    error.code().is_some_and(|code| refusals.contains(code))
 }
 
 async fn run_all(client: &Client, text: &str) -> Result<(), SqlError> {

@@ -193,7 +193,17 @@ impl Session {
         in_transaction: bool,
     ) -> Result<Output, Failure> {
         let (statement, kind) = self.prepared(text, in_transaction).await?;
-        match self.run_prepared(&statement, params, effect, kind).await {
+        let run = self.run_prepared(&statement, params, effect, kind);
+        let ran = if self.needs_reset && !in_transaction {
+            // The statement may call `lastval` or `currval`, whose values even a plain `INSERT` leaves on the connection.
+            // Both commands are sent before either is answered.
+            futures::future::join(self.client.batch_execute("DISCARD SEQUENCES"), run)
+                .await
+                .1
+        } else {
+            run.await
+        };
+        match ran {
             Err(error) if error::is_stale(&error) => {
                 self.statements.remove(text);
                 if in_transaction {
@@ -463,18 +473,44 @@ impl Lease {
                 Standalone::classify(text, leaves_no_state(text))
             }
         };
-        let begin = match standalone {
-            Standalone::ReadsSequences => Some("BEGIN; DISCARD SEQUENCES"),
-            Standalone::CommitsAfterResult if effect == Effect::Rows => Some("BEGIN"),
-            _ => session.is_pooled.then_some("BEGIN"),
-        };
-        let ran = match begin {
+        let is_pooled = session.is_pooled;
+        let needs_transaction = is_pooled
+            || standalone == Standalone::Calls
+            || standalone == Standalone::CommitsAfterResult && effect == Effect::Rows;
+        let begin = needs_transaction.then(|| {
+            if leaves_no_state(text) {
+                "BEGIN"
+            } else {
+                "BEGIN; DISCARD SEQUENCES"
+            }
+        });
+        let mut ran = match begin {
             Some(begin) => self.run_and_commit(begin, text, params, effect, deadline).await,
             None => match self.run(text, params, effect, deadline).await {
                 Err(Failure::ResultRefused(_)) if standalone != Standalone::Reads => Err(Failure::Lost),
+                Err(Failure::Reported(
+                    error @ (SqlError::Constraint { .. } | SqlError::DeadlineExceeded | SqlError::Busy),
+                )) if standalone == Standalone::CommitsInParts => {
+                    tracing::warn!(%error, "a statement with CONCURRENTLY has failed, and may have left an invalid index");
+                    Err(Failure::Lost)
+                }
                 ran => ran,
             },
         };
+        if !is_pooled
+            && matches!(&ran, Err(Failure::Reported(SqlError::Syntax { message })) if message == error::COMMITS_ITSELF)
+            && standalone == Standalone::Calls
+        {
+            self.own("ROLLBACK", deadline).await?;
+            self.ended();
+            ran = self
+                .run(text, params, effect, deadline)
+                .await
+                .map_err(|_| Failure::Lost);
+            if ran.is_err() {
+                self.left = Cleanup::Statement;
+            }
+        }
         // A statement that succeeded as its deadline passed has left a cancel request, which needs a cleanup.
         if ran.is_ok() && self.left == Cleanup::Nothing {
             self.committed().await;

@@ -13,6 +13,13 @@ const WRITES: [&str; 4] = ["DELETE", "INSERT", "MERGE", "UPDATE"];
 /// Commands that return rows, and can change rows through a function or a nested statement.
 const QUERIES: [&str; 5] = ["EXPLAIN", "SELECT", "TABLE", "VALUES", "WITH"];
 
+/// Whether a statement may name a view, and any view calls a function that may change rows.
+pub(crate) const MAY_WRITE_THROUGH_VIEW: &str = "SELECT EXISTS (
+        SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
+        WHERE d.classid = 'pg_rewrite'::regclass AND d.refclassid = 'pg_proc'::regclass AND p.provolatile = 'v'
+    ) AND EXISTS (
+        SELECT FROM pg_catalog.pg_class WHERE relkind = 'v' AND oid > 16383 AND strpos(lower($1), lower(relname)) > 0)";
+
 /// How a statement runs outside a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standalone {
@@ -22,9 +29,10 @@ pub(crate) enum Standalone {
     CommitsAtOnce,
     /// If its rows are wanted, it is committed after they have been read.
     CommitsAfterResult,
-    /// It asks for the last value of a sequence, which an earlier user of the connection may have left. It runs in a
-    /// transaction that first discards those values.
-    ReadsSequences,
+    /// It calls a procedure, which may commit a part of its work. It is tried in a transaction first, which prevents that.
+    Calls,
+    /// It works on an index in several transactions, so a failure can leave an invalid index.
+    CommitsInParts,
 }
 
 impl Standalone {
@@ -38,13 +46,15 @@ impl Standalone {
         let is_query =
             QUERIES.into_iter().any(begins_with) || code.first().is_some_and(|first| first.text == "(");
         let is_write = WRITES.into_iter().any(begins_with);
-        if (is_query || is_write) && code.iter().any(|piece| names_sequence_state(piece.text)) {
-            return Self::ReadsSequences;
-        }
         // The results of the statements about jobs are small.
         let has_small_result =
             statement.ends_with(SHORT_LIVED_PLAN) || begins_with("INSERT") && lists_values(&code);
-        if begins_with("SHOW") || is_query && is_plain && !(has("WITH") && WRITES.into_iter().any(has)) {
+        if begins_with("CALL") {
+            Self::Calls
+        } else if !is_query && !is_write && has("CONCURRENTLY") && !begins_with("REFRESH") {
+            Self::CommitsInParts
+        } else if begins_with("SHOW") || is_query && is_plain && !(has("WITH") && WRITES.into_iter().any(has))
+        {
             Self::Reads
         } else if (is_query || is_write && has("RETURNING")) && !has_small_result {
             Self::CommitsAfterResult
@@ -52,11 +62,6 @@ impl Standalone {
             Self::CommitsAtOnce
         }
     }
-}
-
-fn names_sequence_state(name: &str) -> bool {
-    let name = name.trim_matches('"');
-    name.eq_ignore_ascii_case("lastval") || name.eq_ignore_ascii_case("currval")
 }
 
 /// Whether the rows of an `INSERT` come from `VALUES` and not from a query. The values may contain subqueries.
@@ -74,7 +79,7 @@ fn lists_values(code: &[Piece<'_>]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Standalone::{CommitsAfterResult, CommitsAtOnce, Reads, ReadsSequences};
+    use super::Standalone::{CommitsAfterResult, CommitsAtOnce, Reads};
     use super::*;
     use crate::plain::leaves_no_state;
 
@@ -92,7 +97,7 @@ mod tests {
             ),
             ("DELETE FROM t", CommitsAtOnce),
             ("CREATE INDEX CONCURRENTLY i ON t (n)", CommitsAtOnce),
-            ("CALL mine()", CommitsAtOnce),
+            ("CALL mine()", Standalone::Calls),
             ("/* a */ delete from t returning *", CommitsAfterResult),
             ("UPDATE t SET n = 1 RETURNING n", CommitsAfterResult),
             (
@@ -106,9 +111,9 @@ mod tests {
             ("SELECT * FROM take_messages()", CommitsAfterResult),
             (
                 "INSERT INTO lines VALUES (currval('orders_id_seq'))",
-                ReadsSequences,
+                CommitsAtOnce,
             ),
-            ("SELECT \"lastval\"()", ReadsSequences),
+            ("SELECT \"lastval\"()", CommitsAfterResult),
         ] {
             let found = Standalone::classify(statement, leaves_no_state(statement));
             assert_eq!(found, expected, "{statement}");

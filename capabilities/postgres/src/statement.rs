@@ -73,7 +73,7 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     }
     let second = code.next();
     let is_followed_by = |word| second.is_some_and(|second| second.is(word));
-    if in_transaction && is(&"SET") && is_followed_by("LOCAL") {
+    if in_transaction && is(&"SET") && (is_followed_by("LOCAL") || is_followed_by("CONSTRAINTS")) {
         return Ok(Kind::SetsLocally);
     }
     if DENIED.iter().any(is) {

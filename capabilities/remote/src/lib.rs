@@ -51,6 +51,9 @@ pub const PROCESS: &str = "weft:provider/process@1.0.0";
 pub const WATCH: &str = "weft:host/watch@1.0.0";
 /// The WIT interface for the additional functions that a data migration needs. Only hosts serve it, to each other.
 pub const MIGRATION: &str = "weft:host/migration@1.0.0";
+/// The function by which a host wraps a statement for another host's SQLite database. It takes the name of a function of
+/// [`SQL`], the caller's last inserted row and the function's arguments. It returns the results and the new last row.
+const WITH_LAST_ROW: &str = "with-last-row";
 /// The interfaces that [`Provided`] serves.
 pub const INTERFACES: [&str; 4] = [KEY_VALUE, SQL, BLOB_STORE, PARTS];
 

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use weft_capabilities::sql::check_statement;
+use weft_capabilities::sql::last_row::LastRow;
+use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 use weft_lattice::envelope::FailureKind;
 
-use crate::SQL;
-use crate::cbor::{Read, Write, encode};
+use crate::cbor::{Read, Write, decode, encode};
 use crate::remote::{Function, NoAnswer, Remote, Run};
+use crate::{SQL, WITH_LAST_ROW};
 
 /// How long a statement without a deadline may take: the limit of the backends.
 const CALL_MAX: Duration = Duration::from_secs(60);
@@ -85,7 +87,7 @@ impl RemoteSql {
         check_statement(statement, &params)?;
         let within = Within::until(deadline)?;
         let args = (statement, params, within.ms);
-        let done = call(&self.remote, &run, name, within.deadline, &args).await;
+        let done = call_statement(&self.remote, &run, name, within.deadline, (statement, &args)).await;
         done.unwrap_or_else(|why| Err(not_answered(why)))
     }
 }
@@ -106,6 +108,49 @@ async fn call<T: Read>(
     };
     let (done,): (Result<T, SqlError>,) = remote.call(run, function).await?;
     Ok(done)
+}
+
+/// Like [`call`], with the caller's last inserted row if the statement changes or uses it.
+async fn call_statement<T: Read>(
+    remote: &Remote,
+    run: &Run,
+    name: &'static str,
+    deadline: tokio::time::Instant,
+    (statement, args): (&str, &impl Write),
+) -> Result<Result<T, SqlError>, NoAnswer> {
+    let needs_last_row = |_: &LastRow| {
+        !run.is_external()
+            && (matches!(&*verb(statement), "INSERT" | "REPLACE") || calls(statement, "last_insert_rowid"))
+    };
+    let Some(last_row) = LastRow::current().filter(needs_last_row) else {
+        return call(remote, run, name, deadline, args).await;
+    };
+    let function = Function {
+        interface: SQL,
+        name: WITH_LAST_ROW,
+        deadline,
+        reads: false,
+        args: encode(&(name, last_row.get(), Bytes::from(encode(args)))).into(),
+    };
+    match remote.call::<(Bytes, i64)>(run, function).await {
+        Ok((results, id)) => {
+            last_row.set(id);
+            Ok(decode(&results).map_or(Err(SqlError::MayHaveCommitted), |(done,)| done))
+        }
+        // A host of version 0.3 or earlier lacks the function.
+        Err(NoAnswer::Failed(failure))
+            if failure.kind == FailureKind::NotFound && !failure.may_have_started =>
+        {
+            if matches!(name, "query" | "execute") && calls(statement, "last_insert_rowid") {
+                let what = "`last_insert_rowid()` outside of a transaction, while the database's host runs an older version,";
+                return Ok(Err(SqlError::Denied {
+                    what: what.to_owned(),
+                }));
+            }
+            call(remote, run, name, deadline, args).await
+        }
+        Err(why) => Err(why),
+    }
 }
 
 /// The error of a statement that has no answer and runs outside a transaction.
@@ -234,7 +279,7 @@ impl RemoteTransaction {
         check_statement(statement, &params)?;
         self.is_in_statement = true;
         let args = (&self.id, statement, params);
-        let done = call(&self.remote, &self.run, name, within.deadline, &args).await;
+        let done = call_statement(&self.remote, &self.run, name, within.deadline, (statement, &args)).await;
         self.is_in_statement = false;
         done.unwrap_or_else(|why| {
             Err(match not_answered(why) {

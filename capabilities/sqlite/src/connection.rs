@@ -218,11 +218,11 @@ impl Connection {
         done
     }
 
-    /// Resets `last_insert_rowid()` to 0, which is its value on a new connection.
-    pub(crate) fn forget_last_row(&self) {
+    /// Sets the value of `last_insert_rowid()`, which is 0 on a new connection.
+    pub(crate) fn set_last_row(&self, id: i64) {
         // SAFETY: SQLite requires an open handle that no other thread is using. The handle stays open while
         // `self.sqlite` lives, and no other thread can use it, because rusqlite's `Connection` is not `Sync`.
-        unsafe { rusqlite::ffi::sqlite3_set_last_insert_rowid(self.sqlite.handle(), 0) }
+        unsafe { rusqlite::ffi::sqlite3_set_last_insert_rowid(self.sqlite.handle(), id) }
     }
 
     /// Allows what an operator's script may do beyond actors, for the rest of the connection's life.
@@ -318,11 +318,11 @@ fn set_up(
     }))?;
     let rules = rules.clone();
     sqlite.authorizer(Some(move |context: AuthContext<'_>| {
-        authorize(&rules, context.action)
+        authorize(&rules, context.action, context.database_name)
     }))
 }
 
-fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
+fn authorize(rules: &Rules, action: AuthAction<'_>, database: Option<&str>) -> Authorization {
     use AuthAction as A;
     if rules.own.load(Ordering::Relaxed) {
         return Authorization::Allow;
@@ -346,6 +346,8 @@ fn authorize(rules: &Rules, action: AuthAction<'_>) -> Authorization {
         | A::CreateTempIndex { .. }
         | A::DropTempTable { .. }
         | A::Savepoint { .. } => is_script,
+        // `CREATE TABLE temp.t` counts as an ordinary creation, but adds a row to the schema of temporary objects.
+        A::Insert { .. } if database == Some("temp") => is_script,
         // SQLite itself uses it for a new column with a constraint.
         A::Pragma {
             pragma_name: "quick_check",

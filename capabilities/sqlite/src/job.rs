@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{SqlError, SqlValue};
 
@@ -75,6 +76,7 @@ pub(crate) struct Call {
     pub(crate) params: Vec<SqlValue>,
     pub(crate) effect: Effect,
     pub(crate) deadline: Instant,
+    pub(crate) last_row: Option<LastRow>,
 }
 
 impl Call {
@@ -84,6 +86,7 @@ impl Call {
             params,
             effect,
             deadline,
+            last_row: LastRow::current(),
         }
     }
 }

@@ -36,6 +36,7 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use weft_capabilities::sql::execution::{Effect, deadline_of};
+use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::lexer::first_word;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::{calls, verb};
@@ -116,14 +117,7 @@ impl Connections {
         deadline: Option<Instant>,
     ) -> Result<Rows, SqlError> {
         check_statement(statement, &params)?;
-        // Reads and writes use different connections, so `last_insert_rowid()` would always return 0 in a read.
-        if calls(statement, "last_insert_rowid") && matches!(&*verb(statement), "SELECT" | "VALUES") {
-            let what =
-                "`last_insert_rowid()` outside of the transaction of its INSERT (use `INSERT ... RETURNING`)";
-            return Err(SqlError::Denied {
-                what: what.to_owned(),
-            });
-        }
+        check_counters(statement)?;
         let inline = self.readers.try_inline(statement, &params, deadline);
         let queue = match inline {
             Inline::Done(rows) => return rows,
@@ -141,9 +135,26 @@ impl Connections {
         deadline: Option<Instant>,
     ) -> Result<Executed, SqlError> {
         check_statement(statement, &params)?;
+        check_counters(statement)?;
         let call = Call::new(statement, params, Effect::Changes, deadline_of(deadline));
         Ok(self.writer.queue().call(call).await?.executed())
     }
+}
+
+/// Refuses a statement outside a transaction that would read the counters of other callers from a shared connection.
+fn check_counters(statement: &str) -> Result<(), SqlError> {
+    // Reads use other connections than writes, and these have no last row.
+    let lacks_last_row = || LastRow::current().is_none() || matches!(&*verb(statement), "SELECT" | "VALUES");
+    let what = if calls(statement, "last_insert_rowid") && lacks_last_row() {
+        "`last_insert_rowid()` outside of the transaction of its INSERT (use `INSERT ... RETURNING`)"
+    } else if calls(statement, "changes") || calls(statement, "total_changes") {
+        "`changes()` or `total_changes()` outside of a transaction (use the number of rows that `execute` returns)"
+    } else {
+        return Ok(());
+    };
+    Err(SqlError::Denied {
+        what: what.to_owned(),
+    })
 }
 
 impl Sql for Connections {

@@ -4,6 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use weft_capabilities::sql::execution::{Effect, EndReason, Execute, Output};
+use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{SqlError, SqlValue, check_statement};
 
 use crate::connection::Connection;
@@ -21,6 +22,8 @@ pub(crate) struct Transaction {
     steps: SyncSender<Step>,
     deadline: Instant,
     ended: EndReason,
+    /// Whether a statement has set the counter that `changes()` returns.
+    has_written: bool,
 }
 
 impl Transaction {
@@ -47,9 +50,16 @@ impl Execute for Transaction {
         effect: Effect,
     ) -> Result<Output, SqlError> {
         check_statement(statement, &params)?;
+        if !self.has_written && calls(statement, "changes") {
+            let what = "`changes()` before the first write of its transaction".to_owned();
+            return Err(SqlError::Denied { what });
+        }
         let call = Call::new(statement, params, effect, self.deadline);
         let send = |step| self.steps.try_send(step).is_ok();
         let answer = Step::ask(send, |reply| StepTask::Call(call, reply)).await;
+        self.has_written = self.has_written
+            || matches!(answer, Some(Ok(_)))
+                && matches!(&*verb(statement), "INSERT" | "REPLACE" | "UPDATE" | "DELETE");
         answer.unwrap_or_else(|| Err(self.ended.error()))
     }
 
@@ -81,13 +91,14 @@ pub(crate) fn serve(
         drop(reply.send(Err(statement::Failed::Sqlite(failed).explain(stop))));
         return;
     }
-    connection.forget_last_row();
+    connection.set_last_row(0);
     let (steps, receiver) = sync_channel(STEPS_MAX);
     let ended = EndReason::default();
     let handle = Transaction {
         steps,
         deadline,
         ended: ended.clone(),
+        has_written: false,
     };
     let end = match reply.send(Ok(handle)) {
         Ok(()) => steps_of(connection, schema, deadline, &receiver),

@@ -78,6 +78,7 @@ fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema
                 let answer = if Instant::now() >= call.deadline {
                     Err(SqlError::DeadlineExceeded)
                 } else {
+                    connection.set_last_row(0);
                     run(
                         connection,
                         &call,
@@ -108,6 +109,9 @@ pub(crate) fn run(
     step: impl FnOnce(&Connection, &mut Statement<'_>, bool) -> Result<Output, Failed>,
 ) -> Result<Output, SqlError> {
     connection.take_changes_schema();
+    if let Some(last_row) = &call.last_row {
+        connection.set_last_row(last_row.get());
+    }
     let (done, stop) = connection.run_stoppable(Some(call.deadline), Some(job_state), |connection| {
         let mut prepared = connection.sqlite.prepare_cached(&call.statement)?;
         let changes_schema = connection.take_changes_schema();
@@ -119,5 +123,8 @@ pub(crate) fn run(
         }
         done
     });
+    if let (Ok(_), Some(last_row)) = (&done, &call.last_row) {
+        last_row.set(connection.sqlite.last_insert_rowid());
+    }
     done.map_err(|failed| failed.explain(stop))
 }

@@ -17,6 +17,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use weft_capabilities::sql::last_row::LastRow;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
 use weft_observability::metrics::nanos;
@@ -106,6 +107,8 @@ pub struct Invocation {
     pub tape: Option<Arc<Tape>>,
     /// The spans that its guest records itself.
     pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
+    /// The row that its statements have inserted last.
+    last_row: OnceLock<LastRow>,
     /// The invocation that runs the instance, if this request shares its instance with other requests.
     instance: OnceLock<Arc<Invocation>>,
     new_calls: NewCalls,
@@ -116,6 +119,11 @@ pub struct Invocation {
 }
 
 impl Invocation {
+    /// The row that its statements have inserted last.
+    pub(crate) fn last_row(&self) -> &LastRow {
+        self.last_row.get_or_init(LastRow::default)
+    }
+
     /// A root call of the actor at `at`, which arrived when its span started.
     pub fn root(state: Arc<Snapshot>, at: ActorIndex, span: Span) -> Arc<Self> {
         Arc::new(Self {
@@ -302,6 +310,7 @@ impl Invocation {
             span,
             tape: None,
             guest_spans: OnceLock::new(),
+            last_row: OnceLock::new(),
             instance: OnceLock::new(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),

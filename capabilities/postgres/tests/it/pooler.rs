@@ -162,6 +162,13 @@ async fn script_has_the_settings_of_a_direct_session_and_leaves_nothing_behind_a
         .unwrap();
     assert_eq!(text(&other, "SELECT 'i'::regclass::text").await, "i");
 
+    let commits = run_script("DO $$ BEGIN SET search_path = left_behind; COMMIT; END $$", false).await;
+    assert!(
+        commits
+            .unwrap_err()
+            .to_string()
+            .contains("cannot commit behind a pooler")
+    );
     let failed = run_script(&format!("{leave};\nCOMMIT;\nSELECT 1 / 0;\nSELECT 1;"), true).await;
     let message = failed.unwrap_err().to_string();
     assert!(message.contains("line 3: division by zero"), "{message}");

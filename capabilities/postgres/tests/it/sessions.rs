@@ -128,6 +128,39 @@ async fn session_state_never_reaches_the_next_user_of_a_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn statement_that_has_committed_a_part_before_it_fails_says_so() {
+    let server = Postgres::start();
+    let database = of_one_connection(&server);
+    for statement in [
+        "CREATE TABLE t (n int)",
+        "CREATE PROCEDURE p(commits bool, fails bool) LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO t VALUES (1); IF commits THEN COMMIT; END IF; IF fails THEN RAISE 'no'; END IF; END $$",
+        "CREATE FUNCTION f() RETURNS SETOF int LANGUAGE sql AS 'INSERT INTO t VALUES (1); SELECT generate_series(0, 100000)'",
+        "CREATE VIEW writing AS SELECT * FROM f()",
+        "CALL p(true, false)",
+    ] {
+        run(&database, statement).await;
+    }
+    let failed = database.execute("CALL p(false, true)", Vec::new(), None).await;
+    assert!(matches!(failed, Err(SqlError::Constraint { .. })), "{failed:?}");
+    assert_eq!(
+        ask(&database, "SELECT count(*) FROM t").await,
+        SqlValue::Integer(1)
+    );
+    for statement in [
+        "CALL p(true, true)",
+        "SELECT * FROM writing",
+        "CREATE UNIQUE INDEX CONCURRENTLY ON t (n)",
+    ] {
+        let failed = database.query(statement, Vec::new(), None).await.map(drop);
+        assert!(
+            matches!(failed, Err(SqlError::MayHaveCommitted)),
+            "{statement}: {failed:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn seed_and_last_values_of_sequences_never_reach_the_next_user() {
     let server = Postgres::start();
     let database = of_one_connection(&server);
@@ -139,8 +172,14 @@ async fn seed_and_last_values_of_sequences_never_reach_the_next_user() {
     assert_ne!(numbers[0], numbers[1]);
 
     run(&database, "CREATE TABLE orders (id serial, parent integer)").await;
+    run(
+        &database,
+        "CREATE FUNCTION latest() RETURNS bigint LANGUAGE sql AS 'SELECT lastval()'",
+    )
+    .await;
     for reads in [
         "SELECT lastval()",
+        "SELECT latest()",
         "UPDATE orders SET parent = currval('orders_id_seq')",
     ] {
         run(&database, "INSERT INTO orders DEFAULT VALUES").await;
@@ -148,6 +187,17 @@ async fn seed_and_last_values_of_sequences_never_reach_the_next_user() {
         assert!(
             matches!(others, Err(SqlError::Syntax { .. })),
             "{reads}: {others:?}"
+        );
+        run(&database, "INSERT INTO orders DEFAULT VALUES").await;
+        let others = database
+            .begin(None)
+            .await
+            .unwrap()
+            .execute(reads, Vec::new())
+            .await;
+        assert!(
+            matches!(others, Err(SqlError::Syntax { .. })),
+            "{reads} in a transaction: {others:?}"
         );
     }
     let own = "INSERT INTO orders VALUES (DEFAULT, currval('orders_id_seq')) RETURNING id = parent";

@@ -3,14 +3,15 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::{Sql, SqlError, SqlTransaction, SqlValue};
 use weft_lattice::envelope::Failure;
 
 use super::sessions::{BorrowError, BorrowGuard, Session};
 use super::{Called, Shared};
-use crate::SQL;
 use crate::cbor::encode;
 use crate::shape::IDLE;
+use crate::{SQL, WITH_LAST_ROW};
 
 /// A statement, its parameters, and its time limit in milliseconds.
 type Statement = (String, Vec<SqlValue>, Option<u64>);
@@ -23,6 +24,22 @@ pub(super) async fn run(
     database: &dyn Sql,
     called: &Called<'_>,
 ) -> Result<Vec<u8>, Failure> {
+    if called.function != WITH_LAST_ROW {
+        return run_function(shared, database, called).await;
+    }
+    let (function, id, args): (String, i64, Bytes) = called.args()?;
+    let called = Called {
+        function: &function,
+        args: &args,
+        ..*called
+    };
+    let last_row = LastRow::default();
+    last_row.set(id);
+    let results = last_row.scope(run_function(shared, database, &called)).await?;
+    Ok(encode(&(Bytes::from(results), last_row.get())))
+}
+
+async fn run_function(shared: &Shared, database: &dyn Sql, called: &Called<'_>) -> Result<Vec<u8>, Failure> {
     Ok(match called.function {
         "query" => {
             let (statement, params, within): Statement = called.args()?;

@@ -301,6 +301,64 @@ fn says_what_is_wrong_with_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn temporary_object_is_denied_in_every_spelling() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("db")).unwrap();
+    for statement in [
+        "CREATE TABLE t (n)",
+        "ALTER TABLE t RENAME TO orders",
+        "ALTER TABLE orders RENAME n TO m",
+    ] {
+        database.execute(statement, Vec::new(), None).await.unwrap();
+    }
+    for statement in [
+        "CREATE TABLE temp.orders (m)",
+        "CREATE VIEW \"TEMP\".v AS SELECT 1",
+        "CREATE TRIGGER temp.g BEFORE INSERT ON orders BEGIN SELECT RAISE(IGNORE); END",
+        "CREATE VIRTUAL TABLE temp.words USING fts5(text)",
+    ] {
+        let denied = database.execute(statement, Vec::new(), None).await;
+        assert!(
+            matches!(denied, Err(SqlError::Denied { .. })),
+            "{statement}: {denied:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counters_of_one_caller_never_reach_another() {
+    use weft_capabilities::sql::last_row::LastRow;
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("db")).unwrap();
+    database
+        .execute("CREATE TABLE t (n)", Vec::new(), None)
+        .await
+        .unwrap();
+    let insert = "INSERT INTO t VALUES (\"last_insert_rowid\"()) RETURNING n";
+    let callers = [LastRow::default(), LastRow::default()];
+    for (caller, earlier) in [(0, 0), (1, 0), (0, 1), (1, 2)] {
+        let found = callers[caller]
+            .scope(database.query(insert, Vec::new(), None))
+            .await;
+        assert_eq!(found.unwrap().rows, [[SqlValue::Integer(earlier)]]);
+    }
+    for statement in [
+        insert,
+        "SELECT changes()",
+        "INSERT INTO t VALUES (total_changes())",
+    ] {
+        let denied = database.execute(statement, Vec::new(), None).await;
+        assert!(matches!(denied, Err(SqlError::Denied { .. })), "{statement}");
+    }
+    let mut transaction = database.begin(None).await.unwrap();
+    assert!(transaction.query("SELECT changes()", Vec::new()).await.is_err());
+    let found = callers[0].scope(transaction.query(insert, Vec::new())).await;
+    assert_eq!(found.unwrap().rows, [[SqlValue::Integer(3)]]);
+    let found = transaction.query("SELECT changes()", Vec::new()).await;
+    assert_eq!(found.unwrap().rows, [[SqlValue::Integer(1)]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn last_row_id_is_that_of_the_transaction_and_an_error_outside() {
     let folder = tempfile::tempdir().unwrap();
     let database = open(&folder.path().join("db")).unwrap();

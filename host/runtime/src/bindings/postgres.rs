@@ -11,6 +11,8 @@ mod value;
 use std::fmt;
 
 use wasmtime::component::{HasSelf, Linker};
+use weft_capabilities::sql::lexer::pieces;
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{Rows, STATEMENT_LEN_MAX, Sql, SqlError, SqlValue};
 use weft_observability::metrics::Operation;
 
@@ -111,7 +113,12 @@ impl Query for InstanceState {
             let rows = database
                 .query(&query, values(params)?, Some(call.deadline))
                 .await?;
-            entries(rows)
+            entries(rows).map_err(|failure| match failure {
+                Failure::Value(reason) if may_write(&query) => Failure::Value(format!(
+                    "{reason}; the statement has run, and any changes are committed"
+                )),
+                failure => failure,
+            })
         };
         Ok(on_provider(&call, Operation::SqlQuery, asked).await?)
     }
@@ -198,6 +205,12 @@ fn values(params: Vec<PgValue>) -> Result<Vec<SqlValue>, Failure> {
         param::of(value).map_err(|reason| Failure::Param(format!("parameter ${}: {reason}", at + 1)))
     });
     values.collect()
+}
+
+/// Whether a statement has a command that changes rows.
+fn may_write(statement: &str) -> bool {
+    let writes = ["CALL", "DELETE", "INSERT", "MERGE", "UPDATE"];
+    pieces(statement, Dialect::Postgres).any(|piece| writes.iter().any(|word| piece.is(word)))
 }
 
 fn entries(rows: Rows) -> Result<Vec<Vec<ResultRowEntry>>, Failure> {

@@ -155,7 +155,7 @@ fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)
                 .query(&statement, values(params), Some(call.deadline))
                 .await
         };
-        let rows = on_provider(&call, Operation::SqlQuery, asked).await;
+        let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
         Ok((rows.map(ResultSet::from).map_err(Error::from),))
     })
 }
@@ -168,7 +168,7 @@ fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value
                 .execute(&statement, values(params), Some(call.deadline))
                 .await
         };
-        let executed = on_provider(&call, Operation::SqlExecute, asked).await;
+        let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))
     })
 }
@@ -205,7 +205,7 @@ fn query_within<'a>(
         let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = transaction.query(&statement, values(params));
-        let rows = on_provider(&call, Operation::SqlQuery, asked).await;
+        let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
         context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
         Ok((rows.map(ResultSet::from).map_err(Error::from),))
     })
@@ -219,7 +219,7 @@ fn execute_within<'a>(
         let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = transaction.execute(&statement, values(params));
-        let executed = on_provider(&call, Operation::SqlExecute, asked).await;
+        let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;
         context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))
     })

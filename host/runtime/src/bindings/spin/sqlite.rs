@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use tokio::sync::Mutex;
+use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Rows, Sql, SqlError, SqlTransaction, SqlValue};
 use weft_engine::engine::Abi;
@@ -26,7 +27,7 @@ struct Session {
     database: Arc<dyn Sql>,
     transaction: Option<Box<dyn SqlTransaction>>,
     changes: i64,
-    last_row: i64,
+    last_row: LastRow,
 }
 
 pub(super) fn add(sqlite: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> {
@@ -52,7 +53,7 @@ pub(super) fn add(sqlite: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> 
             abi,
             &name("last-insert-rowid"),
             plain,
-            method!(|_, this: Connection| this.lock().await.last_row),
+            method!(|_, this: Connection| this.lock().await.last_row.get()),
         )?;
         let in_stream = |context: Context<'_>, result| {
             Ok(match result {
@@ -99,7 +100,7 @@ fn open(call: &Invocation, label: &str) -> Result<Connection, Error> {
         database: link.database.clone(),
         transaction: None,
         changes: 0,
-        last_row: 0,
+        last_row: LastRow::default(),
     })))
 }
 
@@ -113,7 +114,13 @@ async fn execute(
     let params = params.into_iter().map(SqlValue::from).collect();
     let rows = match Control::of(statement) {
         Some(control) => session.control(call, control).await.map(|()| Rows::default()),
-        None => on_provider(call, Operation::SqlQuery, session.query(call, statement, params)).await,
+        None => {
+            let asked = session
+                .last_row
+                .clone()
+                .scope(session.query(call, statement, params));
+            on_provider(call, Operation::SqlQuery, asked).await
+        }
     };
     let Rows { columns, rows, .. } = rows.map_err(|error| match error {
         SqlError::Unavailable { message } if message == weft_sqlite::DISK_FULL => Error::DatabaseFull,
@@ -183,9 +190,9 @@ impl Session {
             }
             if let [SqlValue::Integer(changes), SqlValue::Integer(row)] = counters.rows.concat()[..] {
                 self.changes = changes;
-                // Each transaction begins with 0.
+                // On a host of version 0.3 or earlier, each transaction begins with 0.
                 if row != 0 {
-                    self.last_row = row;
+                    self.last_row.set(row);
                 }
             }
         }
@@ -208,7 +215,7 @@ impl Session {
             _ => return None,
         };
         let value = match format!("{select} {function}").to_ascii_lowercase().as_str() {
-            "select last_insert_rowid()" => self.last_row,
+            "select last_insert_rowid()" => self.last_row.get(),
             "select changes()" => self.changes,
             _ => return None,
         };
