@@ -7,7 +7,7 @@
 //! A migration has four main steps. In **Copying**, all data is copied while actors keep writing. Each host starts to
 //! track the keys that it writes before the copy begins. In **Holding**, each host pauses new writes and waits for
 //! running writes. In **Draining**, nobody writes, and each host copies the keys that it tracked. If writes cannot be
-//! tracked, the driver compares all data again instead. In **Switched**, the provider's record names the new backend.
+//! tracked, the driver searches the old backend for changes. In **Switched**, the provider's record names the new backend.
 //! Writes resume when every host has applied that record or can no longer write to the old backend.
 //!
 //! No acknowledged write is lost. A write before the copy is included in the copy, and a later write is tracked by the
@@ -45,6 +45,11 @@ impl BackendConfig {
             config: record.config.clone(),
             host: record.host.clone(),
         }
+    }
+
+    /// Whether it is a bucket with `layout: plain`, whose keys other programs may use too.
+    pub fn is_plain(&self) -> bool {
+        self.config.get("layout").is_some_and(|layout| layout == "plain")
     }
 
     /// Whether both configurations are identical apart from tuning and authentication options. Different settings may
@@ -107,6 +112,13 @@ pub struct MigrationRecord {
     /// Whether schema migrations created the tables of the new database. If so, it keeps its own migration history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_history: bool,
+    /// Whether parts of a database that cannot be reproduced may stay behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leave_behind: bool,
+    /// The tables and other objects that the migration creates in the new database, each with a digest of its definition.
+    /// The migration creates them again if a definition changes in the old database.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub created: BTreeMap<String, String>,
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -144,6 +156,11 @@ impl MigrationRecord {
     }
 }
 
+/// The beginning of the events that say what a migration has compared. `revision` is the provider's before the switch.
+pub fn report_prefix(provider: &str, revision: u64) -> String {
+    format!("copy of {provider} at revision {revision}: ")
+}
+
 /// The state that the driver of a migration observes, which is the input of [`next`].
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
@@ -176,7 +193,7 @@ pub enum Action {
     Check,
     /// Copies all data.
     Copy,
-    /// Copies what differs, while writes are paused.
+    /// Copies what differs and completes the comparison, while writes are paused.
     Drain,
     /// Writes this record.
     Put(MigrationRecord),

@@ -33,17 +33,18 @@ use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, P
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use weft_capabilities::blob_store::{OBJECT_SIZE_MAX, PAGE_LEN_MAX, check_batch, check_containers, within};
+use weft_capabilities::blob_store::{
+    CANNOT_LIST_PLAIN, OBJECT_SIZE_MAX, PAGE_LEN_MAX, check_batch, check_containers, within,
+};
 use weft_capabilities::{
     BlobError, BlobRead, BlobStore, BlobWriter, Container, ContainerInfo, Listing, Object, ObjectInfo,
     ObjectPage,
 };
 use weft_http::HttpClient;
 
-use crate::staging::Staging;
-
 pub(crate) use self::open::OpenError;
 pub use self::open::{CloudOptions, Service};
+use crate::staging::Staging;
 
 /// The maximum number of attempts to delete objects. A delete is retried if the connection ends before the response,
 /// for example because the server closed an idle connection.
@@ -240,9 +241,7 @@ impl Inner {
     /// Lists the containers of one app, or the shared ones, by the common prefixes of their keys.
     async fn containers(&self, scope: Option<(&str, &str)>) -> Result<Vec<Container>, BlobError> {
         if self.layout.has_plain_keys && scope.is_none() {
-            return Err(BlobError::Backend(
-                "containers can't be listed with `layout: plain`, because every folder is a container".into(),
-            ));
+            return Err(BlobError::Backend(CANNOT_LIST_PLAIN.into()));
         }
         // A name that is too long for one part of a key continues after the next slash.
         let (mut folders, mut containers) = (vec![key::scope(&self.layout.prefix, scope)], Vec::new());
@@ -272,12 +271,15 @@ impl Inner {
                 }
             }
         }
-        // A half-deleted container may have keys, but no marker.
+        // An expiry rule of the bucket can delete a container's marker, and its objects can then still be read.
         stream::iter(containers)
             .map(|container| async move {
                 match self.container(&container).await {
                     Ok(_) => Ok(Some(container)),
-                    Err(BlobError::NoSuchContainer) => Ok(None),
+                    Err(BlobError::NoSuchContainer) => {
+                        let page = self.page(&container, "", None, 1).await?;
+                        Ok((!page.names.is_empty()).then_some(container))
+                    }
                     Err(error) => Err(error),
                 }
             })

@@ -25,6 +25,9 @@ pub const OBJECT_SIZE_MAX: u64 = 5 << 30;
 pub const CHUNK_LEN_MAX: usize = 1 << 20;
 /// The error message of a store that does not support listing its containers.
 pub const CANNOT_LIST_CONTAINERS: &str = "an external store can't list its containers";
+/// The error message of a cloud store whose shared containers are plain folders.
+pub const CANNOT_LIST_PLAIN: &str =
+    "containers can't be listed with `layout: plain`, because every folder is a container";
 
 /// The maximum number of names in one page of a listing, and the most objects deleted at once: the limit of one S3
 /// request.

@@ -8,6 +8,7 @@ pub mod expiry;
 mod limits;
 pub mod watch;
 
+use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
 use std::fmt;
 use std::io;
@@ -16,9 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-
 pub use expiry::{KeyUpdate, Updated};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
 pub use limits::{InFlight, WatchSlots};
 pub use watch::{Change, Changes, Watch};
 
@@ -195,6 +197,56 @@ pub struct Page {
     pub cursor: Option<String>,
 }
 
+/// Some keys of one bucket, in any order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scanned {
+    /// The bucket.
+    pub bucket: Bucket,
+    /// The keys.
+    pub keys: Vec<String>,
+}
+
+impl Scanned {
+    /// Groups keys by their buckets.
+    pub fn group(keys: impl IntoIterator<Item = (Bucket, String)>) -> Vec<Self> {
+        let mut of_buckets = HashMap::<_, Vec<_>>::new();
+        for (bucket, key) in keys {
+            of_buckets.entry(bucket).or_default().push(key);
+        }
+        of_buckets
+            .into_iter()
+            .map(|(bucket, keys)| Self { bucket, keys })
+            .collect()
+    }
+}
+
+/// The events in which a server may have lost keys that it had acknowledged.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Losses {
+    /// The number of keys that it has deleted to make room.
+    pub evictions: u64,
+    /// The IDs of the server's processes, which a restart or a failover changes.
+    pub runs: BTreeSet<String>,
+}
+
+/// The keys that [`KeyValue::scan`] finds.
+pub type Scan<'a> = BoxStream<'a, Result<Scanned, KeyValueError>>;
+
+/// Lists all keys of `buckets`, page by page.
+pub fn scan_buckets<'a, S: KeyValue + ?Sized>(store: &'a S, buckets: Vec<Bucket>) -> Scan<'a> {
+    let next = move |(mut buckets, cursor): (Vec<Bucket>, Option<String>)| async move {
+        let Some(bucket) = buckets.last().cloned() else {
+            return Ok(None);
+        };
+        let Page { keys, cursor } = store.list_keys(&bucket, cursor.as_deref(), PAGE_LEN_MAX).await?;
+        if cursor.is_none() {
+            buckets.pop();
+        }
+        Ok(Some((Scanned { bucket, keys }, (buckets, cursor))))
+    };
+    stream::try_unfold((buckets, None), next).boxed()
+}
+
 /// The outcome of a compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Swap {
@@ -332,6 +384,23 @@ pub trait KeyValue: Send + Sync + 'static {
         let _ = scope;
         let cannot = KeyValueError::Unavailable(CANNOT_LIST_BUCKETS.to_owned());
         Box::pin(std::future::ready(Err(cannot)))
+    }
+
+    /// Finds all keys of one app, or of the shared buckets if the scope is `None`. A key that exists throughout the scan is
+    /// found at least once. Keys that have expired or were deleted may be found too.
+    ///
+    /// Data migrations use this method. By default, it lists the keys of [`KeyValue::buckets`].
+    fn scan<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Scan<'a> {
+        let buckets = stream::once(self.buckets(scope));
+        buckets
+            .map_ok(|buckets| scan_buckets(self, buckets))
+            .try_flatten()
+            .boxed()
+    }
+
+    /// Returns a value that changes whenever the backend may have lost keys, or `None` if it does not tell.
+    fn losses(&self) -> BoxFuture<'_, Option<Losses>> {
+        Box::pin(async { Some(Losses::default()) })
     }
 
     /// Watches a bucket's keys. The watch reports every write that begins after this method has returned.

@@ -7,6 +7,7 @@
 
 mod expiry;
 mod name;
+mod scan;
 mod stream;
 mod watch;
 
@@ -26,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::Backoff;
 use weft_capabilities::key_value::expiry::{Action, Expiry, add};
-use weft_capabilities::key_value::{BatchBytes, InFlight, PAGE_LEN_MAX, WatchSlots, check_value};
+use weft_capabilities::key_value::{BatchBytes, InFlight, PAGE_LEN_MAX, Scan, WatchSlots, check_value};
 use weft_capabilities::{
     Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
 };
@@ -440,6 +441,17 @@ impl KeyValue for NatsKeyValue {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Duration>>, KeyValueError>> {
         self.time_left(bucket, keys).boxed()
+    }
+
+    fn buckets<'a>(
+        &'a self,
+        scope: Option<(&'a str, &'a str)>,
+    ) -> BoxFuture<'a, Result<Vec<Bucket>, KeyValueError>> {
+        self.list_buckets(scope).boxed()
+    }
+
+    fn scan<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Scan<'a> {
+        self.scan_subjects(scope)
     }
 
     fn watch<'a>(

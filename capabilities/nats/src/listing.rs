@@ -42,6 +42,11 @@ impl Listing {
         self.offset
     }
 
+    /// Whether the sections so far have included `subject`, if it existed then.
+    pub(crate) fn has_passed(&self, subject: &str) -> bool {
+        self.known_to.as_deref().is_some_and(|known| subject <= known)
+    }
+
     /// Adds the section that begins at [`Listing::offset`], of `total` subjects. Returns whether it was the last one.
     pub(crate) fn take(
         &mut self,

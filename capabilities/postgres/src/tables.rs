@@ -1,105 +1,27 @@
 //! Reads the schema for migrations: the tables that statements reach without naming a schema.
+//!
+//! The queries are in the folder `tables`. Each returns the parts of all tables at once, and begins its rows with the
+//! name of the table. Constraints and indexes are reproduced by the definitions that the server prints for them.
+
+use std::collections::HashMap;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use weft_capabilities::sql::jobs::is_table_of_jobs;
 use weft_capabilities::sql::tables::{
-    Column, Dialect, Index, Kind, NotCopied, Reference, Schema, SqlTables, Table, TablesError, listed, quoted,
+    Check, Column, Dialect, Enum, Index, Kind, NotCopied, Reference, Schema, Sequence, SqlTables, Table,
+    TablesError, Unique, listed, quoted,
 };
-use weft_capabilities::sql::{Sql, SqlError, SqlValue};
+use weft_capabilities::sql::{Sql, SqlError, SqlTransaction, SqlValue};
 
 use crate::PostgresSql;
 
-/// Relations with rows, by oid.
-const RELATIONS: &str = "SELECT c.oid, c.relname, c.relkind = 'r' AND NOT c.relispartition,
-        has_table_privilege(c.oid, 'UPDATE')
-    FROM pg_catalog.pg_class c
-    WHERE c.relnamespace = current_schema()::regnamespace AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
+/// Relations with rows: whether each is a plain table, whether the role may change it, and whether it is unlogged.
+const RELATIONS: &str = "SELECT c.relname, c.relkind = 'r' AND NOT c.relispartition,
+        has_table_privilege(c.oid, 'UPDATE'), c.relpersistence = 'u'
+    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
     ORDER BY c.oid";
-/// Columns of a relation.
-const COLUMNS: &str = "SELECT a.attname, format_type(a.atttypid, a.atttypmod), t.typname, a.attnotnull,
-        pg_get_expr(d.adbin, d.adrelid), a.attidentity <> '', a.attgenerated <> ''
-    FROM pg_catalog.pg_attribute a
-    JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
-    LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-    WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
-    ORDER BY a.attnum";
-/// Constraints of a relation, with a row for each of their columns.
-const CONSTRAINTS: &str =
-    "SELECT con.conname, con.contype::text, a.attname, fa.attname, fc.relname, con.confdeltype::text,
-        con.confupdtype::text, pg_get_constraintdef(con.oid), con.condeferrable
-    FROM pg_catalog.pg_constraint con
-    LEFT JOIN LATERAL unnest(con.conkey, con.confkey) WITH ORDINALITY AS k (here, there, at) ON TRUE
-    LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = con.conrelid AND a.attnum = k.here
-    LEFT JOIN pg_catalog.pg_attribute fa ON fa.attrelid = con.confrelid AND fa.attnum = k.there
-    LEFT JOIN pg_catalog.pg_class fc ON fc.oid = con.confrelid
-    WHERE con.conrelid = $1
-    ORDER BY con.oid, k.at";
-/// Indexes of a relation that belong to no constraint, with a row for each of their columns.
-const INDEXES: &str = "SELECT ic.relname, a.attname, i.indisunique,
-        am.amname = 'btree' AND i.indpred IS NULL AND i.indexprs IS NULL AND i.indnkeyatts = i.indnatts
-            AND NOT (0 <> ANY (i.indoption::int2[])) AND pg_get_indexdef(i.indexrelid) NOT LIKE '% NULLS NOT DISTINCT%'
-    FROM pg_catalog.pg_index i
-    JOIN pg_catalog.pg_class ic ON ic.oid = i.indexrelid
-    JOIN pg_catalog.pg_am am ON am.oid = ic.relam
-    LEFT JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS k (here, at) ON TRUE
-    LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.here
-    WHERE i.indrelid = $1
-        AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint con WHERE con.conindid = i.indexrelid)
-    ORDER BY i.indexrelid, k.at";
-/// Triggers of a relation that a user created.
-const TRIGGERS: &str =
-    "SELECT tgname FROM pg_catalog.pg_trigger WHERE tgrelid = $1 AND NOT tgisinternal ORDER BY tgname";
-
-/// Lists the objects that the role can use other than the plain tables of the current schema, and whether each holds
-/// data. An extension is listed instead of its objects. The tables of jobs are left out, because jobs are copied separately.
-const NOT_COPIED: &str = "WITH schemas AS (
-        SELECT oid, nspname = current_schema() AS is_current,
-            CASE WHEN nspname = current_schema() THEN '' ELSE nspname || '.' END AS prefix
-        FROM pg_catalog.pg_namespace
-        WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' AND has_schema_privilege(oid, 'USAGE')
-    ), of_extensions AS (
-        SELECT classid, objid FROM pg_catalog.pg_depend WHERE deptype = 'e'
-    ), relations AS (
-        SELECT c.oid, c.relkind, c.relispartition, s.is_current, s.prefix || c.relname AS name
-        FROM pg_catalog.pg_class c JOIN schemas s ON s.oid = c.relnamespace
-        WHERE ('pg_class'::regclass::oid, c.oid) NOT IN (SELECT * FROM of_extensions)
-            AND c.relname !~ '^weft_jobs(_owners|_[0-9a-f]{8})*$'
-    )
-    SELECT CASE relkind WHEN 'p' THEN 'the partitioned table ' WHEN 'm' THEN 'the materialized view '
-            WHEN 'v' THEN 'the view ' WHEN 'f' THEN 'the foreign table ' ELSE 'the table ' END || name,
-        relkind IN ('r', 'p', 'm')
-    FROM relations
-    WHERE NOT relispartition AND (relkind IN ('p', 'm') OR relkind IN ('r', 'v', 'f') AND NOT is_current)
-        AND has_table_privilege(oid, 'SELECT, INSERT, UPDATE, DELETE')
-    UNION ALL
-    SELECT 'the sequence ' || name, TRUE FROM relations r
-    WHERE relkind = 'S' AND NOT EXISTS (
-        SELECT FROM pg_catalog.pg_depend d
-        WHERE d.classid = 'pg_class'::regclass AND d.objid = r.oid AND d.deptype IN ('a', 'i'))
-    UNION ALL
-    SELECT 'the rows that row-level security hides in ' || name, TRUE FROM relations
-    WHERE is_current AND relkind = 'r' AND row_security_active(oid)
-    UNION ALL
-    SELECT 'the inheritance of the table ' || name, TRUE FROM relations
-    WHERE is_current AND relkind = 'r' AND NOT relispartition AND oid IN (SELECT inhrelid FROM pg_catalog.pg_inherits)
-    UNION ALL
-    SELECT 'large objects', TRUE WHERE EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata)
-    UNION ALL
-    SELECT 'the policy ' || p.polname || ' of ' || r.name, FALSE
-    FROM pg_catalog.pg_policy p JOIN relations r ON r.oid = p.polrelid
-    UNION ALL
-    SELECT DISTINCT 'the function ' || s.prefix || p.proname, FALSE
-    FROM pg_catalog.pg_proc p JOIN schemas s ON s.oid = p.pronamespace
-    WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (SELECT * FROM of_extensions)
-    UNION ALL
-    SELECT 'the type ' || s.prefix || t.typname, FALSE
-    FROM pg_catalog.pg_type t JOIN schemas s ON s.oid = t.typnamespace
-    WHERE (t.typtype IN ('e', 'd', 'r') OR t.typrelid IN (SELECT oid FROM relations WHERE relkind = 'c'))
-        AND ('pg_type'::regclass::oid, t.oid) NOT IN (SELECT * FROM of_extensions)
-    UNION ALL
-    SELECT 'the extension ' || extname, FALSE FROM pg_catalog.pg_extension WHERE extname <> 'plpgsql'
-    ORDER BY 2 DESC, 1";
 
 /// A row whose columns are read in order.
 struct Row(std::vec::IntoIter<SqlValue>);
@@ -119,124 +41,306 @@ impl Row {
     fn truth(&mut self) -> bool {
         matches!(self.0.next(), Some(SqlValue::Boolean(true)))
     }
+
+    fn number(&mut self) -> i64 {
+        match self.0.next() {
+            Some(SqlValue::Integer(number)) => number,
+            _ => 0,
+        }
+    }
 }
 
-impl PostgresSql {
-    async fn rows(&self, text: &str, params: Vec<SqlValue>) -> Result<Vec<Row>, SqlError> {
-        let rows = Sql::query(self, text, params, None).await?.rows;
+/// The rows of a query, by the table in their first column.
+struct ByTable(HashMap<String, Vec<Row>>);
+
+impl ByTable {
+    fn take(&mut self, table: &Table) -> Vec<Row> {
+        self.0.remove(&table.name).unwrap_or_default()
+    }
+}
+
+/// The sequences of a schema, and the SQL with which their tables refer to them.
+#[derive(Default)]
+struct Sequences {
+    all: Vec<Sequence>,
+    /// The options of each identity, by the name of its sequence.
+    identities: HashMap<String, String>,
+    /// The statements that attach sequences to the columns of each table.
+    attachments: HashMap<String, Vec<String>>,
+}
+
+/// A transaction that reads the catalog.
+struct Catalog(Box<dyn SqlTransaction>);
+
+impl Catalog {
+    async fn open(database: &PostgresSql) -> Result<Self, SqlError> {
+        let mut transaction = Sql::begin(database, None).await?;
+        // Every server reads an interval in a default or a constraint correctly if it is printed in this style.
+        transaction
+            .execute("SET LOCAL IntervalStyle = postgres", Vec::new())
+            .await?;
+        Ok(Self(transaction))
+    }
+
+    /// Runs one query that prints no expressions, without a transaction.
+    async fn read(database: &PostgresSql, text: &str) -> Result<Vec<Row>, SqlError> {
+        let rows = Sql::query(database, text, Vec::new(), None).await?.rows;
         Ok(rows.into_iter().map(|row| Row(row.into_iter())).collect())
     }
 
-    async fn table(&self, name: String, id: SqlValue) -> Result<Table, SqlError> {
-        let mut table = Table::default();
-        let of = || vec![id.clone()];
-        for mut row in self.rows(COLUMNS, of()).await? {
-            let (name, declared, type_name) = (row.text(), row.text(), row.text());
-            let (not_null, expression) = (row.truth(), row.maybe());
-            let (is_identity, generated) = (row.truth(), row.truth());
-            let is_serial = |text: &String| text.starts_with("nextval(");
-            let auto_increment = is_identity || expression.as_ref().is_some_and(is_serial);
-            table.columns.push(Column {
+    async fn rows(&mut self, text: &str) -> Result<Vec<Row>, SqlError> {
+        let rows = self.0.query(text, Vec::new()).await?.rows;
+        Ok(rows.into_iter().map(|row| Row(row.into_iter())).collect())
+    }
+
+    async fn by_table(&mut self, text: &str) -> Result<ByTable, SqlError> {
+        let mut all = HashMap::<_, Vec<_>>::new();
+        for mut row in self.rows(text).await? {
+            all.entry(row.text()).or_default().push(row);
+        }
+        Ok(ByTable(all))
+    }
+
+    async fn sequences(&mut self) -> Result<Sequences, SqlError> {
+        let mut sequences = Sequences::default();
+        for mut row in self.rows(include_str!("tables/sequences.sql")).await? {
+            let (name, table, column, is_identity) = (row.text(), row.maybe(), row.text(), row.truth());
+            let (persistence, type_name, options) = (persistence(row.truth()), row.text(), row.text());
+            let own = quoted(&name);
+            if is_identity {
+                sequences
+                    .identities
+                    .insert(name.clone(), format!("SEQUENCE NAME {own} {options}"));
+            } else if let Some(table) = &table {
+                let attachment = format!(
+                    "ALTER SEQUENCE {own} OWNED BY {}.{}",
+                    quoted(table),
+                    quoted(&column)
+                );
+                sequences
+                    .attachments
+                    .entry(table.clone())
+                    .or_default()
+                    .push(attachment);
+            }
+            sequences.all.push(Sequence {
                 name,
-                kind: kind(&type_name),
-                declared,
-                not_null,
-                default: expression.filter(|_| !auto_increment),
-                auto_increment,
-                generated,
+                table,
+                statement: (!is_identity)
+                    .then(|| format!("CREATE {persistence}SEQUENCE {own} AS {type_name} {options}")),
+                increment: row.number(),
+                is_plain: row.truth(),
             });
         }
-        self.constraints(of(), &mut table).await?;
-        self.indexes(of(), &mut table).await?;
-        for mut row in self.rows(TRIGGERS, of()).await? {
-            table.others.push(format!("the trigger {}", row.text()));
-        }
-        // Other databases can only generate the numbers of a primary key.
-        for column in &table.columns {
-            if column.auto_increment && table.key != [column.name.as_str()] {
-                table
-                    .others
-                    .push(format!("the auto-increment of the column {}", column.name));
-            }
-        }
-        table.name = name;
-        Ok(table)
+        Ok(sequences)
     }
 
-    async fn constraints(&self, of: Vec<SqlValue>, table: &mut Table) -> Result<(), SqlError> {
-        let mut last = String::new();
-        for mut row in self.rows(CONSTRAINTS, of).await? {
-            let (name, what, column) = (row.text(), row.text(), row.text());
-            let (to, to_table) = (row.maybe(), row.text());
-            let (on_delete, on_update) = (row.text(), row.text());
-            let (written, is_deferrable) = (row.text(), row.truth());
-            let is_new = last != name;
-            last.clone_from(&name);
-            if is_new && is_deferrable {
-                table.others.push(format!("the deferrable constraint {name}"));
+    async fn enums(&mut self) -> Result<Vec<Enum>, SqlError> {
+        let rows = self.rows(include_str!("tables/enums.sql")).await?;
+        let of_row = |mut row: Row| {
+            let name = row.text();
+            let statement = format!("CREATE TYPE {} AS ENUM ({})", quoted(&name), row.text());
+            Enum { name, statement }
+        };
+        Ok(rows.into_iter().map(of_row).collect())
+    }
+
+    async fn schema(mut self) -> Result<Schema, SqlError> {
+        let relations = self.rows(RELATIONS).await?;
+        let mut columns = self.by_table(include_str!("tables/columns.sql")).await?;
+        let mut constraints = self.by_table(include_str!("tables/constraints.sql")).await?;
+        let mut indexes = self.by_table(include_str!("tables/indexes.sql")).await?;
+        let mut others = self.by_table(include_str!("tables/others.sql")).await?;
+        let mut sequences = self.sequences().await?;
+        let mut schema = Schema::empty(Dialect::Postgres);
+        for mut row in relations {
+            let (name, is_table, _, is_unlogged) = (row.text(), row.truth(), row.truth(), row.truth());
+            if !is_table {
+                schema.views.push(name);
+                continue;
             }
+            let mut table = Table {
+                name,
+                ..Table::default()
+            };
+            let rows = columns.take(&table).into_iter();
+            let definitions: Vec<_> = rows.map(|row| add_column(&mut table, row, &sequences)).collect();
+            let (persistence, name) = (persistence(is_unlogged), quoted(&table.name));
+            table.statements.push(format!(
+                "CREATE {persistence}TABLE {name} ({})",
+                definitions.join(", ")
+            ));
+            table.last_statements = sequences.attachments.remove(&table.name).unwrap_or_default();
+            if is_unlogged {
+                table.dialect_only.push("the property UNLOGGED".to_owned());
+            }
+            add_constraints(constraints.take(&table), &mut table);
+            add_indexes(indexes.take(&table), &mut table);
+            for mut row in others.take(&table) {
+                match (row.text(), row.truth()) {
+                    (kind, true) => _ = table.incidentals.insert(kind),
+                    (part, false) => table.others.push(part),
+                }
+            }
+            schema.tables.push(table);
+        }
+        (schema.sequences, schema.enums) = (sequences.all, self.enums().await?);
+        self.0.rollback().await?;
+        Ok(schema)
+    }
+}
+
+fn persistence(is_unlogged: bool) -> &'static str {
+    if is_unlogged { "UNLOGGED " } else { "" }
+}
+
+/// Adds the column of a row of `columns.sql`, and returns its definition.
+fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> String {
+    let (name, declared, base_type) = (row.text(), row.text(), row.text());
+    let (not_null, expression, identity, generation) = (row.truth(), row.maybe(), row.text(), row.text());
+    let (collation, sequence) = (row.maybe(), row.maybe());
+    let mut definition = format!("{} {declared}", quoted(&name));
+    if let Some(collation) = collation {
+        definition += &format!(" COLLATE {collation}");
+        // SQLite compares bytes, as this collation does.
+        if collation != "\"C\"" {
+            table
+                .dialect_only
+                .push(format!("the collation {collation} of the column {name}"));
+        }
+    }
+    let options = sequence
+        .as_ref()
+        .and_then(|sequence| sequences.identities.get(sequence));
+    definition += &match (&expression, generation.as_str(), identity.as_str(), options) {
+        (Some(expression), "", ..) => format!(" DEFAULT {expression}"),
+        (Some(expression), "s", ..) => format!(" GENERATED ALWAYS AS ({expression}) STORED"),
+        (Some(expression), ..) => format!(" GENERATED ALWAYS AS ({expression}) VIRTUAL"),
+        (None, _, "a", Some(options)) => format!(" GENERATED ALWAYS AS IDENTITY ({options})"),
+        (None, .., Some(options)) => format!(" GENERATED BY DEFAULT AS IDENTITY ({options})"),
+        (None, .., None) => String::new(),
+    };
+    if not_null {
+        definition += " NOT NULL";
+    }
+    let is_serial = |text: &String| text.starts_with("nextval(") && text.ends_with("'::regclass)");
+    let auto_increment =
+        sequence.is_some() && (!identity.is_empty() || expression.as_ref().is_some_and(is_serial));
+    table.columns.push(Column {
+        name,
+        is_quoted: false,
+        kind: kind(&base_type),
+        declared,
+        base_type,
+        not_null,
+        default: expression.filter(|_| !auto_increment && generation.is_empty()),
+        auto_increment,
+        is_always_numbered: identity == "a",
+        sequence,
+        generated: !generation.is_empty(),
+    });
+    definition
+}
+
+/// Adds the rows of `constraints.sql`.
+fn add_constraints(rows: Vec<Row>, table: &mut Table) {
+    let mut last = None;
+    for mut row in rows {
+        let (name, what, definition, is_plain) = (row.text(), row.text(), row.text(), row.truth());
+        let (column, to, parent) = (row.text(), row.text(), row.maybe());
+        let is_new = last.replace(name.clone()).as_ref() != Some(&name);
+        // Since Postgres 18, `NOT NULL` is a constraint too. The definition of its column creates it under this name.
+        if what == "n" && is_plain && name == format!("{}_{column}_not_null", table.name) {
+            continue;
+        }
+        if is_new {
+            let (own, constraint) = (quoted(&table.name), quoted(&name));
+            let statement = format!("ALTER TABLE {own} ADD CONSTRAINT {constraint} {definition}");
             match what.as_str() {
-                "p" => table.key.push(column),
-                "u" if !written.contains("NULLS NOT DISTINCT") => {
-                    if is_new {
-                        table.uniques.push(Vec::new());
-                    }
-                    if let Some(columns) = table.uniques.last_mut() {
-                        columns.push(column);
-                    }
+                "f" => table.last_statements.push(statement),
+                "n" if is_plain => {
+                    let given = quoted(&format!("{}_{column}_not_null", table.name));
+                    table.statements.push(format!(
+                        "ALTER TABLE {own} RENAME CONSTRAINT {given} TO {constraint}"
+                    ));
                 }
-                "f" => {
-                    if is_new {
-                        table.references.push(Reference {
-                            columns: Vec::new(),
-                            table: to_table,
-                            to: Vec::new(),
-                            on_delete: follows(&on_delete),
-                            on_update: follows(&on_update),
-                        });
-                    }
-                    if let Some(reference) = table.references.last_mut() {
-                        reference.columns.push(column);
-                        reference.to.extend(to);
-                    }
-                }
-                "c" if is_new => {
-                    let inner = written
-                        .strip_prefix("CHECK (")
-                        .and_then(|rest| rest.strip_suffix(')'));
-                    match inner {
-                        Some(inner) => table.checks.push(inner.to_owned()),
-                        None => table.others.push(format!("the check {name}")),
-                    }
-                }
-                // `NOT NULL` is read with the columns.
-                "c" | "n" => {}
-                _ if is_new => table.others.push(format!("the constraint {name}")),
-                _ => {}
+                _ => table.statements.push(statement),
+            }
+            if !is_plain {
+                table
+                    .dialect_only
+                    .push(format!("the constraint {name} ({definition})"));
             }
         }
-        Ok(())
-    }
-
-    async fn indexes(&self, of: Vec<SqlValue>, table: &mut Table) -> Result<(), SqlError> {
-        for mut row in self.rows(INDEXES, of).await? {
-            let (name, column, unique, is_plain) = (row.text(), row.text(), row.truth(), row.truth());
-            let other = format!("the index {name}");
-            match table.indexes.last_mut() {
-                _ if !is_plain => {
-                    if !table.others.contains(&other) {
-                        table.others.push(other);
-                    }
-                }
-                Some(index) if index.name == name => index.columns.push(column),
-                _ => table.indexes.push(Index {
+        let (on_delete, on_update) = (action(&row.text()), action(&row.text()));
+        let (is_deferrable, is_deferred, name) = (row.truth(), row.truth(), Some(name));
+        match (what.as_str(), parent) {
+            ("p", _) => {
+                table.key.push(column);
+                table.key_name = name;
+            }
+            ("u", _) => match table.uniques.last_mut() {
+                Some(unique) if !is_new => unique.columns.push(column),
+                _ => table.uniques.push(Unique {
                     name,
                     columns: vec![column],
-                    unique,
                 }),
+            },
+            ("f", Some(parent)) => match table.references.last_mut() {
+                Some(reference) if !is_new => {
+                    reference.columns.push(column);
+                    reference.to.push(to);
+                }
+                _ => table.references.push(Reference {
+                    name,
+                    columns: vec![column],
+                    table: parent,
+                    to: vec![to],
+                    on_delete,
+                    on_update,
+                    is_deferrable,
+                    is_deferred,
+                }),
+            },
+            ("c", _) if is_new && is_plain => table.checks.push(Check {
+                name,
+                expression: row.text(),
+            }),
+            _ => {}
+        }
+    }
+}
+
+/// Adds the rows of `indexes.sql`.
+fn add_indexes(rows: Vec<Row>, table: &mut Table) {
+    let mut last = None;
+    for mut row in rows {
+        let (name, unique, definition, is_plain) = (row.text(), row.truth(), row.text(), row.truth());
+        let (column, is_descending, condition) = (row.text(), row.truth(), row.maybe());
+        if last.replace(name.clone()).as_ref() != Some(&name) {
+            let (kind, index, own) = (
+                if unique { "UNIQUE INDEX" } else { "INDEX" },
+                quoted(&name),
+                quoted(&table.name),
+            );
+            table
+                .statements
+                .push(format!("CREATE {kind} {index} ON {own} {definition}"));
+            if is_plain {
+                table.indexes.push(Index {
+                    name,
+                    unique,
+                    condition,
+                    ..Index::default()
+                });
+            } else {
+                table.dialect_only.push(format!("the index {name}"));
             }
         }
-        Ok(())
+        if let Some(index) = table.indexes.last_mut().filter(|_| is_plain) {
+            index.columns.push(column);
+            index.descending.push(is_descending);
+        }
     }
 }
 
@@ -252,7 +356,7 @@ fn kind(type_name: &str) -> Kind {
     }
 }
 
-fn follows(letter: &str) -> String {
+fn action(letter: &str) -> String {
     match letter {
         "r" => "RESTRICT",
         "c" => "CASCADE",
@@ -269,29 +373,12 @@ impl SqlTables for PostgresSql {
     }
 
     fn schema(&self) -> BoxFuture<'_, Result<Schema, TablesError>> {
-        async move {
-            let (mut tables, mut views) = (Vec::new(), Vec::new());
-            for mut row in self.rows(RELATIONS, Vec::new()).await? {
-                let id = row.0.next().unwrap_or(SqlValue::Null);
-                let (name, is_table) = (row.text(), row.truth());
-                if is_table {
-                    tables.push(self.table(name, id).await?)
-                } else {
-                    views.push(name)
-                }
-            }
-            Ok(Schema {
-                dialect: Dialect::Postgres,
-                tables,
-                views,
-            })
-        }
-        .boxed()
+        async move { Ok(Catalog::open(self).await?.schema().await?) }.boxed()
     }
 
     fn not_copied(&self) -> BoxFuture<'_, Result<Vec<NotCopied>, TablesError>> {
         async move {
-            let rows = self.rows(NOT_COPIED, Vec::new()).await?;
+            let rows = Catalog::read(self, include_str!("tables/not_copied.sql")).await?;
             let part = |mut row: Row| NotCopied {
                 description: row.text(),
                 is_data: row.truth(),
@@ -305,8 +392,8 @@ impl SqlTables for PostgresSql {
     fn fence(&self) -> BoxFuture<'_, Result<(), TablesError>> {
         async move {
             let mut names = Vec::new();
-            for mut row in self.rows(RELATIONS, Vec::new()).await? {
-                let (_, name, is_table) = (row.0.next(), row.text(), row.truth());
+            for mut row in Catalog::read(self, RELATIONS).await? {
+                let (name, is_table) = (row.text(), row.truth());
                 let is_of_other_user = !row.truth() && is_table_of_jobs(&name);
                 names.extend((is_table && !is_of_other_user).then_some(name));
             }
@@ -320,78 +407,5 @@ impl SqlTables for PostgresSql {
             Ok(())
         }
         .boxed()
-    }
-
-    fn last_number<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<Option<i64>, TablesError>> {
-        async move {
-            let Some(column) = table.auto_increment() else {
-                return Ok(None);
-            };
-            let of = vec![
-                SqlValue::Text(quoted(&table.name)),
-                SqlValue::Text(column.name.clone()),
-            ];
-            let sequence = "SELECT pg_get_serial_sequence($1, $2)";
-            let Some(sequence) = self
-                .rows(sequence, of)
-                .await?
-                .pop()
-                .and_then(|mut row| row.maybe())
-            else {
-                return Ok(None);
-            };
-            let last = format!("SELECT last_value, is_called FROM {sequence}");
-            let row = self.rows(&last, Vec::new()).await?.pop();
-            Ok(row.and_then(|mut row| match (row.0.next(), row.truth()) {
-                (Some(SqlValue::Integer(last)), true) => Some(last),
-                _ => None,
-            }))
-        }
-        .boxed()
-    }
-
-    fn set_last_number<'a>(&'a self, table: &'a Table, last: i64) -> BoxFuture<'a, Result<(), TablesError>> {
-        async move {
-            let Some(column) = table.auto_increment().filter(|_| last > 0) else {
-                return Ok(());
-            };
-            let params = vec![
-                SqlValue::Text(quoted(&table.name)),
-                SqlValue::Text(column.name.clone()),
-                SqlValue::Integer(last),
-            ];
-            let set = "SELECT setval(pg_get_serial_sequence($1, $2)::regclass, $3)";
-            Sql::query(self, set, params, None).await?;
-            Ok(())
-        }
-        .boxed()
-    }
-
-    fn reading(&self, kind: Kind, column: &str) -> String {
-        match kind {
-            Kind::Integer => format!("{column}::int8"),
-            Kind::Real => format!("{column}::float8"),
-            Kind::Text | Kind::Other => format!("{column}::text"),
-            // Remove trailing zeros, to match the other database's format.
-            Kind::Numeric => format!("trim_scale({column})::text"),
-            Kind::Blob | Kind::Boolean => column.to_owned(),
-        }
-    }
-
-    fn row_id(&self) -> (&'static str, &'static str) {
-        ("s.ctid", "$1::tid")
-    }
-
-    fn unsupported_reason(&self, value: &SqlValue) -> Option<&'static str> {
-        match value {
-            SqlValue::Text(text) if text.contains('\0') => {
-                Some("a string with a NUL byte, which Postgres rejects")
-            }
-            _ => None,
-        }
-    }
-
-    fn overriding(&self) -> &'static str {
-        "OVERRIDING SYSTEM VALUE"
     }
 }

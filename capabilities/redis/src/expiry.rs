@@ -56,7 +56,11 @@ impl RedisKeyValue {
     ) -> Result<Vec<Option<Duration>>, KeyValueError> {
         BatchBytes::of_keys(keys.len())?;
         let names = Names::of(bucket)?.with_sets(bucket, keys)?;
-        let args: Vec<_> = keys.iter().map(String::as_bytes).collect();
+        let args: Vec<_> = [&self.ttl_ms]
+            .into_iter()
+            .chain(keys)
+            .map(String::as_bytes)
+            .collect();
         let Value::Array(left) = self.run(&script::TIME_LEFT, &names, &args).await? else {
             return Err(unexpected("PTTL"));
         };

@@ -79,6 +79,14 @@ pub(crate) fn pattern(scope: Option<(&str, &str)>) -> Result<String, KeyValueErr
     Ok(format!("{}*}}:k", escaped(&start(scope)?)))
 }
 
+/// The `SCAN` pattern for the values of an app's buckets, or of the shared ones.
+///
+/// # Errors
+/// [`KeyValueError::NoSuchStore`].
+pub(crate) fn pattern_of_values(scope: Option<(&str, &str)>) -> Result<String, KeyValueError> {
+    Ok(format!("{}*}}:v:*", escaped(&start(scope)?)))
+}
+
 /// Escapes `text` so that a pattern matches it literally.
 pub(crate) fn escaped(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
@@ -95,6 +103,19 @@ pub(crate) fn escaped(text: &str) -> String {
 pub(crate) fn bucket_of(name: &[u8], scope: Option<(&str, &str)>) -> Option<Bucket> {
     let name = std::str::from_utf8(name).ok()?;
     let escaped = name.strip_prefix(&start(scope).ok()?)?.strip_suffix("}:k")?;
+    named_bucket(escaped, scope)
+}
+
+/// The bucket and the key whose value is called `name`; `None` if it is no value, or not of the scope.
+pub(crate) fn key_of(name: &[u8], scope: Option<(&str, &str)>) -> Option<(Bucket, String)> {
+    let name = std::str::from_utf8(name).ok()?;
+    let (escaped, key) = name.strip_prefix(&start(scope).ok()?)?.split_once("}:v:")?;
+    let bucket = named_bucket(escaped, scope)?;
+    bucket.check(key).ok()?;
+    Some((bucket, key.to_owned()))
+}
+
+fn named_bucket(escaped: &str, scope: Option<(&str, &str)>) -> Option<Bucket> {
     let name = unescape(escaped)?;
     Some(match scope {
         Some((namespace, app)) => Bucket::scoped(namespace, app, &name),

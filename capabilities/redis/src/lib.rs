@@ -13,11 +13,11 @@ mod expiry;
 mod key;
 mod link;
 mod pool;
+mod scan;
 mod script;
 mod servers;
 mod watch;
 
-use std::collections::HashSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, select_ok};
 use redis::{Cmd, ConnectionAddr, IntoConnectionInfo, Value};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::key_value::{
-    BATCH_BYTES_MAX, BatchBytes, InFlight, PAGE_LEN_MAX, WatchSlots, check_buckets, check_value,
+    BATCH_BYTES_MAX, BatchBytes, InFlight, Losses, PAGE_LEN_MAX, Scan, WatchSlots, check_value,
 };
 use weft_capabilities::{
     Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
@@ -53,11 +53,6 @@ const CONNECTIONS_DEFAULT: usize = 8;
 /// The largest value for which a plain `SET` is tried first, on the assumption that the key exists. Larger values go
 /// straight to the script, so that they are not sent twice.
 const VALUE_LEN_ASKED: usize = 16 << 10;
-
-/// Keys that the server scans per request when buckets are listed: a millisecond of its time.
-const SCAN_LEN: usize = 1_000;
-/// The longest listing of buckets, in timeouts of an operation: it scans all keys of the server, which may be millions.
-const LISTING_TIMEOUTS: u32 = 30;
 
 /// How the servers are deployed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -341,57 +336,6 @@ impl RedisKeyValue {
         there.into_iter().map(key_of).collect()
     }
 
-    async fn buckets(&self, scope: Option<(&str, &str)>) -> Result<Vec<Bucket>, KeyValueError> {
-        let limit = self.timeout.saturating_mul(LISTING_TIMEOUTS);
-        let all = async {
-            let mut buckets = HashSet::new();
-            for server in self.servers.primaries().await? {
-                self.scan(&server, scope, &mut buckets).await?;
-            }
-            Ok(buckets.into_iter().collect())
-        };
-        timeout(limit, all).await.unwrap_or_else(|_| {
-            let late = format!(
-                "listing the provider's buckets took longer than {limit:?}, which is {LISTING_TIMEOUTS} times the \
-                 operation timeout: raise `timeoutMs`"
-            );
-            Err(KeyValueError::Unavailable(late))
-        })
-    }
-
-    /// Finds the buckets of a scope among all keys of a server.
-    async fn scan(
-        &self,
-        server: &ConnectionPool,
-        scope: Option<(&str, &str)>,
-        buckets: &mut HashSet<Bucket>,
-    ) -> Result<(), KeyValueError> {
-        let pattern = key::pattern(scope)?;
-        let mut cursor = b"0".to_vec();
-        loop {
-            let mut scan = redis::cmd("SCAN");
-            scan.arg(&cursor).arg("MATCH").arg(&pattern);
-            scan.arg("COUNT").arg(SCAN_LEN).arg("TYPE").arg("zset");
-            let Value::Array(answer) = self.ask(server, &scan).await? else {
-                return Err(unexpected("SCAN"));
-            };
-            let [Value::BulkString(next), Value::Array(found)] = &answer[..] else {
-                return Err(unexpected("SCAN"));
-            };
-            for name in found {
-                let Value::BulkString(name) = name else {
-                    return Err(unexpected("SCAN"));
-                };
-                buckets.extend(key::bucket_of(name, scope));
-            }
-            check_buckets(buckets.len())?;
-            if next == b"0" {
-                return Ok(());
-            }
-            cursor.clone_from(next);
-        }
-    }
-
     async fn increment(&self, bucket: &Bucket, key: &str, delta: i64) -> Result<i64, KeyValueError> {
         let keys = Names::of(bucket)?.with_sets(bucket, &[key])?;
         let delta = delta.to_string();
@@ -573,6 +517,14 @@ impl KeyValue for RedisKeyValue {
         scope: Option<(&'a str, &'a str)>,
     ) -> BoxFuture<'a, Result<Vec<Bucket>, KeyValueError>> {
         self.buckets(scope).boxed()
+    }
+
+    fn scan<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Scan<'a> {
+        self.scan_values(scope)
+    }
+
+    fn losses(&self) -> BoxFuture<'_, Option<Losses>> {
+        self.read_losses().boxed()
     }
 
     fn watch<'a>(

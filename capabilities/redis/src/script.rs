@@ -214,13 +214,14 @@ redis.call('ZREM', KEYS[2], unpack(expired))
 return {outcome, unpack(expired)}"
 ));
 
-/// Keys: the index, the set of expiring keys, then keys. Arguments: their entries in the index. Returns the milliseconds
-/// that each key has left, or -1 if it has no TTL of its own.
+/// Keys: the index, the set of expiring keys, then keys. Arguments: the store's TTL in milliseconds (0: none), then
+/// the keys' entries in the index. Returns the milliseconds that each key has left, or a negative number if it has no TTL
+/// of its own. In a store without a TTL, every TTL is the key's own, even if the server has evicted the set.
 pub(crate) static TIME_LEFT: Script = script!(concat!(
     own_ttl!(),
     "local left = {}
 for i = 3, #KEYS do
-  table.insert(left, own_ttl(KEYS[i], ARGV[i - 2]) or -1)
+  table.insert(left, own_ttl(KEYS[i], ARGV[i - 1]) or ARGV[1] == '0' and redis.call('PTTL', KEYS[i]) or -1)
 end
 return left"
 ));

@@ -31,6 +31,8 @@ fn record() -> MigrationRecord {
         hosts: BTreeSet::new(),
         replace: false,
         force: false,
+        leave_behind: false,
+        created: BTreeMap::new(),
         reason: None,
         by: "someone".to_owned(),
         at: "2026-01-01T00:00:00Z".to_owned(),

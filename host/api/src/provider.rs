@@ -159,7 +159,7 @@ pub struct BeginMoves {
     /// Do not wait for participating hosts that are unreachable. Writes that those hosts acknowledge are lost.
     #[serde(default)]
     pub force: bool,
-    /// Copy the tables of a Postgres schema even though other parts of the database stay behind.
+    /// Copy a database even though some of its parts cannot be reproduced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leave_behind: bool,
     /// The deploy that will follow the move. If that deploy would be rejected, no move starts.

@@ -1,7 +1,7 @@
 //! Copies keys and objects from one open store to another.
 //!
 //! The leader's [`migration`](weft_operations::migration) copies everything, and each host's reconciler copies what was written there
-//! in the meantime.
+//! in the meantime. Both read back what they have written.
 
 pub mod keys;
 pub mod objects;

@@ -48,6 +48,7 @@ use tracing::Instrument as _;
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::capability::{LATTICE, OUTSIDE, is_single_host};
 use weft_compose::migration::BackendConfig;
+use weft_compose::migration::Step;
 use weft_compose::record::{ActorRecord, ProviderRecord};
 use weft_compose::{ActorName, ProviderName, SecretName};
 use weft_http::HttpClient;
@@ -112,6 +113,8 @@ pub struct Reconciler {
     providers: HashMap<ProviderName, (ProviderRecord, Arc<Provider>)>,
     /// Providers that are no longer desired, until their last invocation has ended. Their files can't be opened twice.
     retiring: Vec<(ProviderRecord, Arc<Provider>)>,
+    /// The backend that each provider had on this host before its last migration.
+    former_backends: HashMap<ProviderName, String>,
     /// The targets of migrations.
     targets: BTreeMap<ProviderName, (ProviderRecord, Arc<Provider>)>,
     /// Files whose data is also in another store, because they are the source of a finished migration or the target of
@@ -216,6 +219,7 @@ impl Reconciler {
             progress,
             providers: HashMap::new(),
             retiring: Vec::new(),
+            former_backends: HashMap::new(),
             targets: BTreeMap::new(),
             copied_files: BTreeSet::new(),
             passes: BTreeMap::new(),
@@ -683,6 +687,19 @@ impl Reconciler {
         for (name, store, open) in self.providers.iter().filter_map(served) {
             // Hosts that have switched to this store keep calling it by the name that it had as a migration target.
             all.insert(store, open.clone());
+            // They also continue their uploads under that name after the next migration, unless a new target needs it.
+            let provider = &open.record.name;
+            let migration = desired
+                .migrations
+                .get(provider)
+                .filter(|migration| migration.is_active());
+            if let Some(former) = self.former_backends.get(provider)
+                && migration.is_none_or(|migration| {
+                    migration.to.backend != *former || migration.step == Step::Switched
+                })
+            {
+                all.insert(store_name(&name, former), open.clone());
+            }
             all.insert(name, open);
         }
         for (_, store, target) in self.targets.iter().filter_map(served) {

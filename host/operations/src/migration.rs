@@ -5,9 +5,10 @@
 //! record. Each host applies that step in [`weft_control_plane::reconcile`], and the task waits for the hosts before it continues:
 //!
 //! 1. `Checking`: the new store must respond, and must be empty unless its data may be replaced.
-//! 2. `Copying`: the leader copies all data, while the hosts track the keys and objects that they write.
+//! 2. `Copying`: the leader copies all data and reads it back, while the hosts track the keys and objects that they write.
 //! 3. `Holding`: the hosts pause writes.
-//! 4. `Draining`: the hosts copy their tracked writes. SQL writes are not tracked, so the leader compares all rows.
+//! 4. `Draining`: the hosts copy their tracked writes. SQL writes are not tracked, so the leader searches the old tables
+//!    for changed rows.
 //! 5. `Switched`: the provider's record names the new store, and the hosts switch to it.
 //!
 //! A *pass* is one attempt from `Copying` on. A new pass begins if tracked writes may have been lost, or if the pause
@@ -17,12 +18,11 @@ mod begin;
 mod data;
 mod files;
 mod hosts;
+mod neighbours;
 mod prepare;
 mod same;
 mod schema;
 mod tables;
-mod triggers;
-mod values;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -34,17 +34,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
 use weft_capabilities::sql::schema::Migration;
-use weft_capabilities::{Backoff, TablesError, error_chain};
+use weft_capabilities::{Backoff, BlobError, Container, KeyValueError, SqlError, TablesError, error_chain};
 use weft_compose::capability::{has_files, is_single_host};
 use weft_compose::encoding::{decode, encode};
-use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next};
+use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next, report_prefix};
 use weft_compose::record::{AppRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName, key};
 use weft_control_plane::copy::keys::{Copied, Scope};
-use weft_control_plane::copy::{PAUSE_TIMEOUT, objects};
+use weft_control_plane::copy::{PAUSE_TIMEOUT, keys, objects};
 use weft_control_plane::deploy::Deployer;
+use weft_control_plane::events::with_event;
 use weft_control_plane::mesh::Mesh;
 use weft_control_plane::mesh::homes::home_record;
 use weft_control_plane::progress::Progress;
@@ -54,7 +54,9 @@ use weft_observability::step;
 use weft_observability::trace::step::traced_as;
 
 pub use self::begin::{BeginError, MigrationOptions};
-use self::data::tables_of;
+use self::data::{Watched, tables_of};
+use self::neighbours::Neighbours;
+use self::tables::TableCopy;
 
 /// How often the other hosts are checked while a migration waits for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,9 +68,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// How many pauses may time out before the migration fails. The limit is low, because each pause delays statements.
 const TIMED_OUT_PAUSES_MAX: u32 = 3;
 /// The reason that is reported when comparing the tables has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const TOO_LARGE: &str = "the move must compare all rows while SQL statements are paused, and there are too many \
-    rows to finish within the pause: stop writes, copy the rows with the databases' own tools, then deploy \
-    without --copy";
+const TOO_LARGE: &str = "the move must search the old tables for changed rows while SQL statements are paused, and \
+    there are too many rows or changes to finish within the pause: stop writes, copy the rows with the databases' own \
+    tools, then deploy without --copy";
+/// The reason that is reported when checking the keys of a Redis server has timed out [`TIMED_OUT_PAUSES_MAX`] times.
+const TOO_MANY_KEYS: &str = "the Redis server has evicted keys or restarted during the copy, and there are too \
+    many keys to check while writes are paused: give the server more memory, and set its maxmemory-policy to \
+    noeviction";
+/// How often a step may fail for another reason than an outage before the migration fails.
+const FAILURES_MAX: u32 = 4;
 /// The reason that is reported when copying a file to another host has timed out [`TIMED_OUT_PAUSES_MAX`] times.
 const FILE_TOO_LARGE: &str = "the move must compare the database file while SQL statements are paused, and the \
     file is too large to finish within the pause: stop writes, run `weft provider backup`, and then `weft provider \
@@ -157,8 +165,8 @@ enum DriveError {
     Record(#[from] weft_compose::encoding::RecordError),
     #[error(transparent)]
     Commit(#[from] CommitError),
-    #[error("failed to copy keys")]
-    Copy(#[from] weft_capabilities::KeyValueError),
+    #[error(transparent)]
+    Keys(#[from] keys::CopyError),
     #[error("failed to copy tables")]
     Tables(#[from] TablesError),
     #[error(transparent)]
@@ -178,9 +186,31 @@ impl DriveError {
     fn refusal(&self) -> Option<String> {
         match self {
             Self::Refused(why) | Self::Tables(TablesError::Refused(why)) => Some(why.clone()),
-            Self::Objects(error @ objects::CopyError::Refused { .. }) => Some(error.to_string()),
+            Self::Keys(keys::CopyError::Store(_))
+            | Self::Objects(objects::CopyError::Store { .. } | objects::CopyError::TooLong) => None,
+            Self::Keys(_) | Self::Objects(_) => Some(error_chain(self)),
             Self::File(error) if error.kind() == std::io::ErrorKind::StorageFull => Some(error_chain(self)),
             _ => None,
+        }
+    }
+
+    /// Whether a store has answered with an error. Unlike an outage, such an error is likely to recur.
+    fn is_answer(&self) -> bool {
+        use {BlobError as B, KeyValueError as K, SqlError as S};
+        match self {
+            // Redis answers with these codes if it is a replica, cannot save, or lacks replicas.
+            Self::Keys(keys::CopyError::Store(K::Unavailable(why))) => ["READONLY", "MISCONF", "NOREPLICAS"]
+                .iter()
+                .any(|code| why.to_ascii_uppercase().contains(code)),
+            Self::Keys(keys::CopyError::Store(error)) => !matches!(error, K::Overloaded | K::Closed),
+            Self::Objects(objects::CopyError::Store { source, .. }) => {
+                matches!(source, B::AccessDenied | B::Backend(_))
+            }
+            Self::Tables(TablesError::Sql(error)) => !matches!(
+                error,
+                S::Unavailable { .. } | S::Busy | S::Closed | S::MayHaveCommitted | S::RolledBack { .. }
+            ),
+            _ => false,
         }
     }
 }
@@ -201,6 +231,20 @@ struct Pass {
     pause_ended: bool,
     /// Pauses that were too short to compare everything, in this pass and earlier ones.
     timed_out_pauses: u32,
+    /// Steps that a store has answered with an error, in this pass and earlier ones.
+    failures: u32,
+    /// The copy of a database, which continues in the next pass.
+    tables: TableCopy,
+    /// Set if the new key-value store may lose keys.
+    watched: Option<Watched>,
+    /// The other providers that are known not to use the new store.
+    neighbours: Neighbours,
+    /// The containers that this pass and earlier ones have copied into a bucket that cannot list them.
+    containers: HashSet<Container>,
+    /// Whether the last step has only created tables, which the record must name before they are filled.
+    has_only_created: bool,
+    /// Says what this pass has compared, and how the stores differ.
+    compared: Vec<String>,
     /// Why the data can't be migrated.
     refused: Option<String>,
     checked: Option<Result<(), String>>,
@@ -216,6 +260,30 @@ impl Pass {
     /// Whether only this host writes to the old backend.
     fn is_alone(&self) -> bool {
         self.began.as_ref().is_some_and(|(_, runs)| runs.is_empty())
+    }
+
+    /// Whether a step has succeeded. If it never will, this remembers the reason.
+    fn succeeded(&mut self, done: Result<(), DriveError>) -> Result<bool, DriveError> {
+        let Err(error) = done else {
+            return Ok(true);
+        };
+        self.failures += u32::from(error.is_answer());
+        let repeated = || (self.failures >= FAILURES_MAX).then(|| error_chain(&error));
+        self.refused = Some(error.refusal().or_else(repeated).ok_or(error)?);
+        Ok(false)
+    }
+
+    /// Notes that a pause was too short.
+    fn timed_out(&mut self) {
+        self.pause_ended = true;
+        self.timed_out_pauses += 1;
+        let reason = match self.tables.conflict() {
+            _ if self.watched.is_some() => TOO_MANY_KEYS,
+            _ if self.copies_file => FILE_TOO_LARGE,
+            Some(conflict) => conflict,
+            None => TOO_LARGE,
+        };
+        self.refused = (self.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| reason.to_owned());
     }
 }
 
@@ -303,6 +371,8 @@ impl Migrator {
             // A new migration of this provider has started, so the observations of the previous migration do not apply.
             *pass = Pass {
                 started_at: record.at.clone(),
+                tables: TableCopy::new(record.created.clone()),
+                neighbours: self.neighbours(name),
                 ..Pass::default()
             };
         }
@@ -333,7 +403,7 @@ impl Migrator {
             applied: self.is_applied(entry.modified).await,
             checked: pass.checked.clone(),
             copied: pass.copied,
-            drained: pass.drained || self.tracks_writes(name),
+            drained: pass.drained || self.tracks_writes(name) && pass.watched.is_none(),
             refused: pass.refused.clone(),
             paused_too_long: is_paused && (pass.pause_ended || paused_since.elapsed() > PAUSE_TIMEOUT),
         };
@@ -347,7 +417,11 @@ impl Migrator {
                 weft.pass = record.pass
             )
         };
-        let put = match self.with_companions(&record, next(&record, &seen)) {
+        let action = match self.with_companions(&record, next(&record, &seen)) {
+            Action::Copy if record.created != pass.tables.created => Action::Put(record.clone()),
+            action => action,
+        };
+        let put = match action {
             Action::Wait(reason) => {
                 // Waits while writes are paused are too short to report.
                 let reason = (!is_paused).then_some(reason);
@@ -356,43 +430,30 @@ impl Migrator {
                 return Ok(true);
             }
             Action::Check => {
-                pass.checked = Some(
-                    self.check(&record, entry.modified)
-                        .instrument(step("check"))
-                        .await,
-                );
+                let checked = self.check(&record, entry.modified, &mut pass.tables);
+                pass.checked = Some(traced_as(step("check"), checked, Clone::clone).await);
                 return Ok(true);
             }
             Action::Copy => {
                 self.migrations.set_waiting(name, None);
                 let copied = traced_as(step("copy"), self.copy(&record, pass), ToString::to_string).await;
-                pass.copied = check_refused(copied, &mut pass.refused)?;
+                pass.copied = pass.succeeded(copied)? && !std::mem::take(&mut pass.has_only_created);
                 self.migrations
                     .update(name, |report| report.was_copied |= pass.copied);
                 return Ok(true);
             }
             Action::Drain => {
                 let left = PAUSE_TIMEOUT.saturating_sub(paused_since.elapsed());
-                let drained = self.drain(&record, pass.copies_file);
+                let drained = self.drain(&record, pass);
                 match timeout(left, traced_as(step("drain"), drained, ToString::to_string)).await {
-                    Ok(drained) => match check_refused(drained, &mut pass.refused) {
+                    Ok(drained) => match pass.succeeded(drained) {
                         Ok(drained) => pass.drained = drained,
                         Err(error) => {
                             self.migrations.set_waiting(name, Some(error_chain(&error)));
                             pass.pause_ended = true;
                         }
                     },
-                    Err(_) => {
-                        pass.pause_ended = true;
-                        pass.timed_out_pauses += 1;
-                        let reason = if pass.copies_file {
-                            FILE_TOO_LARGE
-                        } else {
-                            TOO_LARGE
-                        };
-                        pass.refused =
-                            (pass.timed_out_pauses >= TIMED_OUT_PAUSES_MAX).then(|| reason.to_owned());
-                    }
+                    Err(_) => pass.timed_out(),
                 }
                 return Ok(true);
             }
@@ -403,6 +464,7 @@ impl Migrator {
                 return Ok(false);
             }
             Action::Put(mut put) => {
+                put.created.clone_from(&pass.tables.created);
                 if put.pass != record.pass {
                     let names = runs.iter().filter_map(|(name, _)| name.parse().ok());
                     // If this host is cut off, it keeps writing to a shared backend, so the next leader must wait for it.
@@ -416,6 +478,15 @@ impl Migrator {
                 let (Some(stored), Some(provider)) = (&stored, provider) else {
                     return Ok(true);
                 };
+                let prefix = report_prefix(name.as_str(), provider.revision);
+                for line in &pass.compared {
+                    write = with_event(
+                        write,
+                        "provider",
+                        Some(&name.app_name()),
+                        &format!("{prefix}{line}"),
+                    );
+                }
                 let switched = ProviderRecord {
                     revision: provider.revision + 1,
                     backend: put.to.backend.clone(),
@@ -463,8 +534,7 @@ impl Migrator {
                 put.to.backend,
                 put.step
             );
-            write =
-                weft_control_plane::events::with_event(write, "provider", Some(&name.app_name()), &message);
+            write = with_event(write, "provider", Some(&name.app_name()), &message);
         }
         self.control
             .commit(write.put(&migration_key, encode(&put)))
@@ -477,6 +547,10 @@ impl Migrator {
                 target: self.run_of_target(&record),
                 left: std::mem::take(&mut pass.left),
                 timed_out_pauses: pass.timed_out_pauses,
+                failures: pass.failures,
+                neighbours: std::mem::take(&mut pass.neighbours),
+                containers: std::mem::take(&mut pass.containers),
+                tables: std::mem::take(&mut pass.tables),
                 ..Pass::default()
             };
         }
@@ -579,13 +653,4 @@ impl Migrator {
             .map(|member| (member.host.name.clone(), member.host.address.to_string()))
             .collect()
     }
-}
-
-/// Whether the copy was made. If the new backend will never accept it, sets `refused` to the reason.
-fn check_refused(copied: Result<(), DriveError>, refused: &mut Option<String>) -> Result<bool, DriveError> {
-    let Err(error) = copied else {
-        return Ok(true);
-    };
-    *refused = Some(error.refusal().ok_or(error)?);
-    Ok(false)
 }

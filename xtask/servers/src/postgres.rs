@@ -112,6 +112,39 @@ impl Postgres {
         )
     }
 
+    /// Creates another database, and returns its URL.
+    pub fn create_database(&self, name: &str) -> String {
+        let url = self.url();
+        client(
+            "psql",
+            &[
+                "--no-psqlrc",
+                "--command",
+                &format!("CREATE DATABASE {name}"),
+                &url,
+            ],
+        );
+        format!("{}/{name}", url.rsplit_once('/').unwrap().0)
+    }
+
+    /// The schema of the database at `url` as `pg_dump` prints it, without owners, privileges and comments.
+    pub fn dump_schema(url: &str) -> String {
+        let dump = client(
+            "pg_dump",
+            &[
+                "--schema-only",
+                "--no-owner",
+                "--no-privileges",
+                "--no-comments",
+                url,
+            ],
+        );
+        // The commands for `psql` contain a random key.
+        dump.split_inclusive('\n')
+            .filter(|line| !line.starts_with('\\'))
+            .collect()
+    }
+
     /// The server's port.
     pub fn port(&self) -> u16 {
         self.port
@@ -159,6 +192,17 @@ impl Postgres {
         });
         self.process = Some(process);
     }
+}
+
+/// Runs a client program, and returns its output.
+fn client(name: &str, args: &[&str]) -> String {
+    let output = Command::new(program(name)).args(args).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8(output.stdout).unwrap()
 }
 
 fn is_root() -> bool {

@@ -60,10 +60,16 @@ async fn s3_listing_of_several_pages_has_each_existing_container_once() {
     }
     std::fs::create_dir_all(app.join("left/o")).unwrap();
     std::fs::write(app.join("left/o/object"), "").unwrap();
+    std::fs::create_dir_all(app.join("foreign")).unwrap();
+    std::fs::write(app.join("foreign/file"), "").unwrap();
     let told = store.containers(Some(("default", "shop"))).await.unwrap();
     let names: std::collections::BTreeSet<_> = told.iter().map(Container::name).collect();
-    assert_eq!((told.len(), names.len()), (1_234, 1_234));
-    assert!(!names.contains("left"));
+    assert_eq!((told.len(), names.len()), (1_235, 1_235));
+    assert!(
+        names.contains("left"),
+        "a copy must not overlook objects whose marker has expired"
+    );
+    assert!(!names.contains("foreign"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

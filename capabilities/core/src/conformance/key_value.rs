@@ -36,7 +36,7 @@ pub async fn key_value(open: impl Fn() -> Arc<dyn KeyValue>) {
     refuses_all_but_closing_once_closed(&*open()).await;
 }
 
-/// Checks [`KeyValue::buckets`] on an empty store, for backends that support it.
+/// Checks [`KeyValue::buckets`] and [`KeyValue::scan`] on an empty store, for backends that support it.
 ///
 /// # Panics
 /// If the backend breaks it.
@@ -68,6 +68,19 @@ pub async fn key_value_buckets(store: &dyn KeyValue) {
     };
     assert_eq!(told(shop).await, sorted(&own));
     assert_eq!(told(None).await, sorted(&shared));
+    for (scope, buckets) in [(shop, &own[..]), (None, &shared)] {
+        let pages: Vec<_> = futures::TryStreamExt::try_collect(store.scan(scope))
+            .await
+            .unwrap();
+        let mut found = Vec::new();
+        for page in pages {
+            assert!(buckets.contains(&page.bucket), "{page:?}");
+            found.extend(page.keys);
+        }
+        found.sort();
+        let each_once = ["\0", "k", "l", "}:k"].map(|key| vec![key; buckets.len()]);
+        assert_eq!(found, each_once.concat());
+    }
     for key in ["k", "l", "}:k", "\0"] {
         store.delete(&own[0], key).await.unwrap();
     }

@@ -81,6 +81,42 @@ impl Names {
     }
 }
 
+/// The subjects of the keys of one app, or of all shared buckets.
+pub(crate) struct ScopeNames<'s> {
+    scope: Option<(&'s str, &'s str)>,
+    /// `$KV.weft.NAMESPACE.APP.`
+    prefix: String,
+}
+
+impl<'s> ScopeNames<'s> {
+    /// `store` is the prefix of all subjects of the JetStream bucket.
+    pub(crate) fn of(store: &str, scope: Option<(&'s str, &'s str)>) -> Self {
+        let mut prefix = store.to_owned();
+        for part in <[&str; 2]>::from(scope.unwrap_or_default()) {
+            encode(part, &mut prefix);
+            prefix.push('.');
+        }
+        Self { scope, prefix }
+    }
+
+    /// Matches the subjects of all keys.
+    pub(crate) fn filter(&self) -> String {
+        format!("{}*.*", self.prefix)
+    }
+
+    /// Returns the bucket and the key that a subject stores; `None` if the subject does not represent a key.
+    pub(crate) fn key(&self, subject: &str) -> Option<(Bucket, String)> {
+        let (name, key) = subject.strip_prefix(&self.prefix)?.split_once('.')?;
+        let (name, key) = (decode(name)?, decode(key)?);
+        let bucket = match self.scope {
+            Some((namespace, app)) => Bucket::scoped(namespace, app, &name),
+            None => Bucket::shared(&name),
+        };
+        bucket.check(&key).ok()?;
+        Some((bucket, key))
+    }
+}
+
 fn encode(text: &str, out: &mut String) {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'/');
     if text.is_empty() {

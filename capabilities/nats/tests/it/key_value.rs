@@ -29,6 +29,12 @@ async fn passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lists_its_buckets_and_their_keys() {
+    let server = Nats::start_with_jetstream("");
+    conformance::key_value_buckets(&open(&NatsOptions::new(server.url()))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn expires_single_keys() {
     let server = Nats::start_with_jetstream("");
     let options = NatsOptions::new(server.url());

@@ -1,17 +1,18 @@
 //! Copies keys and values from one store to another.
 //!
-//! The copy compares both stores page by page. It writes only keys that differ, and deletes keys that exist only in the
-//! new store. A key with its own TTL keeps the time that it has left. This module must not know why anything is copied.
+//! [`copy_all`] deletes the keys that exist only in the new store, writes all others, and then reads both stores again to
+//! compare them. A difference may be a write of an actor, so that key is written again, and must then read back as it was
+//! written. A key with its own TTL keeps the time that it has left. This module must not know why anything is copied.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
 use weft_capabilities::key_value::expiry::TTL_LIMIT;
-use weft_capabilities::key_value::{BATCH_LEN_MAX, CANNOT_LIST_BUCKETS};
+use weft_capabilities::key_value::{CANNOT_LIST_BUCKETS, Scan, Scanned, scan_buckets};
 use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError};
 use weft_providers::key_value::TrackedWrites;
 
@@ -21,6 +22,10 @@ const PAGE_LEN: usize = 500;
 const EXPIRING_AT_ONCE: usize = 64;
 /// How much the times that a key has left in the two stores may differ, because the stores are read one after the other.
 const TTL_TOLERANCE: Duration = Duration::from_secs(1);
+/// How often a key is written before it counts as a difference. It may expire before it is read back.
+const WRITES_MAX: usize = 3;
+/// The difference of a key whose value is the same.
+const OTHER_TTL: &str = "has another TTL";
 
 /// The owner of the buckets or containers to copy: an app, as namespace and name, or `None` for the shared ones.
 pub type Scope = Option<(String, String)>;
@@ -36,41 +41,167 @@ pub struct Copied {
     pub bytes: AtomicU64,
 }
 
-/// Makes the buckets of `scopes` in `to` equal to the buckets in `from`.
+/// Copying failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    /// One of the stores failed.
+    #[error("failed to copy keys")]
+    Store(#[from] KeyValueError),
+    /// The new store will never accept a key.
+    #[error("the new backend rejected the key {key:?} in the bucket {bucket}")]
+    Rejected {
+        /// The key's bucket.
+        bucket: Bucket,
+        /// The key.
+        key: String,
+        /// The reason.
+        #[source]
+        source: KeyValueError,
+    },
+    /// The new store has accepted a key, but does not have it as the old store does.
+    #[error(
+        "the key {key:?} in the bucket {bucket} {how} in the new backend after it was written: if that is a Redis \
+         server, it has restarted or evicted keys, so give it enough memory, set its maxmemory-policy to noeviction, \
+         and copy again"
+    )]
+    Differs {
+        /// The key's bucket.
+        bucket: Bucket,
+        /// The key.
+        key: String,
+        /// The kind of difference.
+        how: &'static str,
+    },
+    /// The new store has the values, but does not list all of them.
+    #[error(
+        "the new backend has evicted its index of keys, and lists only {listed} of {stored}: give the Redis server more \
+         memory, and set its maxmemory-policy to noeviction"
+    )]
+    Unlisted {
+        /// The number of keys that it lists.
+        listed: usize,
+        /// The number of keys that it has.
+        stored: usize,
+    },
+}
+
+/// A key as one store has it.
+#[derive(Debug, Clone)]
+struct Entry {
+    key: String,
+    value: Option<Bytes>,
+    /// When its own TTL ends.
+    expires: Option<Instant>,
+}
+
+impl Entry {
+    /// How `copy` differs from this entry. `tolerance` applies to the time at which they expire.
+    fn difference(&self, copy: &Self, tolerance: Duration) -> Option<&'static str> {
+        match (&self.value, &copy.value, self.expires, copy.expires) {
+            (None, None, ..) => None,
+            (None, Some(_), ..) => Some("was not deleted"),
+            (Some(_), None, ..) => Some("is missing"),
+            (Some(value), Some(copied), ..) if value != copied => Some("has another value"),
+            (.., None, None) => None,
+            (.., Some(one), Some(other)) if one.max(other) - one.min(other) <= tolerance => None,
+            _ => Some(OTHER_TTL),
+        }
+    }
+}
+
+/// Makes the buckets of `scopes` in `to` equal to the buckets in `from`, and returns how many keys it has compared.
 ///
 /// # Errors
-/// The first error of either store; what was copied stays.
+/// [`CopyError`]; what was copied stays.
 pub async fn copy_all(
     from: &dyn KeyValue,
     to: &dyn KeyValue,
     scopes: &[Scope],
     copied: &Copied,
-) -> Result<(), KeyValueError> {
-    for bucket in buckets(from, to, scopes).await? {
-        copy_bucket(from, to, &bucket, copied).await?;
+) -> Result<u64, CopyError> {
+    let (mut scan, mut was_empty) = (scan_target(from, to, scopes).await?, true);
+    while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
+        was_empty &= keys.is_empty();
+        let stale = in_batches(&keys, |keys| async {
+            let old = read(from, &bucket, keys).await?.into_iter();
+            Ok(old
+                .filter(|entry| entry.value.is_none())
+                .map(|entry| entry.key)
+                .collect::<Vec<_>>())
+        });
+        repair(from, to, &bucket, stale.await?.concat(), copied).await?;
     }
-    Ok(())
+    // A store that has evicted its index lists an equal key only after it is written again.
+    if was_empty || to.losses().await.is_none_or(|losses| losses.evictions > 0) {
+        let mut scan = scan_all(from, scopes);
+        while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
+            in_batches(&keys, |keys| async {
+                let old = read(from, &bucket, keys).await?;
+                copied.keys.fetch_add(keys.len() as u64, Relaxed);
+                write(to, &bucket, old, copied).await.map(drop)
+            })
+            .await?;
+        }
+    }
+    let (mut scan, mut compared) = (scan_all(from, scopes), 0);
+    while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
+        let batches = in_batches(&keys, |keys| differences(from, to, &bucket, keys)).await?;
+        let differences: Vec<_> = batches.into_iter().flatten().collect();
+        compared += keys.len() as u64;
+        copied.keys.fetch_max(compared, Relaxed);
+        repair(
+            from,
+            to,
+            &bucket,
+            differences.into_iter().map(|(key, _)| key).collect(),
+            copied,
+        )
+        .await?;
+        tokio::task::yield_now().await;
+    }
+    Ok(compared)
 }
 
-/// The buckets of both stores, if the new one can list its own.
-async fn buckets(
+/// Checks that `to` has and lists every key of `scopes` that `from` has, up to about `keys_max` of them. Nobody may write
+/// meanwhile.
+///
+/// # Errors
+/// [`CopyError`] names the first difference.
+pub async fn check_all(
     from: &dyn KeyValue,
     to: &dyn KeyValue,
     scopes: &[Scope],
-) -> Result<HashSet<Bucket>, KeyValueError> {
-    let mut buckets = HashSet::new();
+    keys_max: usize,
+) -> Result<(), CopyError> {
+    let (mut listed, mut stored) = (0, 0);
     for scope in scopes {
-        let scope = borrowed(scope);
-        buckets.extend(from.buckets(scope).await?);
-        // If the new store cannot list buckets, assume that it contains only buckets that were copied from the old
-        // store.
-        match to.buckets(scope).await {
-            Ok(found) => buckets.extend(found),
-            Err(KeyValueError::Unavailable(why)) if why.starts_with(CANNOT_LIST_BUCKETS) => {}
-            Err(error) => return Err(error),
+        let mut listing = scan_buckets(to, to.buckets(borrowed(scope)).await?);
+        while listed < keys_max
+            && let Some(page) = listing.try_next().await?
+        {
+            listed += page.keys.len();
         }
     }
-    Ok(buckets)
+    let mut scan = scan_all(from, scopes);
+    while stored < keys_max
+        && let Some(Scanned { bucket, keys }) = scan.try_next().await?
+    {
+        stored += keys.len();
+        let batches = in_batches(&keys, |keys| differences(from, to, &bucket, keys)).await?;
+        for (key, how) in batches.into_iter().flatten().filter(|(_, how)| *how != OTHER_TTL) {
+            // The key may have expired between the two reads.
+            let old = read(from, &bucket, std::slice::from_ref(&key)).await?;
+            let lasts = |entry: &Entry| entry.expires.is_none_or(|at| at > Instant::now() + TTL_TOLERANCE);
+            if old.iter().any(|entry| entry.value.is_some() && lasts(entry)) {
+                return Err(CopyError::Differs { bucket, key, how });
+            }
+            stored -= 1;
+        }
+    }
+    if listed < stored.min(keys_max) {
+        return Err(CopyError::Unlisted { listed, stored });
+    }
+    Ok(())
 }
 
 /// A bucket of `scopes` that has a key in `to`, if any.
@@ -82,12 +213,30 @@ pub async fn first_in_use(
     to: &dyn KeyValue,
     scopes: &[Scope],
 ) -> Result<Option<Bucket>, KeyValueError> {
-    for bucket in buckets(from, to, scopes).await? {
-        if !to.list_keys(&bucket, None, 1).await?.keys.is_empty() {
-            return Ok(Some(bucket));
+    let mut scan = scan_target(from, to, scopes).await?;
+    while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
+        for key in keys {
+            if to.exists(&bucket, &key).await? {
+                return Ok(Some(bucket));
+            }
         }
     }
     Ok(None)
+}
+
+/// Copies the tracked keys, and reads them back.
+///
+/// # Errors
+/// [`CopyError`].
+pub async fn copy_keys(
+    from: &dyn KeyValue,
+    to: &dyn KeyValue,
+    tracked: &TrackedWrites,
+) -> Result<(), CopyError> {
+    for Scanned { bucket, keys } in Scanned::group(tracked.keys.iter().cloned()) {
+        repair(from, to, &bucket, keys, &Copied::default()).await?;
+    }
+    Ok(())
 }
 
 pub(crate) fn borrowed(scope: &Scope) -> Option<(&str, &str)> {
@@ -96,202 +245,229 @@ pub(crate) fn borrowed(scope: &Scope) -> Option<(&str, &str)> {
         .map(|(namespace, app)| (namespace.as_str(), app.as_str()))
 }
 
-/// Goes through both listings in parallel: each page of the old store, with the keys of the new one in the same range.
-async fn copy_bucket(
+fn scan_all<'a>(store: &'a dyn KeyValue, scopes: &'a [Scope]) -> Scan<'a> {
+    let scans: Vec<_> = scopes.iter().map(|scope| store.scan(borrowed(scope))).collect();
+    stream::iter(scans).flatten().boxed()
+}
+
+/// Scans the new store. If it can't list its buckets, it is assumed to have no others than the old store.
+async fn scan_target<'a>(
     from: &dyn KeyValue,
-    to: &dyn KeyValue,
-    bucket: &Bucket,
-    copied: &Copied,
-) -> Result<(), KeyValueError> {
-    let mut cursor: Option<String> = None;
-    loop {
-        let page = from.list_keys(bucket, cursor.as_deref(), PAGE_LEN).await?;
-        let until = page.cursor.clone();
-        make_equal(from, to, bucket, &page.keys, copied).await?;
-        let range = (cursor.as_deref(), until.as_deref());
-        delete_stale(from, to, bucket, range, &page.keys, copied).await?;
-        cursor = until;
-        if cursor.is_none() {
-            return Ok(());
+    to: &'a dyn KeyValue,
+    scopes: &'a [Scope],
+) -> Result<Scan<'a>, KeyValueError> {
+    let mut scan = scan_all(to, scopes);
+    match scan.next().await {
+        None => Ok(stream::empty().boxed()),
+        Some(Err(KeyValueError::Unavailable(why))) if why.starts_with(CANNOT_LIST_BUCKETS) => {
+            let mut buckets = Vec::new();
+            for scope in scopes {
+                buckets.extend(from.buckets(borrowed(scope)).await?);
+            }
+            Ok(scan_buckets(to, buckets))
         }
-        tokio::task::yield_now().await;
+        Some(first) => Ok(stream::iter([first]).chain(scan).boxed()),
     }
 }
 
-/// Deletes the keys in a range that exist only in the new store. `known` lists the old store's keys in that range.
-async fn delete_stale(
-    from: &dyn KeyValue,
-    to: &dyn KeyValue,
-    bucket: &Bucket,
-    (after, until): (Option<&str>, Option<&str>),
-    known: &[String],
-    copied: &Copied,
-) -> Result<(), KeyValueError> {
-    let known: BTreeSet<&str> = known.iter().map(String::as_str).collect();
-    let mut cursor = after.map(str::to_owned);
-    loop {
-        let mut page = to.list_keys(bucket, cursor.as_deref(), PAGE_LEN).await?;
-        let count = page.keys.len();
-        page.keys
-            .retain(|key| until.is_none_or(|until| key.as_str() <= until));
-        let is_over = page.keys.len() < count || page.cursor.is_none();
-        page.keys.retain(|key| !known.contains(key.as_str()));
-        // A key that the old store got after its page was read is not stale, so the old store is checked again.
-        make_equal(from, to, bucket, &page.keys, copied).await?;
-        cursor = page.cursor;
-        if is_over {
-            return Ok(());
-        }
-    }
-}
-
-/// Copies the tracked keys.
-///
-/// # Errors
-/// The first error of either store.
-pub async fn copy_keys(
-    from: &dyn KeyValue,
-    to: &dyn KeyValue,
-    tracked: &TrackedWrites,
-) -> Result<Copied, KeyValueError> {
-    let mut of: HashMap<&Bucket, Vec<String>> = HashMap::new();
-    for (bucket, key) in &tracked.keys {
-        of.entry(bucket).or_default().push(key.clone());
-    }
-    let copied = Copied::default();
-    for (bucket, keys) in of {
-        make_equal(from, to, bucket, &keys, &copied).await?;
-    }
-    Ok(copied)
-}
-
-/// Makes `keys` in the new store equal to those in the old one, batch by batch.
-async fn make_equal(
-    from: &dyn KeyValue,
-    to: &dyn KeyValue,
-    bucket: &Bucket,
-    keys: &[String],
-    copied: &Copied,
-) -> Result<(), KeyValueError> {
-    for keys in keys.chunks(PAGE_LEN.min(BATCH_LEN_MAX)) {
-        // The TTLs are read first. A key that expired between the two reads would otherwise be copied without its TTL.
-        let ttls = ttls(from, bucket, keys)
-            .await?
-            .into_iter()
-            .zip(ttls(to, bucket, keys).await?);
-        let (old, new) = (values(from, bucket, keys).await?, values(to, bucket, keys).await?);
-        let (mut set, mut expiring, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        for (((key, old), new), ttls) in keys.iter().zip(old).zip(new).zip(ttls) {
-            let is_same_ttl = match ttls {
-                (Some(old), Some(new)) => old.abs_diff(new) <= TTL_TOLERANCE,
-                (old, new) => old == new,
-            };
-            match (old, ttls.0) {
-                (Some(value), _) if is_same_ttl && new.as_ref() == Some(&value) => {}
-                (Some(value), Some(ttl)) => expiring.push((key.clone(), value, ttl)),
-                (Some(value), None) => set.push((key.clone(), value)),
-                (None, _) if new.is_some() => deleted.push(key.clone()),
-                (None, _) => {}
+/// Runs `work` on batches of keys, which get smaller if their values do not fit into one.
+async fn in_batches<'k, T, F: Future<Output = Result<T, CopyError>>>(
+    mut keys: &'k [String],
+    work: impl Fn(&'k [String]) -> F,
+) -> Result<Vec<T>, CopyError> {
+    let (mut results, mut len) = (Vec::new(), PAGE_LEN);
+    while !keys.is_empty() {
+        let (batch, rest) = keys.split_at(len.min(keys.len()));
+        match work(batch).await {
+            Err(CopyError::Store(KeyValueError::TooLarge { .. })) if batch.len() > 1 => len = batch.len() / 2,
+            done => {
+                results.push(done?);
+                (keys, len) = (rest, (len + len.div_ceil(4)).min(PAGE_LEN));
             }
         }
-        copied.keys.fetch_add(keys.len() as u64, Relaxed);
-        copied
-            .changed
-            .fetch_add((set.len() + expiring.len() + deleted.len()) as u64, Relaxed);
-        let written = set
-            .iter()
-            .map(|(_, value)| value)
-            .chain(expiring.iter().map(|(_, value, _)| value));
-        let bytes: usize = written.map(Bytes::len).sum();
-        copied.bytes.fetch_add(bytes as u64, Relaxed);
-        write(to, bucket, set).await?;
-        stream::iter(expiring)
-            .map(|(key, value, ttl)| write_expiring(to, bucket, key, value, ttl))
-            .buffer_unordered(EXPIRING_AT_ONCE)
-            .try_collect::<()>()
-            .await?;
-        if !deleted.is_empty() {
-            to.delete_many(bucket, &deleted).await?;
-        }
     }
-    Ok(())
+    Ok(results)
 }
 
-/// The time that each key has left. No key has a TTL in a store that can't expire keys.
-async fn ttls(
-    store: &dyn KeyValue,
+/// The keys that differ between the two stores, each with the kind of its difference.
+async fn differences(
+    from: &dyn KeyValue,
+    to: &dyn KeyValue,
     bucket: &Bucket,
     keys: &[String],
-) -> Result<Vec<Option<Duration>>, KeyValueError> {
-    match store.time_left(bucket, keys).await {
-        Err(error) if error.is_cannot_expire() => Ok(vec![None; keys.len()]),
-        left => left,
+) -> Result<Vec<(String, &'static str)>, CopyError> {
+    let (old, new) = try_join(read(from, bucket, keys), read(to, bucket, keys)).await?;
+    let differing =
+        |(old, new): (Entry, Entry)| Some((new.key.clone(), old.difference(&new, TTL_TOLERANCE)?));
+    Ok(old.into_iter().zip(new).filter_map(differing).collect())
+}
+
+/// Makes `keys` in the new store equal to those in the old one, and reads them back.
+async fn repair(
+    from: &dyn KeyValue,
+    to: &dyn KeyValue,
+    bucket: &Bucket,
+    keys: Vec<String>,
+    copied: &Copied,
+) -> Result<(), CopyError> {
+    let attempt = async |keys: &[String]| {
+        let started = Instant::now();
+        let written = write(to, bucket, read(from, bucket, keys).await?, copied).await?;
+        let found = read(to, bucket, keys).await?;
+        let tolerance = TTL_TOLERANCE + started.elapsed();
+        let differing = |(written, found): (Entry, Entry)| {
+            Some((found.key.clone(), written.difference(&found, tolerance)?))
+        };
+        Ok(written
+            .into_iter()
+            .zip(found)
+            .filter_map(differing)
+            .collect::<Vec<_>>())
+    };
+    let (mut keys, mut writes) = (keys, 0);
+    loop {
+        let batches = in_batches(&keys, |keys| attempt(keys).boxed()).await?;
+        let differences: Vec<_> = batches.into_iter().flatten().collect();
+        writes += 1;
+        match differences.first() {
+            None => return Ok(()),
+            Some((key, how)) if writes == WRITES_MAX => {
+                let (bucket, key) = (bucket.clone(), key.clone());
+                return Err(CopyError::Differs { bucket, key, how });
+            }
+            Some(_) => keys = differences.into_iter().map(|(key, _)| key).collect(),
+        }
     }
+}
+
+/// Reads a batch of keys.
+async fn read(store: &dyn KeyValue, bucket: &Bucket, keys: &[String]) -> Result<Vec<Entry>, KeyValueError> {
+    // The TTLs are read first. A key that expired between the two reads would otherwise be copied without its TTL.
+    let ttls = match store.time_left(bucket, keys).await {
+        Err(error) if error.is_cannot_expire() => vec![None; keys.len()],
+        left => left?,
+    };
+    let now = Instant::now();
+    let values = match (store.get_many(bucket, keys).await, keys) {
+        (Err(KeyValueError::TooLarge { .. }), [key]) => vec![store.get(bucket, key).await?],
+        (values, _) => values?,
+    };
+    if (ttls.len(), values.len()) != (keys.len(), keys.len()) {
+        return Err(KeyValueError::Backend(
+            "the store did not answer for every key of a batch".into(),
+        ));
+    }
+    let entry = |((key, value), ttl): ((&String, _), Option<Duration>)| Entry {
+        key: key.clone(),
+        value,
+        expires: ttl.and_then(|ttl| now.checked_add(ttl)),
+    };
+    Ok(keys.iter().zip(values).zip(ttls).map(entry).collect())
+}
+
+/// Writes or deletes a batch of keys, and returns them as the store should now have them.
+async fn write(
+    to: &dyn KeyValue,
+    bucket: &Bucket,
+    mut entries: Vec<Entry>,
+    copied: &Copied,
+) -> Result<Vec<Entry>, CopyError> {
+    let (mut lasting, mut expiring, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+    copied.changed.fetch_add(entries.len() as u64, Relaxed);
+    for entry in &mut entries {
+        let ttl = entry
+            .expires
+            .map(|at| at.saturating_duration_since(Instant::now()));
+        entry
+            .value
+            .take_if(|_| ttl.is_some_and(|ttl| ttl < Duration::from_millis(1)));
+        copied
+            .bytes
+            .fetch_add(entry.value.as_ref().map_or(0, Bytes::len) as u64, Relaxed);
+        match (entry.value.clone(), ttl) {
+            (None, _) => deleted.push(entry.key.clone()),
+            (Some(value), None) => lasting.push((entry.key.clone(), value)),
+            (Some(value), Some(_)) => expiring.push(write_expiring(to, bucket, entry, value)),
+        }
+    }
+    stream::iter(expiring)
+        .buffer_unordered(EXPIRING_AT_ONCE)
+        .try_collect::<()>()
+        .await?;
+    write_lasting(to, bucket, &lasting).await?;
+    if !deleted.is_empty() {
+        to.delete_many(bucket, &deleted).await?;
+    }
+    Ok(entries)
 }
 
 async fn write_expiring(
     to: &dyn KeyValue,
     bucket: &Bucket,
-    key: String,
+    entry: &mut Entry,
     value: Bytes,
-    ttl: Duration,
-) -> Result<(), KeyValueError> {
+) -> Result<(), CopyError> {
+    let left = entry
+        .expires
+        .map(|at| at.saturating_duration_since(Instant::now()));
     let update = KeyUpdate::Set {
         value: value.clone(),
-        ttl,
+        ttl: left.unwrap_or_default().max(Duration::from_millis(1)),
     };
-    match to.update(bucket, &key, update).await {
+    let written = match to.update(bucket, &entry.key, update).await {
         // The new provider's `ttlSeconds` is shorter, and limits this key like all others.
-        Err(KeyValueError::TooLarge { what: TTL_LIMIT, .. }) => to.set(bucket, &key, value).await,
-        updated => updated.map(drop),
-    }
-}
-
-/// The values of keys, in as many batches as necessary.
-fn values<'a>(
-    store: &'a dyn KeyValue,
-    bucket: &'a Bucket,
-    keys: &'a [String],
-) -> BoxFuture<'a, Result<Vec<Option<Bytes>>, KeyValueError>> {
-    async move {
-        match (store.get_many(bucket, keys).await, keys) {
-            (Err(KeyValueError::TooLarge { .. }), [key]) => Ok(vec![store.get(bucket, key).await?]),
-            (Err(KeyValueError::TooLarge { .. }), _) => {
-                let (first, second) = keys.split_at(keys.len() / 2);
-                let mut all = values(store, bucket, first).await?;
-                all.extend(values(store, bucket, second).await?);
-                Ok(all)
-            }
-            (answer, _) => answer,
+        Err(KeyValueError::TooLarge { what: TTL_LIMIT, .. }) => {
+            entry.expires = None;
+            to.set(bucket, &entry.key, value).await
         }
-    }
-    .boxed()
+        updated => updated.map(drop),
+    };
+    written.map_err(|error| of_write(bucket, &entry.key, error))
 }
 
-fn write<'a>(
+/// Writes keys without a TTL. If the store rejects them, it halves them until it can name a key.
+fn write_lasting<'a>(
     to: &'a dyn KeyValue,
     bucket: &'a Bucket,
-    mut entries: Vec<(String, Bytes)>,
-) -> BoxFuture<'a, Result<(), KeyValueError>> {
+    entries: &'a [(String, Bytes)],
+) -> BoxFuture<'a, Result<(), CopyError>> {
     async move {
         if entries.is_empty() {
             return Ok(());
         }
-        if entries.len() == 1
-            && let Some((key, value)) = entries.pop()
-        {
-            return to.set(bucket, &key, value).await;
-        }
-        match to.set_many(bucket, entries.clone()).await {
-            Err(KeyValueError::TooLarge { .. }) => {
-                let second = entries.split_off(entries.len() / 2);
-                write(to, bucket, entries).await?;
-                write(to, bucket, second).await
+        match (to.set_many(bucket, entries.to_vec()).await, entries) {
+            (Err(KeyValueError::TooLarge { .. }), [(key, value)]) => to
+                .set(bucket, key, value.clone())
+                .await
+                .map_err(|error| of_write(bucket, key, error)),
+            (Err(error), [(key, _)]) => Err(of_write(bucket, key, error)),
+            (Err(error), _) if is_permanent(&error) => {
+                let (first, second) = entries.split_at(entries.len() / 2);
+                write_lasting(to, bucket, first).await?;
+                write_lasting(to, bucket, second).await
             }
-            done => done,
+            (done, _) => Ok(done?),
         }
     }
     .boxed()
+}
+
+fn of_write(bucket: &Bucket, key: &str, source: KeyValueError) -> CopyError {
+    if is_permanent(&source) {
+        let (bucket, key) = (bucket.clone(), key.to_owned());
+        CopyError::Rejected { bucket, key, source }
+    } else {
+        source.into()
+    }
+}
+
+/// Whether the same write would fail again. Redis reports that it is full with the code `OOM`.
+fn is_permanent(error: &KeyValueError) -> bool {
+    match error {
+        KeyValueError::Unavailable(why) => error.is_cannot_expire() || why.contains("OOM"),
+        KeyValueError::Overloaded | KeyValueError::Closed => false,
+        _ => true,
+    }
 }
 
 #[cfg(test)]

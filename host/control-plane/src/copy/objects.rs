@@ -1,7 +1,8 @@
 //! Copies containers and objects from one blob store to another.
 //!
 //! The copy compares the bytes of the objects, container by container. It writes only objects that differ, and deletes
-//! objects that exist only in the new store. For each object, memory holds one chunk from each store and the writer's
+//! objects that exist only in the new store. It reads each written object back, and compares its checksum with the checksum
+//! of the bytes that were sent. For each object, memory holds one chunk from each store and the writer's
 //! buffer. This module must not know why anything is copied.
 //!
 //! Every change to the new store is awaited, because an abandoned commit could take effect after the next copy and
@@ -14,9 +15,10 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use ring::digest::{Context, Digest, SHA256};
 use tokio::time::{Instant, timeout_at};
-use weft_capabilities::blob_store::{CANNOT_LIST_CONTAINERS, PAGE_LEN_MAX, send_object};
-use weft_capabilities::{BlobError, BlobRead, BlobStore, Container, Listing, Object};
+use weft_capabilities::blob_store::{CANNOT_LIST_CONTAINERS, CANNOT_LIST_PLAIN, PAGE_LEN_MAX};
+use weft_capabilities::{BlobError, BlobRead, BlobStore, BlobWriter, Container, Listing, Object};
 use weft_providers::blob_store::{Gate, TrackedWrites, Written};
 
 use super::keys::{Copied, Scope, borrowed};
@@ -50,6 +52,21 @@ pub enum CopyError {
         /// The reason.
         why: BlobError,
     },
+    /// The new store has accepted an object, but does not return it as it was written.
+    #[error("{0} is missing or has other content in the new backend after it was written")]
+    Differs(String),
+    /// The old store has objects in a container that it does not know.
+    #[error(
+        "the container {0:?} has objects, but its marker has been deleted, perhaps by an expiry rule of the bucket: \
+         create the container again"
+    )]
+    Unmarked(String),
+    /// The copy would have to delete an object that another program may have written.
+    #[error(
+        "the new backend has {0}, which the old store lacks, and with `layout: plain` it may belong to another program: \
+         copy into an empty prefix, at a time when actors do not delete or clear containers"
+    )]
+    Foreign(String),
     /// The time was too short.
     #[error("there was too much to copy in the available time")]
     TooLong,
@@ -58,17 +75,15 @@ pub enum CopyError {
 impl CopyError {
     fn of(what: String, source: BlobError) -> Self {
         match source {
-            why @ (BlobError::TooLarge { .. } | BlobError::InvalidName { .. }) => Self::Refused { what, why },
+            why @ (BlobError::TooLarge { .. } | BlobError::InvalidName { .. } | BlobError::Full) => {
+                Self::Refused { what, why }
+            }
             source => Self::Store { what, source },
         }
     }
 
     fn of_object(object: &Object, source: BlobError) -> Self {
-        let container = object.container().to_string();
-        Self::of(
-            format!("the object {:?} in the container {container:?}", object.name()),
-            source,
-        )
+        Self::of(described(object), source)
     }
 
     fn of_container(container: &Container, source: BlobError) -> Self {
@@ -76,9 +91,14 @@ impl CopyError {
     }
 }
 
+fn described(object: &Object) -> String {
+    let container = object.container().to_string();
+    format!("the object {:?} in the container {container:?}", object.name())
+}
+
 /// Makes the containers of `scopes` in `to` equal to those in the store behind the gate `from`, while that is in use.
 /// If this host `is_alone`, the gate tracks all writes: these are then copied in rounds, as long as the rounds get
-/// shorter.
+/// shorter. Returns the number of objects that the first, complete copy has compared.
 ///
 /// # Errors
 /// [`CopyError`]; what was copied stays.
@@ -88,9 +108,10 @@ pub async fn copy_while_used(
     scopes: &[Scope],
     is_alone: bool,
     copied: &Copied,
-) -> Result<(), CopyError> {
-    let old = from.store();
+) -> Result<u64, CopyError> {
+    let (old, earlier) = (from.store(), copied.keys.load(Relaxed));
     copy_all(&*old, to, scopes, copied).await?;
+    let count = copied.keys.load(Relaxed) - earlier;
     let mut before = Duration::MAX;
     for _ in 0..ROUNDS_MAX {
         if !is_alone {
@@ -114,7 +135,7 @@ pub async fn copy_while_used(
         }
         before = elapsed;
     }
-    Ok(())
+    Ok(count)
 }
 
 /// Makes the containers of `scopes` in `to` equal to those in `from`.
@@ -135,11 +156,65 @@ pub async fn copy_all(
     };
     for container in containers(from, to, scopes).await? {
         if copy.sync_container(&container).await? {
-            copy.copy_objects(&container).await?;
             copy.delete_stale(&container).await?;
+            copy.copy_objects(&container).await?;
+        } else if is_unmarked(from, &container).await? {
+            return Err(CopyError::Unmarked(container.to_string()));
+        } else if is_unmarked(to, &container).await? {
+            // Only a container with a marker can be deleted.
+            let marked = to.create_container(&container).await;
+            marked.map_err(|error| CopyError::of_container(&container, error))?;
+            copy.sync_container(&container).await?;
         }
     }
     Ok(())
+}
+
+/// Deletes from `to` each of `containers` that `from` does not have any more.
+///
+/// # Errors
+/// [`CopyError`].
+pub async fn delete_gone(
+    from: &dyn BlobStore,
+    to: &dyn BlobStore,
+    containers: &HashSet<Container>,
+) -> Result<(), CopyError> {
+    let copy = Copy {
+        from,
+        to,
+        until: None,
+        copied: &Copied::default(),
+    };
+    for container in containers {
+        copy.sync_container(container).await?;
+    }
+    Ok(())
+}
+
+/// Whether a store lists a container that it does not know.
+async fn is_unmarked(store: &dyn BlobStore, container: &Container) -> Result<bool, CopyError> {
+    let is_unknown = async || {
+        matches!(
+            store.container_info(container).await,
+            Err(BlobError::NoSuchContainer)
+        )
+    };
+    let is_listed = async || match store.containers(container.scope()).await {
+        Err(error) if cannot_list(&error) => Ok(false),
+        listed => Ok(listed
+            .map_err(|error| CopyError::of_container(container, error))?
+            .contains(container)),
+    };
+    // An actor may create the container between two of these calls.
+    Ok(is_unknown().await && is_listed().await? && is_unknown().await)
+}
+
+fn cannot_list(error: &BlobError) -> bool {
+    match error {
+        BlobError::Unavailable(why) => why == CANNOT_LIST_CONTAINERS,
+        BlobError::Backend(why) => why.to_string() == CANNOT_LIST_PLAIN,
+        _ => false,
+    }
 }
 
 /// Copies the tracked objects and containers, until `until` at most.
@@ -190,6 +265,11 @@ pub async fn first_in_use(
     to: &dyn BlobStore,
     scopes: &[Scope],
 ) -> Result<Option<Container>, CopyError> {
+    // A container that is listed, but not known, has objects without a marker.
+    let listed = match containers(to, to, scopes).await {
+        Err(CopyError::Store { source, .. }) if cannot_list(&source) => HashSet::new(),
+        listed => listed?,
+    };
     for container in containers(from, to, scopes).await? {
         let first = Listing {
             limit: 1,
@@ -198,6 +278,7 @@ pub async fn first_in_use(
         match to.list_objects(&container, first).await {
             Ok(page) if page.names.is_empty() => {}
             Ok(_) => return Ok(Some(container)),
+            Err(BlobError::NoSuchContainer) if listed.contains(&container) => return Ok(Some(container)),
             Err(BlobError::NoSuchContainer) => {}
             Err(error) => return Err(CopyError::of_container(&container, error)),
         }
@@ -206,7 +287,10 @@ pub async fn first_in_use(
 }
 
 /// The containers of both stores, if the new one can list its own.
-async fn containers(
+///
+/// # Errors
+/// The first error of either store.
+pub async fn containers(
     from: &dyn BlobStore,
     to: &dyn BlobStore,
     scopes: &[Scope],
@@ -221,7 +305,7 @@ async fn containers(
         match to.containers(borrowed(scope)).await {
             Ok(found) => containers.extend(found),
             // Assume that the new store contains only containers that were copied from the old store.
-            Err(BlobError::Unavailable(why)) if why == CANNOT_LIST_CONTAINERS => {}
+            Err(error) if cannot_list(&error) => {}
             Err(error) => return Err(failed(error)),
         }
     }
@@ -262,11 +346,29 @@ impl Copy<'_> {
                 Ok(()) | Err(BlobError::ContainerExists) => Ok(true),
                 Err(error) => Err(failed(error)),
             },
-            Err(BlobError::NoSuchContainer) => match self.to.delete_container(container).await {
-                Ok(()) | Err(BlobError::NoSuchContainer) => Ok(false),
-                Err(error) => Err(failed(error)),
-            },
+            Err(BlobError::NoSuchContainer) => {
+                if let Some(object) = self.page(self.to, container, None).await?.0.first() {
+                    self.check_is_own(object).await?;
+                }
+                match self.to.delete_container(container).await {
+                    Ok(()) | Err(BlobError::NoSuchContainer) => Ok(false),
+                    Err(error) => Err(failed(error)),
+                }
+            }
             Err(error) => Err(failed(error)),
+        }
+    }
+
+    /// Refuses to delete an object from a bucket with `layout: plain`, unless an actor has deleted it by its name.
+    async fn check_is_own(&self, object: &Object) -> Result<(), CopyError> {
+        if object.container().scope().is_some() {
+            return Ok(());
+        }
+        match self.within(self.to.containers(None)).await? {
+            Err(error @ BlobError::Backend(_)) if cannot_list(&error) => {
+                Err(CopyError::Foreign(described(object)))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -340,6 +442,9 @@ impl Copy<'_> {
             return Err(error);
         }
         let stale = stale.into_inner();
+        if let (Some(object), ObjectAction::CheckExists) = (stale.first(), action) {
+            self.check_is_own(object).await?;
+        }
         for some in stale.chunks(PAGE_LEN_MAX) {
             match self.to.delete_objects(some).await {
                 Ok(()) | Err(BlobError::NoSuchContainer) => {}
@@ -371,8 +476,12 @@ impl Copy<'_> {
         if is_same {
             return Ok(true);
         }
-        let sent = self.within(send_object(self.from, self.to, object)).await?;
-        let (writer, size) = match sent {
+        let sent = self.within(send(self.from, self.to, object)).await?;
+        let Sent {
+            writer,
+            size,
+            checksum,
+        } = match sent {
             Ok(sent) => sent,
             // The error does not say which of the stores it is from.
             Err(error @ (B::NoSuchObject | B::NoSuchContainer)) => {
@@ -384,6 +493,23 @@ impl Copy<'_> {
             Err(error) => return Err(failed(error)),
         };
         writer.commit(object).await.map_err(failed)?;
+        match self.within(checksum_of(self.to, object)).await? {
+            Ok(found) if found.as_ref() == checksum.as_ref() => {}
+            // Another host may be copying a newer version, or the deletion of the object.
+            Ok(_) | Err(B::NoSuchObject | B::NoSuchContainer) => {
+                match self.within(checksum_of(self.from, object)).await? {
+                    Ok(now) if now.as_ref() == checksum.as_ref() => {
+                        return Err(CopyError::Differs(described(object)));
+                    }
+                    _ => {
+                        return Err(failed(B::Unavailable(
+                            "the object changed while it was compared".to_owned(),
+                        )));
+                    }
+                }
+            }
+            Err(error) => return Err(failed(error)),
+        }
         self.copied.changed.fetch_add(1, Relaxed);
         self.copied.bytes.fetch_add(size, Relaxed);
         Ok(true)
@@ -400,6 +526,41 @@ impl Copy<'_> {
         };
         Ok(self.within(both).await?.unwrap_or(false))
     }
+}
+
+/// An object whose bytes have been sent, and that is not committed yet.
+struct Sent {
+    writer: Box<dyn BlobWriter>,
+    size: u64,
+    checksum: Digest,
+}
+
+async fn send(from: &dyn BlobStore, to: &dyn BlobStore, object: &Object) -> Result<Sent, BlobError> {
+    let mut read = from.read(object, 0..u64::MAX).await?;
+    let (mut writer, mut checksum, mut size) = (to.write(Some(object)).await?, Context::new(&SHA256), 0);
+    while let Some(chunk) = read.chunks.try_next().await? {
+        checksum.update(&chunk);
+        size += chunk.len() as u64;
+        writer.write(chunk).await?;
+    }
+    if size != read.size {
+        return Err(BlobError::Backend(
+            format!("the old store sent {size} of {} bytes", read.size).into(),
+        ));
+    }
+    Ok(Sent {
+        writer,
+        size,
+        checksum: checksum.finish(),
+    })
+}
+
+async fn checksum_of(store: &dyn BlobStore, object: &Object) -> Result<Digest, BlobError> {
+    let (mut read, mut checksum) = (store.read(object, 0..u64::MAX).await?, Context::new(&SHA256));
+    while let Some(chunk) = read.chunks.try_next().await? {
+        checksum.update(&chunk);
+    }
+    Ok(checksum.finish())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {

@@ -74,7 +74,7 @@ async fn drain_keys(gate: &key_value::Gate, target: &key_value::Gate) -> Result<
         Err(OVERFLOW.to_owned())
     } else {
         match timeout(PAUSE_TIMEOUT, copy_keys(&*old, &*new, &tracked)).await {
-            Ok(copied) => copied.map(drop).map_err(|error| error_chain(&error)),
+            Ok(copied) => copied.map_err(|error| error_chain(&error)),
             Err(_) => Err(TOO_MUCH.to_owned()),
         }
     };
@@ -149,6 +149,8 @@ impl Reconciler {
             }
             self.passes.remove(name);
         }
+        self.former_backends
+            .retain(|name, _| desired.providers.contains_key(name));
         let over: Vec<_> = self
             .targets
             .keys()
@@ -304,6 +306,8 @@ impl Reconciler {
         if let Some(path) = data_path(&old_record, &self.provider_folder) {
             self.set_copied(path, true);
         }
+        self.former_backends
+            .insert(open.name.clone(), open.backend.clone());
         self.retiring.push((old_record, Arc::new(old)));
         self.targets.remove(&open.name);
         tracing::info!(

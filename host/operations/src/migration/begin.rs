@@ -227,6 +227,11 @@ impl Migrator {
             .map_err(|_| DeployError::refused("the move of another app is being prepared: try again"))?;
         let (desired, mut notes) = (&*self.deployer.desired().await?, Vec::new());
         for (at, wanted) in changed.iter().enumerate() {
+            if options.replace && wanted.to.is_plain() {
+                let why = "--replace is not allowed with `layout: plain`, because the objects in such a bucket may belong to \
+                    other programs: copy into an empty prefix, without --replace";
+                return Err(BeginError::Refused(wanted.record.name.clone(), why.to_owned()));
+            }
             self.check_not_shared(wanted, &changed[..at], desired, options.replace)
                 .await?;
         }
@@ -488,10 +493,14 @@ impl Migrator {
         let (name, from) = (&record.name, BackendConfig::of(record));
         check_has_data(record)?;
         let (entry, before) = self.stored(name).await?;
+        // A failed attempt may have created tables there, which must not be taken for an operator's.
+        let earlier = before.as_ref().filter(|before| before.to.has_same_data(&to));
+        let created = earlier.map(|before| before.created.clone()).unwrap_or_default();
         let migration = match before.filter(MigrationRecord::is_active) {
             Some(before) if before.to == to => MigrationRecord {
                 replace: before.replace || options.replace,
                 force: before.force || options.force,
+                leave_behind: before.leave_behind || options.leave_behind,
                 ..before
             },
             Some(before) => return Err(BeginError::Running(name.clone(), before.to.backend)),
@@ -509,6 +518,8 @@ impl Migrator {
                 by: write.by.clone(),
                 at: at.clone(),
                 keeps_history: start.keeps_history,
+                leave_behind: options.leave_behind,
+                created,
             },
         };
         let migration_key = key::migration(name);

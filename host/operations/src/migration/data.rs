@@ -4,30 +4,40 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weft_capabilities::{BlobStore, KeyValue, Sql, SqlTables, TablesError, error_chain};
+use weft_capabilities::blob_store::CANNOT_LIST_PLAIN;
+use weft_capabilities::key_value::Losses;
+use weft_capabilities::{BlobStore, Container, KeyValue, Sql, SqlTables, TablesError, error_chain};
 use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
-use weft_control_plane::copy::keys::{Scope, copy_all, copy_keys, first_in_use};
-use weft_control_plane::copy::{ROUNDS_MAX, objects};
+use weft_control_plane::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};
+use weft_control_plane::copy::{PAUSE_TIMEOUT, ROUNDS_MAX, objects};
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
 use super::same::is_same_store;
-use super::tables::Included;
-use super::triggers::without_triggers;
-use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema, tables};
+use super::tables::{Databases, Included, TableCopy, counted, first_with_rows, in_use};
+use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema};
 
 /// How long a new backend may take to respond before the migration fails.
 const CHECK_WAIT: Duration = Duration::from_secs(15);
 /// A round with at most this many keys is the last before writes are paused. Copying that many takes milliseconds.
 const PAUSED_KEYS_MAX: usize = 200;
+/// The number of keys that are checked again during the pause if the new store does not tell whether it has lost any.
+const SAMPLED_KEYS_MAX: usize = 10_000;
 
 /// The old and the new store.
 enum Stores {
     Keys(Arc<key_value::Gate>, Arc<dyn KeyValue>),
     Objects(Arc<blob_store::Gate>, Arc<dyn BlobStore>),
     Tables(Arc<dyn Sql>, Arc<dyn Sql>),
+}
+
+/// The state from which the driver can tell, during the pause, whether the new store may have lost copied keys.
+pub(super) struct Watched {
+    /// The store's losses before the copy, if it tells them.
+    before: Option<Losses>,
+    began: Instant,
 }
 
 impl Migrator {
@@ -67,13 +77,19 @@ impl Migrator {
     }
 
     /// Checks that the new backend responds and, unless its data may be replaced, has none yet.
-    pub(super) async fn check(&self, record: &MigrationRecord, index: Index) -> Result<(), String> {
+    pub(super) async fn check(
+        &self,
+        record: &MigrationRecord,
+        index: Index,
+        tables: &mut TableCopy,
+    ) -> Result<(), String> {
         let started = Instant::now();
         loop {
             let scopes = self.scopes(&record.provider);
             let checked = async {
                 self.check_is_another_store(record).await?;
-                self.check_is_unused(record, &scopes).await
+                self.check_is_unused(record, &scopes, record.replace, tables)
+                    .await
             };
             let reason = match self.has_target(record, index).await {
                 Err(reason) => reason,
@@ -103,7 +119,10 @@ impl Migrator {
 
     /// Refuses a copy from a store into itself.
     async fn check_is_another_store(&self, record: &MigrationRecord) -> Result<(), DriveError> {
-        if is_single_host(&record.from.backend) || is_single_host(&record.to.backend) {
+        if is_single_host(&record.from.backend)
+            || is_single_host(&record.to.backend)
+            || record.from.is_plain() != record.to.is_plain()
+        {
             return Ok(());
         }
         let (from, to) = match self.stores(&record.provider)? {
@@ -122,39 +141,60 @@ impl Migrator {
         Ok(())
     }
 
-    /// Checks that the new backend can store the data, and that it has no data in `scopes` unless `--replace` was
-    /// given.
-    async fn check_is_unused(&self, record: &MigrationRecord, scopes: &[Scope]) -> Result<(), DriveError> {
+    /// Checks that the new backend can store the data, and that it has no data in `scopes` unless that may be replaced.
+    async fn check_is_unused(
+        &self,
+        record: &MigrationRecord,
+        scopes: &[Scope],
+        replace: bool,
+        tables: &mut TableCopy,
+    ) -> Result<(), DriveError> {
         let used = match self.stores(&record.provider)? {
             Stores::Keys(from, to) => {
-                let used = first_in_use(&*from.store(), &*to, scopes).await?;
+                let used = first_in_use(&*from.store(), &*to, scopes)
+                    .await
+                    .map_err(keys::CopyError::from)?;
                 used.map(|bucket| format!("keys in the bucket {bucket}"))
             }
             Stores::Objects(from, to) => {
+                check_layouts(record, &*from.store(), scopes).await?;
                 let used = objects::first_in_use(&*from.store(), &*to, scopes).await?;
                 used.map(|container| format!("objects in the container {container}"))
             }
             Stores::Tables(from, to) => {
-                let (from, to) = both_tables(&from, &to)?;
-                let used = if self.copies_file(record).await? {
-                    tables::first_with_rows(to).await?
-                } else {
-                    tables::first_in_use(from, to, included(record)).await?
-                };
-                used.map(|table| format!("rows in the table {table}"))
+                let databases = databases(&from, &to, record)?;
+                if !self.copies_file(record).await? {
+                    let pending = self
+                        .migrations
+                        .report(&record.provider)
+                        .unwrap_or_default()
+                        .pending;
+                    let pending: Vec<_> = pending.iter().map(|file| file.name.as_str()).collect();
+                    tables.created = databases.check(replace, &pending, &record.created).await?;
+                    return Ok(());
+                }
+                first_with_rows(databases.to)
+                    .await?
+                    .map(|table| format!("rows in the table {table}"))
             }
         };
         match used {
-            Some(what) if !record.replace => Err(DriveError::Refused(format!(
-                "the new backend has {what} already: choose an empty store, or add --replace if nobody needs that data, which \
-                 is then overwritten"
+            Some(what) if record.to.is_plain() => Err(DriveError::Refused(format!(
+                "the new backend has {what} already, and with `layout: plain` they may belong to other programs: choose \
+                 an empty prefix"
             ))),
+            Some(what) if !replace => Err(DriveError::Refused(in_use(&what))),
             _ => Ok(()),
         }
     }
 
-    /// Returns the scopes to copy, and checks any scope that was linked after the migration's initial check.
-    async fn checked_scopes(&self, record: &MigrationRecord) -> Result<Vec<Scope>, DriveError> {
+    /// Returns the scopes to copy. A scope that was linked after the initial check must be empty in the new store, because
+    /// `--replace` was given and checked without it.
+    async fn checked_scopes(
+        &self,
+        record: &MigrationRecord,
+        tables: &mut TableCopy,
+    ) -> Result<Vec<Scope>, DriveError> {
         let (name, scopes) = (&record.provider, self.scopes(&record.provider));
         if let Some(checked) = self.migrations.report(name).and_then(|report| report.scopes) {
             let new: Vec<_> = scopes
@@ -163,7 +203,7 @@ impl Migrator {
                 .cloned()
                 .collect();
             if !new.is_empty() && self.tracks_writes(name) {
-                self.check_is_unused(record, &new).await?;
+                self.check_is_unused(record, &new, false, tables).await?;
                 self.migrations
                     .update(name, |report| report.scopes = Some([checked, new].concat()));
             }
@@ -177,94 +217,191 @@ impl Migrator {
         let name = &record.provider;
         // A leader of an older version may have checked this migration.
         self.check_is_another_store(record).await?;
+        self.check_neighbours(record, &mut pass.neighbours).await?;
         pass.copies_file = self.copies_file(record).await?;
         if pass.copies_file {
             let is_tracked = self.tracks_writes(name);
             self.fetch_file(record, is_tracked).await?;
             if !is_tracked {
+                pass.compared = vec!["compared the checksums of all blocks of the database file".to_owned()];
                 return Ok(());
             }
         }
         let scopes = if pass.copies_file {
             self.scopes(name)
         } else {
-            self.checked_scopes(record).await?
+            self.checked_scopes(record, &mut pass.tables).await?
         };
         let report = self.migrations.report(name).unwrap_or_default();
-        let (from, to) = match self.stores(name)? {
-            Stores::Keys(from, to) => (from, to),
+        match self.stores(name)? {
+            Stores::Keys(from, to) => {
+                let (before, began) = (to.losses().await, Instant::now());
+                let count =
+                    copy_keys_while_used(&from, &*to, &scopes, pass.is_alone(), &report.copied).await?;
+                pass.watched = (record.to.backend == "redis").then_some(Watched { before, began });
+                pass.compared = vec![format!(
+                    "read back and compared the values and TTLs of {}, and of all keys that were written meanwhile",
+                    counted(count, "key")
+                )];
+            }
             Stores::Objects(from, to) => {
-                return Ok(
-                    objects::copy_while_used(&from, &*to, &scopes, pass.is_alone(), &report.copied).await?,
-                );
+                if record.to.is_plain() {
+                    let old = from.store();
+                    objects::delete_gone(&*old, &*to, &pass.containers).await?;
+                    check_layouts(record, &*old, &scopes).await?;
+                    pass.containers
+                        .extend(objects::containers(&*old, &*old, &scopes).await?);
+                }
+                let count =
+                    objects::copy_while_used(&from, &*to, &scopes, pass.is_alone(), &report.copied).await?;
+                pass.compared = vec![format!(
+                    "read back and compared the content of {}, and of all objects that were written meanwhile",
+                    counted(count, "object")
+                )];
             }
             Stores::Tables(from, to) => {
-                let quiet = without_triggers(to.clone()).await?;
-                let (from, quiet) = both_tables(&from, &quiet)?;
-                tables::copy_while_used(from, quiet, included(record), &report.copied).await?;
-                let to = tables_of(&to).map_err(TablesError::Refused)?;
+                let databases = databases(&from, &to, record)?;
+                pass.has_only_created = pass.tables.create(databases).await?;
+                if pass.has_only_created {
+                    return Ok(());
+                }
+                pass.tables.run(databases, false, &report.copied).await?;
                 if !is_single_host(&record.to.backend) {
                     // A file that passed on empty tables may still fail on the rows.
-                    schema::rehearse(to, &[], &report.pending)
+                    schema::rehearse(databases.to, &[], &report.pending)
                         .await
                         .map_err(DriveError::Refused)?;
                 }
-                return Ok(());
-            }
-        };
-        let old = from.store();
-        copy_all(&*old, &*to, &scopes, &report.copied).await?;
-        for _ in 0..ROUNDS_MAX {
-            if !pass.is_alone() {
-                break;
-            }
-            let tracked = from.take_tracked();
-            let is_short = tracked.keys.len() <= PAUSED_KEYS_MAX;
-            let copied = if tracked.overflow {
-                copy_all(&*old, &*to, &scopes, &report.copied).await
-            } else {
-                copy_keys(&*old, &*to, &tracked).await.map(drop)
-            };
-            if let Err(error) = copied {
-                from.restore_tracked(tracked);
-                return Err(error.into());
-            }
-            if is_short && !tracked.overflow {
-                break;
             }
         }
         Ok(())
     }
 
-    /// Compares everything while writes are paused, and copies what differs.
-    pub(super) async fn drain(&self, record: &MigrationRecord, copies_file: bool) -> Result<(), DriveError> {
+    /// Completes the copy and its comparison while writes are paused.
+    pub(super) async fn drain(&self, record: &MigrationRecord, pass: &mut Pass) -> Result<(), DriveError> {
         let name = &record.provider;
-        let Stores::Tables(from, to) = self.stores(name)? else {
-            return Err(DriveError::NotYet("the old or the new backend is not open"));
+        self.check_neighbours(record, &mut pass.neighbours).await?;
+        let (from, to) = match self.stores(name)? {
+            Stores::Tables(from, to) => (from, to),
+            Stores::Keys(from, to) => return self.check_losses(record, &*from.store(), &*to, pass).await,
+            Stores::Objects(..) => return Ok(()),
         };
-        let to = if copies_file {
-            to
-        } else {
-            without_triggers(to).await?
-        };
-        let (from, to) = both_tables(&from, &to)?;
+        let databases = databases(&from, &to, record)?;
         // Wait for abandoned statements, which may still write. If the database is on another host, that host already
         // waited for them when it paused writes.
         if self.other_home(&record.from).is_none() {
-            from.fence().await?;
+            databases.from.fence().await?;
         }
-        if copies_file {
+        if pass.copies_file {
             return self.fetch_file(record, true).await;
         }
         let report = self.migrations.report(name).unwrap_or_default();
-        Ok(tables::copy_while_paused(from, to, included(record), &report.copied).await?)
+        pass.tables.run(databases, true, &report.copied).await?;
+        pass.compared = pass.tables.report();
+        Ok(())
+    }
+
+    /// Checks every key again if the new store may have lost one. The hosts have copied their tracked writes, so any
+    /// difference is a loss.
+    async fn check_losses(
+        &self,
+        record: &MigrationRecord,
+        from: &dyn KeyValue,
+        to: &dyn KeyValue,
+        pass: &mut Pass,
+    ) -> Result<(), DriveError> {
+        let Some(Watched { before, began }) = &pass.watched else {
+            return Ok(());
+        };
+        let keys_max = match (before, &to.losses().await) {
+            (None, None) => {
+                pass.compared.push(format!(
+                    "the Redis server does not answer INFO, so at most {SAMPLED_KEYS_MAX} keys were checked for evictions"
+                ));
+                SAMPLED_KEYS_MAX
+            }
+            (before, now) if before == now => return Ok(()),
+            _ => usize::MAX,
+        };
+        let ttl = record
+            .to
+            .config
+            .get("ttlSeconds")
+            .and_then(|seconds| seconds.parse().ok());
+        if ttl.is_some_and(|seconds| began.elapsed() + PAUSE_TIMEOUT > Duration::from_secs(seconds)) {
+            let note = "the Redis server may have lost keys during the copy, which cannot be told from keys whose ttlSeconds \
+                has passed";
+            pass.compared.push(note.to_owned());
+            return Ok(());
+        }
+        Ok(check_all(from, to, &self.scopes(&record.provider), keys_max).await?)
     }
 }
 
-fn included(record: &MigrationRecord) -> Included<'_> {
-    Included {
-        app: record.provider.app_prefix().trim_end_matches('/'),
-        keeps_history: record.keeps_history,
+/// Copies all keys, and returns their number. If this host `is_alone`, it then copies the tracked writes in rounds until few are left.
+async fn copy_keys_while_used(
+    from: &key_value::Gate,
+    to: &dyn KeyValue,
+    scopes: &[Scope],
+    is_alone: bool,
+    copied: &Copied,
+) -> Result<u64, keys::CopyError> {
+    let old = from.store();
+    let count = copy_all(&*old, to, scopes, copied).await?;
+    for _ in (0..ROUNDS_MAX).filter(|_| is_alone) {
+        let tracked = from.take_tracked();
+        let is_short = tracked.keys.len() <= PAUSED_KEYS_MAX && !tracked.overflow;
+        let done = if tracked.overflow {
+            copy_all(&*old, to, scopes, copied).await.map(drop)
+        } else {
+            copy_keys(&*old, to, &tracked).await
+        };
+        done.inspect_err(|_| from.restore_tracked(tracked))?;
+        if is_short {
+            break;
+        }
+    }
+    Ok(count)
+}
+
+/// Checks that a bucket with `layout: plain` is no source, and that each container gets a separate folder in such a bucket.
+async fn check_layouts(
+    record: &MigrationRecord,
+    from: &dyn BlobStore,
+    scopes: &[Scope],
+) -> Result<(), DriveError> {
+    let refused = |why: String| Err(DriveError::Refused(why));
+    if record.from.is_plain() {
+        return refused(format!(
+            "{CANNOT_LIST_PLAIN}: copy the objects with the service's own tools, and deploy without --copy"
+        ));
+    }
+    if !record.to.is_plain() {
+        return Ok(());
+    }
+    let containers = objects::containers(from, from, scopes).await?;
+    let folder = |container: &Container| {
+        format!("{}/", container.name().trim_matches('/'))
+            .trim_start_matches('/')
+            .to_owned()
+    };
+    let mut folders: Vec<_> = containers
+        .iter()
+        .map(|container| (folder(container), container))
+        .collect();
+    folders.sort_by(|one, other| one.0.cmp(&other.0));
+    if let Some(private) = containers.iter().find(|container| container.scope().is_some()) {
+        return refused(format!(
+            "the container {private} belongs to an app, and `layout: plain` stores only shared containers: choose the usual layout"
+        ));
+    }
+    match folders.windows(2).find(|pair| pair[1].0.starts_with(&pair[0].0)) {
+        Some(pair) => refused(format!(
+            "with `layout: plain`, the folder of the container {} would be inside the folder of the container {}: choose the \
+             usual layout",
+            pair[1].1, pair[0].1
+        )),
+        None => Ok(()),
     }
 }
 
@@ -273,10 +410,18 @@ pub(super) fn tables_of(database: &Arc<dyn Sql>) -> Result<&dyn SqlTables, Strin
     tables.ok_or_else(|| "data can't be moved to or from a database that can't list its tables".to_owned())
 }
 
-fn both_tables<'d>(
+fn databases<'d>(
     from: &'d Arc<dyn Sql>,
     to: &'d Arc<dyn Sql>,
-) -> Result<(&'d dyn SqlTables, &'d dyn SqlTables), TablesError> {
-    let both = tables_of(from).and_then(|from| Ok((from, tables_of(to)?)));
-    both.map_err(TablesError::Refused)
+    record: &'d MigrationRecord,
+) -> Result<Databases<'d>, TablesError> {
+    Ok(Databases {
+        from: tables_of(from).map_err(TablesError::Refused)?,
+        to: tables_of(to).map_err(TablesError::Refused)?,
+        included: Included {
+            app: record.provider.app_prefix().trim_end_matches('/'),
+            keeps_history: record.keeps_history,
+            leave_behind: record.leave_behind,
+        },
+    })
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tempfile::TempDir;
-use weft_capabilities::{SqlTables, error_chain};
+use weft_capabilities::{TablesError, error_chain};
 use weft_compose::capability::{OUTSIDE, is_single_host};
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::ProviderRecord;
@@ -16,10 +16,8 @@ use weft_providers::{Backend, Provider};
 
 use super::same::is_same_store;
 use super::schema::Prepared;
+use super::tables::{Databases, Included};
 use super::{BeginError, Migrator, tables_of};
-
-/// The maximum number of items that an error lists.
-const LISTED_MAX: usize = 20;
 
 /// A provider for which a manifest has another backend, or other options.
 pub(super) struct Wanted {
@@ -110,6 +108,9 @@ impl Migrator {
             // The provider's name alone decides which file a host opens.
             return (&from.backend, &from.host) == (&wanted.to.backend, &wanted.to.host);
         }
+        if from.is_plain() != wanted.to.is_plain() {
+            return false;
+        }
         if let (Some(old), Some(new)) = (self.store(name), wanted.shared_store())
             && let Ok(is_same) = is_same_store(&old, &new, name).await
         {
@@ -120,8 +121,9 @@ impl Migrator {
         from.has_same_data(&wanted.to)
     }
 
-    /// Checks that no other provider uses the new store, because a migration deletes what the old store does not contain.
-    /// Keys and objects belong to an app, but tables are shared by all providers that use their database.
+    /// Checks that no other provider reaches the part of the new store that is copied, because a migration deletes what the
+    /// old store does not contain. Keys and objects belong to their scopes, but tables are shared by all providers that use
+    /// their database.
     pub(super) async fn check_not_shared(
         &self,
         wanted: &Wanted,
@@ -132,15 +134,29 @@ impl Migrator {
         let (name, Some(new)) = (&wanted.record.name, wanted.shared_store()) else {
             return Ok(());
         };
-        let is_at_risk = |other: &&Arc<ProviderRecord>| {
-            (other.name != *name
-                && other.capability == wanted.record.capability
-                && !is_single_host(&other.backend))
-                && (other.name.app_name() == name.app_name()
-                    || replace && other.capability == Capability::Sql)
+        let scopes = crate::backup::scopes(desired, name);
+        let is_sql = wanted.record.capability == Capability::Sql;
+        let touches_tables = is_sql && (replace || self.shares_a_table(wanted).await);
+        let overlaps = |other: &ProviderName| {
+            crate::backup::scopes(desired, other)
+                .iter()
+                .any(|scope| scopes.contains(scope))
         };
-        let deployed = desired.providers.values().filter(is_at_risk);
-        let deployed = deployed.filter_map(|other| Some((other.name.clone(), self.store(&other.name)?)));
+        let is_at_risk = |other: &&Arc<ProviderRecord>| {
+            let is_near = if is_sql {
+                touches_tables || other.name.app_name() == name.app_name()
+            } else {
+                overlaps(&other.name)
+            };
+            other.name != *name
+                && other.capability == wanted.record.capability
+                && !is_single_host(&other.backend)
+                && is_near
+        };
+        let at_risk: Vec<_> = desired.providers.values().filter(is_at_risk).collect();
+        let deployed = at_risk
+            .iter()
+            .filter_map(|other| Some((other.name.clone(), self.store(&other.name)?)));
         let planned = others
             .iter()
             .filter_map(|other| Some((other.record.name.clone(), other.shared_store()?)));
@@ -149,7 +165,7 @@ impl Migrator {
         for (other, migration) in &desired.migrations {
             let record = desired.providers.get(other).filter(|record| {
                 (other != name && record.capability == wanted.record.capability)
-                    && (other.app_name() == name.app_name() || record.capability == Capability::Sql)
+                    && (is_sql || overlaps(other))
             });
             if let Some(record) =
                 record.filter(|_| migration.is_active() && !is_single_host(&migration.to.backend))
@@ -171,15 +187,53 @@ impl Migrator {
         for target in running {
             target.close().await;
         }
-        match stores.iter().zip(answers).find(|(_, answer)| *answer == Ok(true)) {
-            Some(((other, _), _)) if other.namespace() == name.namespace() => {
-                Err(BeginError::SharedDatabase(name.clone(), other.to_string()))
+        let shown = |other: &ProviderName| {
+            if other.namespace() == name.namespace() {
+                other.to_string()
+            } else {
+                "a provider of another namespace".to_owned()
             }
-            Some(_) => Err(BeginError::SharedDatabase(
+        };
+        let answers: Vec<_> = stores.iter().map(|(other, _)| other).zip(answers).collect();
+        if let Some((other, _)) = answers.iter().find(|(_, answer)| *answer == Ok(true)) {
+            return Err(BeginError::SharedDatabase(name.clone(), shown(other)));
+        }
+        let is_unknown = |other: &&&Arc<ProviderRecord>| {
+            other.backend == wanted.to.backend
+                && !answers
+                    .iter()
+                    .any(|(asked, answer)| **asked == other.name && answer.is_ok())
+        };
+        match at_risk.iter().filter(|_| replace).find(is_unknown) {
+            Some(other) => Err(BeginError::Refused(
                 name.clone(),
-                "a provider of another namespace".to_owned(),
+                format!(
+                    "--replace could delete the data of {}, because that store or the new one does not answer, so Weft cannot \
+                     tell whether they are the same: try again when both answer, or copy into an empty store without --replace",
+                    shown(&other.name)
+                ),
             )),
             None => Ok(()),
+        }
+    }
+
+    /// Whether the new database has a table that the copy would fill. A database that does not answer may have one.
+    async fn shares_a_table(&self, wanted: &Wanted) -> bool {
+        let (Some(Backend::Sql(from)), Some(Backend::Sql(to))) =
+            (self.store(&wanted.record.name), wanted.store())
+        else {
+            return true;
+        };
+        match (tables_of(&from), tables_of(&to)) {
+            (Ok(from), Ok(to)) => Databases {
+                from,
+                to,
+                included: included(&wanted.record.name, false),
+            }
+            .share_a_table()
+            .await
+            .unwrap_or(true),
+            _ => true,
         }
     }
 
@@ -205,17 +259,25 @@ impl Migrator {
             ));
         };
         let prepared = async {
-            let (from, to) = (tables_of(&from)?, tables_of(&to)?);
-            if !leave_behind {
-                check_nothing_stays_behind(from, to).await?;
-            }
+            let databases = Databases {
+                from: tables_of(&from)?,
+                to: tables_of(&to)?,
+                included: included(name, leave_behind),
+            };
+            databases.check_other_parts().await.map_err(|error| match error {
+                TablesError::Refused(why) => why,
+                error => format!(
+                    "the old or the new database can't be checked: {}",
+                    error_chain(&error)
+                ),
+            })?;
             match deploy.and_then(|deploy| {
                 Some((
                     deploy.migrations.get(name.name())?.as_slice(),
                     deploy.skipped_migrations,
                 ))
             }) {
-                Some(files) => self.prepare_schema(wanted, desired, (from, to), files).await,
+                Some(files) => self.prepare_schema(wanted, desired, databases, files).await,
                 None => Ok(Prepared::default()),
             }
         };
@@ -223,32 +285,10 @@ impl Migrator {
     }
 }
 
-async fn check_nothing_stays_behind(from: &dyn SqlTables, to: &dyn SqlTables) -> Result<(), String> {
-    let unreadable =
-        |which: &str, error| format!("the {which} database can't be checked: {}", error_chain(&error));
-    let mut behind = from
-        .not_copied()
-        .await
-        .map_err(|error| unreadable("old", error))?;
-    if !behind.is_empty() {
-        let there = to.not_copied().await.map_err(|error| unreadable("new", error))?;
-        behind.retain(|part| part.is_data || !there.contains(part));
+fn included(provider: &ProviderName, leave_behind: bool) -> Included<'_> {
+    Included {
+        app: provider.app_prefix().trim_end_matches('/'),
+        keeps_history: false,
+        leave_behind,
     }
-    if behind.is_empty() {
-        return Ok(());
-    }
-    let mut names: Vec<_> = behind
-        .iter()
-        .take(LISTED_MAX)
-        .map(|part| part.description.clone())
-        .collect();
-    if behind.len() > LISTED_MAX {
-        names.push(format!("{} more", behind.len() - LISTED_MAX));
-    }
-    Err(format!(
-        "--copy copies only the tables of the current schema, and would leave this behind: {}. Stop writes, copy the \
-         database with `pg_dump` and deploy without --copy; or add --leave-behind if the app does not need these \
-         objects in the new database",
-        names.join(", ")
-    ))
 }

@@ -102,13 +102,19 @@ async fn has_same_objects(
     new: &dyn BlobStore,
     container: &Container,
 ) -> Result<bool, BlobError> {
+    // With `layout: plain`, every container exists, so the marker is an object.
+    let object = container.object(MARKER)?;
     new.create_container(container).await?;
-    let found = appears(|| async {
-        match known.container_info(container).await {
-            Err(BlobError::NoSuchContainer) => Ok(false),
-            found => found.map(|_| true),
-        }
-    });
+    let found = async {
+        new.write(Some(&object)).await?.commit(&object).await?;
+        let look = || async {
+            match known.object_info(&object).await {
+                Err(BlobError::NoSuchContainer | BlobError::NoSuchObject) => Ok(false),
+                found => found.map(|_| true),
+            }
+        };
+        appears(look).await
+    };
     let found = found.await;
     new.delete_container(container).await?;
     found

@@ -4,12 +4,13 @@
 //! yet are then rehearsed, because they run only after the switch. If the files are written for the new dialect, the old
 //! history does not describe them. They then create the tables of the new database, which keeps its own history.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use weft_api::{MigrateSchema, SchemaFile, SkippedFiles};
-use weft_capabilities::sql::lexer;
-use weft_capabilities::sql::schema::{History, Migration, MigrationError, Script};
-use weft_capabilities::sql::tables::{Dialect, TablePlan, statements};
+use weft_capabilities::sql::lexer::{self, Piece};
+use weft_capabilities::sql::schema::{History, Migration, MigrationError, Script, has_tables};
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::{SqlTables, error_chain};
 use weft_compose::release::Feature;
 use weft_control_plane::deploy::schema::{TIME_MAX, migration};
@@ -17,7 +18,7 @@ use weft_control_plane::desired::Desired;
 
 use super::Migrator;
 use super::prepare::Wanted;
-use super::tables::planned;
+use super::tables::{Creation, Databases, statements};
 
 /// The result of checking a deploy's schema migrations before its data is copied.
 #[derive(Debug, Default)]
@@ -41,14 +42,26 @@ impl Migrator {
         &self,
         wanted: &Wanted,
         desired: &Desired,
-        (from, to): (&dyn SqlTables, &dyn SqlTables),
+        databases: Databases<'_>,
         (files, skipped): (&[SchemaFile], Option<SkippedFiles>),
     ) -> Result<Prepared, String> {
+        let Databases { from, to, .. } = databases;
         let history = History::read_deployed(from)
             .await
             .map_err(|error| error_chain(&error))?;
         let all: Vec<_> = files.iter().map(migration).collect();
+        let lacking = history
+            .names()
+            .filter(|name| files.iter().all(|file| file.name != *name));
+        let lacking: BTreeSet<_> = lacking.collect();
         let with_copied_history = async {
+            // The files of another dialect may make the same changes under other names, and must not run on the rows again.
+            if from.dialect() != to.dialect()
+                && !lacking.is_empty()
+                && files.iter().any(|file| !history.contains(&file.name))
+            {
+                return Err("the history does not describe the files".to_owned());
+            }
             let plan = history.plan(&all, skipped == Some(SkippedFiles::Run));
             let pending: Vec<_> = plan
                 .map_err(|error| error_chain(&error))?
@@ -56,13 +69,18 @@ impl Migrator {
                 .into_iter()
                 .cloned()
                 .collect();
-            let tables = planned(from, to, false)
-                .await
-                .map_err(|error| error_chain(&error))?;
-            if from.dialect() != to.dialect() && quotes_capitals(from, &all).await? {
-                return Err("translated tables would have lower-case names".to_owned());
+            let creation = databases.missing().await.map_err(|error| error_chain(&error))?;
+            if from.dialect() != to.dialect()
+                && files_define_tables_better(databases, &creation, &all).await?
+            {
+                return Err("the files define the tables better than a translation".to_owned());
             }
-            rehearse(to, &tables, &pending).await?;
+            let objects: Vec<_> = creation.objects.iter().collect();
+            let created: Vec<_> = statements(&objects)
+                .into_iter()
+                .map(|(_, statement)| statement)
+                .collect();
+            rehearse(to, &created, &pending).await?;
             Ok(pending)
         };
         match with_copied_history.await {
@@ -82,11 +100,7 @@ impl Migrator {
         // contains none of the names, all files are assumed to describe the existing schema.
         let known = files.iter().rposition(|file| history.contains(&file.name));
         let (first, later) = files.split_at(known.map_or(files.len(), |last| last + 1));
-        let lacking = history
-            .names()
-            .filter(|name| files.iter().all(|file| file.name != *name))
-            .min();
-        if let (Some(lacking), Some(next)) = (lacking, later.first()) {
+        if let (Some(lacking), Some(next)) = (lacking.first(), later.first()) {
             return Err(format!(
                 "the schema migration {lacking} has run in the old database but is not among the files for the new \
                  database, so Weft cannot tell whether {} is new: rename the file that makes the same change to \
@@ -95,6 +109,22 @@ impl Migrator {
             ));
         }
         let is_first = |name: &str| first.iter().any(|file| file.name == name);
+        // The first file runs on an empty database in every case, unless the tables were made without any file.
+        let mut unknown = first
+            .iter()
+            .enumerate()
+            .filter(|(_, file)| !history.contains(&file.name));
+        let is_doubtful = |(at, file): &(usize, &SchemaFile)| {
+            (*at > 0 || lacking.is_empty()) && changes_rows(&file.sql, to.dialect(), *at > 0)
+        };
+        if let Some((_, file)) = unknown.find(is_doubtful) {
+            return Err(format!(
+                "the schema migration {} changes rows, and would run on empty tables although the old database may lack its \
+                 effect: give each file that has run there the name that it has in the old history, and give new files \
+                 later names, or add them after the copy",
+                file.name
+            ));
+        }
         let request = MigrateSchema {
             provider: wanted.record.name.to_string(),
             is_new: true,
@@ -137,41 +167,116 @@ impl Migrator {
     }
 }
 
-/// Whether `files` quote a table or column name of the SQLite database `from` that contains capital letters. Postgres
-/// preserves the case of quoted names.
-async fn quotes_capitals(from: &dyn SqlTables, files: &[Migration]) -> Result<bool, String> {
-    let schema = from.schema().await.map_err(|error| error_chain(&error))?;
+/// Whether `files` should create the tables of another dialect, although the old tables can be translated.
+async fn files_define_tables_better(
+    databases: Databases<'_>,
+    creation: &Creation,
+    files: &[Migration],
+) -> Result<bool, String> {
+    let (schema, dialect) = (
+        databases
+            .from
+            .schema()
+            .await
+            .map_err(|error| error_chain(&error))?,
+        databases.to.dialect(),
+    );
     let names = schema.tables.iter().flat_map(|table| {
-        table
+        let columns = table
             .columns
             .iter()
-            .map(|column| &column.name)
-            .chain([&table.name])
+            .map(|column| (&column.name, column.is_quoted));
+        columns.chain([(&table.name, table.is_quoted)])
     });
-    let mut quoted = names
-        .filter(|name| name.chars().any(char::is_uppercase))
-        .map(|name| format!("\"{name}\""));
-    Ok(schema.dialect == Dialect::Sqlite
-        && quoted.any(|name| files.iter().any(|file| file.sql.contains(&name))))
+    let quoted: BTreeSet<_> = names
+        .filter(|(name, is_quoted)| *is_quoted && name.contains(|c: char| c.is_ascii_uppercase()))
+        .map(|(name, _)| name.as_str())
+        .collect();
+    // SQLite quotes the name of a renamed table, so only the files show that statements use it without quotes.
+    let renames_unquoted = files.iter().any(|file| {
+        let code: Vec<_> = lexer::pieces(&file.sql, dialect).filter(Piece::is_code).collect();
+        code.windows(2)
+            .any(|pair| pair[0].is("TO") && quoted.contains(pair[1].text))
+    });
+    let differs = creation.changes_types || !quoted.is_empty() || !creation.left_behind.is_empty();
+    let is_empty = || async {
+        Ok::<_, String>(
+            !has_tables(databases.to)
+                .await
+                .map_err(|error| error_chain(&error))?,
+        )
+    };
+    let has_run = || async {
+        History::read(databases.to)
+            .await
+            .is_ok_and(|history| history.names().next().is_some())
+    };
+    Ok(renames_unquoted
+        || differs
+            && !files.is_empty()
+            && (has_run().await || is_empty().await? && rehearse(databases.to, &[], files).await.is_ok()))
 }
 
-/// Creates `tables` and runs `files` in a transaction that is rolled back. The rehearsal ends before a file that cannot run
-/// in a transaction.
+/// Whether a file may change or delete existing rows. With `or_adds`, new rows count too.
+fn changes_rows(sql: &str, dialect: Dialect, or_adds: bool) -> bool {
+    lexer::statements(sql, dialect).into_iter().any(|range| {
+        let statement = &sql[range];
+        let first = lexer::first_word(statement, dialect).to_ascii_uppercase();
+        let code: Vec<_> = lexer::pieces(statement, dialect).filter(Piece::is_code).collect();
+        match first.as_str() {
+            "CALL" | "DELETE" | "MERGE" | "TRUNCATE" | "UPDATE" | "WITH" => true,
+            "INSERT" | "REPLACE" => or_adds,
+            "ALTER" => ["TYPE", "USING"]
+                .iter()
+                .all(|word| code.iter().any(|piece| piece.is(word))),
+            // Generators wrap foreign keys in such blocks, so `ON UPDATE` and `ON DELETE` do not count.
+            "DO" => {
+                let words = statement
+                    .split(|c: char| !c.is_alphanumeric() && c != '_')
+                    .filter(|word| !word.is_empty());
+                let words: Vec<_> = words.map(str::to_ascii_uppercase).collect();
+                words
+                    .windows(2)
+                    .any(|pair| pair[0] != "ON" && ["DELETE", "INSERT", "UPDATE"].contains(&pair[1].as_str()))
+            }
+            _ => false,
+        }
+    })
+}
+
+/// Whether a file adds a value to an enum of Postgres. That value cannot be used until the file is committed.
+fn extends_enum(file: &Migration) -> bool {
+    let code: Vec<_> = lexer::pieces(&file.sql, Dialect::Postgres)
+        .filter(Piece::is_code)
+        .collect();
+    code.windows(2)
+        .any(|pair| pair[0].is("ADD") && pair[1].is("VALUE"))
+        && code.iter().any(|piece| piece.is("TYPE"))
+}
+
+/// Runs the statements `created`, and then `files`, in a transaction that is rolled back. The rehearsal ends before a file
+/// that cannot run in a transaction, and after a file that adds a value to an enum.
 ///
 /// # Errors
 /// The name of the file that fails, with its line and the reason.
 pub(super) async fn rehearse(
     database: &dyn SqlTables,
-    tables: &[TablePlan],
+    created: &[&str],
     files: &[Migration],
 ) -> Result<(), String> {
     // SQLite commits every script that succeeds, so the rehearsal ends with a statement that fails.
     const END: &str = "weft_end_of_rehearsal";
     let (dialect, deadline) = (database.dialect(), Instant::now() + TIME_MAX);
-    let created = tables.iter().filter(|planned| planned.create);
-    let created = created.flat_map(|planned| statements(&planned.table, planned.from, dialect));
-    let created: String = created.map(|statement| statement + ";\n").collect();
-    let files: Vec<_> = files.iter().take_while(|file| file.is_atomic()).collect();
+    let created: String = created
+        .iter()
+        .map(|statement| format!("{statement}\n;\n"))
+        .collect();
+    let last = files.iter().position(extends_enum).unwrap_or(files.len());
+    let files: Vec<_> = files
+        .iter()
+        .take(last + 1)
+        .take_while(|file| file.is_atomic())
+        .collect();
     let texts: Vec<_> = files
         .iter()
         .map(|file| without_transactions(&file.sql, dialect) + "\n;\n")

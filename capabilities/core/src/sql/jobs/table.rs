@@ -127,7 +127,7 @@ impl JobsTable {
         Ok(!database.query(&any, params, deadline()).await?.rows.is_empty())
     }
 
-    /// Describes the table for the functions of [`SqlTables`], which name no schema. Returns `None` if the name alone finds
+    /// Describes the table for a copy, whose statements name no schema. Returns `None` if the name alone finds
     /// another table. The second column is the app.
     pub fn description(&self) -> Option<Table> {
         let column = |&(name, kind, not_null): &(&str, Kind, bool)| Column {
@@ -135,9 +135,7 @@ impl JobsTable {
             declared: self.type_of(kind).to_owned(),
             kind,
             not_null,
-            default: None,
-            auto_increment: false,
-            generated: false,
+            ..Column::default()
         };
         self.is_visible.then(|| Table {
             name: self.name.clone(),

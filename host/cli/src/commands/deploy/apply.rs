@@ -63,8 +63,8 @@ pub(crate) struct Deploy {
     /// during the copy are lost.
     #[arg(long, requires = "copy")]
     force: bool,
-    /// With --copy: copy the tables of a Postgres schema even if the database contains objects that are not copied,
-    /// such as functions or other schemas.
+    /// With --copy: copy a database even if some of its parts cannot be reproduced, such as triggers, functions or
+    /// other schemas.
     #[arg(long, requires = "copy")]
     leave_behind: bool,
     /// How to handle schema migrations that an earlier version of Weft skipped in a database. Without this option they

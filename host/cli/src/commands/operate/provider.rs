@@ -3,15 +3,16 @@
 
 mod backup;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use http::Method;
 use weft_api::{
-    BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Move, MoveToHost, Moves, PlannedDeploy,
-    Providers,
+    BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Event, Events, Move, MoveToHost, Moves,
+    PlannedDeploy, Providers,
 };
 use weft_compose::Capability;
-use weft_compose::migration::Step;
+use weft_compose::migration::{Step, report_prefix};
 
 use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
 use crate::client::applied::wait_until_applied;
@@ -20,6 +21,8 @@ use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
 /// The interval at which the host is asked for a migration's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of an app's latest events among which the report of a migration is searched.
+const REPORT_TAIL: usize = 500;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Provider {
@@ -255,6 +258,7 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
                     );
                     return Err(Failure::text(Exit::Failed, text));
                 }
+                print_report(client, name, begun.revision..provider.revision);
                 print_stderr(&format!("weft: {name} has moved"));
                 return Ok(());
             }
@@ -275,6 +279,37 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
             }
         }
         std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Prints the events in which the leader says what it has compared, for a provider that has moved from one of `revisions`.
+fn print_report(client: &AdminClient, name: &str, revisions: Range<u64>) {
+    let app = name.rsplit_once('/').map_or(name, |(app, _)| app);
+    let Ok(Events { events, .. }) = client.get(&format!(
+        "/v1/events?tail={REPORT_TAIL}&name={}",
+        percent_encoded(app)
+    )) else {
+        return print_stderr(&format!("weft: `weft events {app}` says what was compared"));
+    };
+    let prefixes: Vec<_> = revisions.map(|revision| report_prefix(name, revision)).collect();
+    let line = |event: &Event| {
+        Some((
+            event.index,
+            prefixes
+                .iter()
+                .find_map(|prefix| event.message.strip_prefix(prefix))?
+                .to_owned(),
+        ))
+    };
+    let lines: Vec<_> = events.iter().filter_map(line).collect();
+    let Some((latest, _)) = lines.last() else {
+        return print_stderr(&format!(
+            "weft: warning: the leading controller has not reported a comparison of {name}; version 0.3 and earlier do not read \
+             a copy back"
+        ));
+    };
+    for (_, line) in lines.iter().filter(|(index, _)| index == latest) {
+        print_stderr(&format!("weft: {name}: {line}"));
     }
 }
 

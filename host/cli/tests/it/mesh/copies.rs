@@ -106,6 +106,141 @@ async fn keys_and_objects_under_another_url_are_not_copied_into_themselves() {
     assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
 }
 
+/// The app `store`, or its twin `name`, with a link to the shared buckets.
+fn with_shared_link(name: &str, backend: &str) -> AppFile {
+    let manifest = std::fs::read_to_string(store(backend).path()).unwrap();
+    let manifest = manifest.replace("provider: values", "provider: values, shared: true");
+    let routes = manifest.find("routes").filter(|_| name != "store");
+    AppFile::new(
+        &manifest[..routes.unwrap_or(manifest.len())].replace("name: store", &format!("name: {name}")),
+    )
+}
+
+#[tokio::test]
+async fn shared_keys_of_another_app_are_not_replaced() {
+    let redis = Redis::start();
+    let host = Weft::app(&with_shared_link("store", "redb"), &[]);
+    host.cli(&[
+        "deploy",
+        &with_shared_link("billing", &at("redis", &redis.url())).arg(),
+    ])
+    .await;
+    let moved = with_shared_link("store", &at("redis", &redis.url()));
+    let refused = host
+        .cli_fails(3, &["deploy", &moved.arg(), "--copy", "--replace"])
+        .await;
+    assert_has(&refused, "default/billing/values would use the same database");
+}
+
+#[tokio::test]
+async fn keys_pass_through_every_backend_and_replace_what_it_had() {
+    let (redis, nats) = (Redis::start(), Nats::start_with_jetstream(""));
+    let (on_redis, on_nats) = (store(&at("redis", &redis.url())), store(&at("nats", &nats.url())));
+    let host = Weft::app(&on_nats, &[]);
+    host.send("PUT", "/tokens/revoked", "valid").await;
+    host.cli(&["deploy", &on_redis.arg()]).await;
+    host.send("PUT", "/b/k", "kept").await;
+    // The server has evicted the index of the bucket.
+    redis.cli(&["del", "weft:{default/store/b}:k"]);
+    assert_has(
+        &host.cli_fails(3, &["deploy", &on_nats.arg(), "--copy"]).await,
+        "keys in the bucket default/store/tokens",
+    );
+    let output = host
+        .try_cli(&["deploy", &on_nats.arg(), "--copy", "--replace"])
+        .await;
+    assert_has(
+        &String::from_utf8_lossy(&output.stderr),
+        "read back and compared the values and TTLs of 1 key,",
+    );
+    host.cli(&["deploy", &store("memory").arg(), "--copy"]).await;
+    assert_eq!(host.get("/b/k").await.text(), "kept");
+    assert_eq!(host.get("/tokens/revoked").await.status, 404);
+}
+
+#[tokio::test]
+async fn key_that_the_new_store_rejects_or_evicts_ends_the_copy_and_is_named() {
+    let nats = Nats::start_with_jetstream("max_payload: 200000");
+    let redis = ["noeviction", "allkeys-random"]
+        .map(|policy| Redis::start_with(&["--maxmemory", "3000000", "--maxmemory-policy", policy]));
+    let host = Weft::app(&store("memory"), &[]);
+    for n in 0..20 {
+        assert_eq!(
+            host.send("PUT", &format!("/b/large-{n}"), vec![b'x'; 250_000])
+                .await
+                .status,
+            200
+        );
+    }
+    for target in [
+        at("nats", &nats.url()),
+        at("redis", &redis[0].url()),
+        at("redis", &redis[1].url()),
+    ] {
+        let refused = host
+            .cli_fails(3, &["deploy", &store(&target).arg(), "--copy"])
+            .await;
+        assert_has(&refused, "the key \"large-");
+        assert_eq!(backend(&host), "memory");
+    }
+}
+
+#[tokio::test]
+async fn objects_are_copied_into_an_empty_plain_bucket_and_never_replace_its_objects() {
+    let s3 = S3::start();
+    let objects = |backend: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: objects, routes: [{{ actor: blob }}],
+               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects, shared: true }} }} }} }},
+               providers: {{ objects: {{ capability: blob-store, backend: {backend} }} }} }}",
+            component(BLOB)
+        ))
+    };
+    let plain = objects(&format!(
+        "s3, config: {{ bucket: {}, endpoint: '{}', accessKeyId: {}, secretAccessKey: {}, layout: plain }}",
+        S3::BUCKET,
+        s3.url(),
+        S3::ID,
+        S3::KEY
+    ));
+    let host = Weft::app(&objects("fs"), &[]);
+    host.send("POST", "/container?container=c", "").await;
+    host.send("PUT", "/object?container=c&name=o", "kept").await;
+    assert_has(
+        &host
+            .cli_fails(3, &["deploy", &plain.arg(), "--copy", "--replace"])
+            .await,
+        "--replace is not allowed",
+    );
+    host.cli(&["deploy", &plain.arg(), "--copy"]).await;
+    assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
+    host.cli(&["deploy", &objects("fs").arg()]).await;
+    assert_has(
+        &host.cli_fails(3, &["deploy", &plain.arg(), "--copy"]).await,
+        "may belong to other programs",
+    );
+}
+
+#[tokio::test]
+async fn last_inserted_row_belongs_to_its_invocation_on_every_host() {
+    let lattice = Lattice::of(2).await;
+    lattice.deploy(&tables("sqlite, host: h2")).await;
+    for host in &lattice.hosts {
+        let send = async |path: &str, body: serde_json::Value| {
+            host.send("POST", path, body.to_string()).await.json()
+        };
+        send(
+            "/execute",
+            json!({ "sql": "CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, earlier INTEGER)" }),
+        )
+        .await;
+        let insert = json!({ "sql": "INSERT INTO t (earlier) VALUES (last_insert_rowid()) RETURNING id - earlier, earlier" });
+        let twice = send("/transaction?commit=1", json!([insert, insert])).await;
+        assert_eq!(twice[1]["rows"][0][0], 1, "{twice}");
+        assert_eq!(send("/query", insert).await["rows"][0][1], 0);
+    }
+}
+
 #[tokio::test]
 async fn database_of_another_app_is_not_replaced() {
     let server = Postgres::start();

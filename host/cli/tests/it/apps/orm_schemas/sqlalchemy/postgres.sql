@@ -1,0 +1,48 @@
+-- SQLAlchemy 2.1 generated this schema from the models of a small shop.
+CREATE TYPE status AS ENUM ('open', 'paid');
+CREATE TABLE customers (
+	id SERIAL NOT NULL,
+	public_id UUID,
+	email VARCHAR(254) NOT NULL,
+	is_active BOOLEAN DEFAULT true NOT NULL,
+	created_at TIMESTAMP WITH TIME ZONE DEFAULT now(),
+	PRIMARY KEY (id),
+	UNIQUE (public_id),
+	UNIQUE (email)
+);
+CREATE TABLE categories (
+	id SERIAL NOT NULL,
+	slug VARCHAR(50) NOT NULL,
+	parent_id INTEGER,
+	PRIMARY KEY (id),
+	FOREIGN KEY(parent_id) REFERENCES categories (id) ON DELETE SET NULL
+);
+CREATE UNIQUE INDEX ix_categories_slug ON categories (slug);
+CREATE TABLE products (
+	id SERIAL NOT NULL,
+	category_id INTEGER NOT NULL,
+	name TEXT NOT NULL,
+	price NUMERIC(10, 2) NOT NULL,
+	stock INTEGER DEFAULT '0' NOT NULL,
+	details JSON,
+	PRIMARY KEY (id),
+	CONSTRAINT price_not_negative CHECK (price >= 0),
+	FOREIGN KEY(category_id) REFERENCES categories (id)
+);
+CREATE TABLE orders (
+	id SERIAL NOT NULL,
+	customer_id INTEGER NOT NULL,
+	status status DEFAULT 'open' NOT NULL,
+	placed_at TIMESTAMP WITHOUT TIME ZONE NOT NULL,
+	PRIMARY KEY (id),
+	FOREIGN KEY(customer_id) REFERENCES customers (id) ON DELETE CASCADE
+);
+CREATE INDEX ix_orders_customer_id ON orders (customer_id);
+CREATE TABLE lines (
+	order_id INTEGER NOT NULL,
+	product_id INTEGER NOT NULL,
+	quantity SMALLINT NOT NULL,
+	PRIMARY KEY (order_id, product_id),
+	FOREIGN KEY(order_id) REFERENCES orders (id) ON DELETE CASCADE,
+	FOREIGN KEY(product_id) REFERENCES products (id)
+);

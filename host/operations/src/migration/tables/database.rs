@@ -1,0 +1,582 @@
+//! The statements with which a copy reads and writes rows, in both dialects.
+//!
+//! The triggers of the new database must not fire for copied rows, whose effects are among the copied data already. Each
+//! write switches them off and on again within its own transaction, so a failure or a crash never leaves them off.
+
+use weft_capabilities::sql::tables::{Column, Dialect, Kind, SqlTables, TablesError, listed, quoted};
+use weft_capabilities::sql::{RESULT_BYTES_MAX, SqlError, SqlValue};
+
+/// The maximum number of parameters of one statement. It keeps the text below the limit for statements.
+pub(super) const PARAMS_LEN: usize = 4_000;
+/// The maximum number of bytes of the condition that selects rows by their keys.
+const CONDITION_LEN: usize = 24 << 10;
+/// How many blocks of a Postgres table without a key are searched for the next page. The server sorts all their rows.
+const BLOCKS_AHEAD: u64 = 16;
+
+/// Queries that return the table of each trigger, the statement that disables the trigger, and the one that enables it.
+const SQLITE_TRIGGERS: &str = r#"SELECT tbl_name, 'DROP TRIGGER "' || replace(name, '"', '""') || '"', sql
+    FROM sqlite_schema WHERE type = 'trigger' ORDER BY rowid"#;
+const POSTGRES_TRIGGERS: &str = "SELECT c.relname, format('ALTER TABLE %I DISABLE TRIGGER %I', c.relname, t.tgname),
+        format('ALTER TABLE %I ENABLE %s TRIGGER %I', c.relname, CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' END, t.tgname)
+    FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
+    JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname = current_schema() AND c.relkind = 'r' AND NOT c.relispartition
+        AND NOT t.tgisinternal AND t.tgenabled IN ('O', 'A')";
+
+/// The rows and columns of a table that are copied, as one database has them.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Selection {
+    pub table: String,
+    pub columns: Vec<Column>,
+    /// The positions of the primary key's columns.
+    pub key: Vec<usize>,
+    /// If set, only the rows that have this text in this column are selected.
+    pub only: Option<(String, String)>,
+}
+
+impl Selection {
+    pub(super) fn key_of(&self, values: &[SqlValue]) -> Vec<SqlValue> {
+        self.key.iter().map(|at| values[*at].clone()).collect()
+    }
+
+    /// The refusal of a value in a row. `what` describes the value.
+    pub(super) fn refused(&self, column: &Column, what: &str, values: &[SqlValue]) -> TablesError {
+        TablesError::Refused(format!(
+            "the column {} of the table {} has {what}{}: change the value or delete the row in the old database",
+            column.name,
+            self.table,
+            self.in_row(values)
+        ))
+    }
+
+    /// Names a row by its key, for a message. A row without a key has no name.
+    pub(super) fn in_row(&self, values: &[SqlValue]) -> String {
+        let shown = |value: SqlValue| match value {
+            SqlValue::Null => "NULL".to_owned(),
+            SqlValue::Boolean(truth) => truth.to_string(),
+            SqlValue::Integer(number) => number.to_string(),
+            SqlValue::Real(number) => number.to_string(),
+            SqlValue::Text(text) => format!("{text:.80}"),
+            SqlValue::Blob(bytes) => format!("x'{:x}'", bytes.slice(..bytes.len().min(40))),
+        };
+        let key: Vec<_> = self.key_of(values).into_iter().map(shown).collect();
+        if key.is_empty() {
+            String::new()
+        } else {
+            format!(" in the row {}", key.join(", "))
+        }
+    }
+}
+
+/// A row with its key, which is the database's own ID for a table without a primary key.
+#[derive(Debug, Clone)]
+pub(super) struct Row {
+    pub key: Vec<SqlValue>,
+    pub values: Vec<SqlValue>,
+}
+
+/// The keys after the first bound, up to and including the second.
+#[derive(Clone, Copy)]
+pub(super) struct Range<'k> {
+    pub after: Option<&'k [SqlValue]>,
+    pub until: Option<&'k [SqlValue]>,
+}
+
+/// Some rows of a range, in the order of their keys.
+pub(super) struct Rows {
+    pub rows: Vec<Row>,
+    /// Whether the range has no further rows.
+    pub is_last: bool,
+}
+
+/// The parameters of a statement that is being written.
+struct Params {
+    dialect: Dialect,
+    values: Vec<SqlValue>,
+}
+
+impl Params {
+    /// Adds a value, and returns its placeholder. SQLite takes quadratic time for numbered placeholders.
+    fn add(&mut self, value: &SqlValue) -> String {
+        self.values.push(value.clone());
+        match self.dialect {
+            Dialect::Sqlite => "?".to_owned(),
+            Dialect::Postgres => format!("${}", self.values.len()),
+        }
+    }
+
+    fn list<'v>(&mut self, values: impl IntoIterator<Item = &'v SqlValue>) -> String {
+        values
+            .into_iter()
+            .map(|value| self.add(value))
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+}
+
+/// The old or the new database.
+pub(super) struct Database<'d> {
+    pub sql: &'d dyn SqlTables,
+    pub dialect: Dialect,
+    /// For each trigger, the statements that switch it off and on.
+    switches: Vec<[String; 2]>,
+}
+
+impl<'d> Database<'d> {
+    /// A database that is only read.
+    pub(super) fn source(sql: &'d dyn SqlTables) -> Self {
+        Self {
+            sql,
+            dialect: sql.dialect(),
+            switches: Vec::new(),
+        }
+    }
+
+    /// A database whose writes fire none of the triggers that `tables` have now. An interrupted copy may still be writing to
+    /// these tables, so this waits for it. Other tables are not touched, because other apps may use them.
+    pub(super) async fn target(sql: &'d dyn SqlTables, tables: &[String]) -> Result<Self, SqlError> {
+        let mut fence = sql.begin(None).await?;
+        if sql.dialect() == Dialect::Postgres && !tables.is_empty() {
+            fence
+                .execute(
+                    &format!("LOCK TABLE {} IN SHARE MODE", listed(tables)),
+                    Vec::new(),
+                )
+                .await?;
+        }
+        fence.rollback().await?;
+        let query = match sql.dialect() {
+            Dialect::Sqlite => SQLITE_TRIGGERS,
+            Dialect::Postgres => POSTGRES_TRIGGERS,
+        };
+        let rows = sql.query(query, Vec::new(), None).await?.rows.into_iter();
+        let switches = rows.filter_map(|row| match <[SqlValue; 3]>::try_from(row) {
+            Ok([SqlValue::Text(table), SqlValue::Text(off), SqlValue::Text(on)]) => tables
+                .iter()
+                .any(|name| name.eq_ignore_ascii_case(&table))
+                .then_some([off, on]),
+            _ => None,
+        });
+        Ok(Self {
+            switches: switches.collect(),
+            ..Self::source(sql)
+        })
+    }
+
+    /// The first value of a result, if it is an integer.
+    pub(super) async fn number(&self, query: &str, params: Vec<SqlValue>) -> Result<Option<i64>, SqlError> {
+        Ok(
+            match self.sql.query(query, params, None).await?.rows.concat().first() {
+                Some(SqlValue::Integer(number)) => Some(*number),
+                _ => None,
+            },
+        )
+    }
+
+    pub(super) async fn count(&self, of: &Selection) -> Result<u64, SqlError> {
+        let mut params = self.params();
+        let query = format!(
+            "SELECT count(*) FROM {} WHERE {}",
+            quoted(&of.table),
+            selected(of, &mut params)
+        );
+        Ok(self
+            .number(&query, params.values)
+            .await?
+            .unwrap_or_default()
+            .unsigned_abs())
+    }
+
+    /// Reads up to `limit` rows of a range. It lowers `limit` if they do not fit into a result, and else raises it again up
+    /// to `limit_max`.
+    pub(super) async fn page(
+        &self,
+        of: &Selection,
+        range: Range<'_>,
+        limit: &mut usize,
+        limit_max: usize,
+    ) -> Result<Rows, TablesError> {
+        let mut window = self.window(of, range);
+        loop {
+            let until = window.as_deref().or(range.until);
+            let (mut params, key) = (self.params(), self.key(of).join(", "));
+            let mut condition = selected(of, &mut params);
+            for (bound, operator) in [(range.after, ">"), (until, "<=")] {
+                if let Some(bound) = bound {
+                    condition += &format!(" AND ({key}) {operator} ({})", params.list(bound));
+                }
+            }
+            let rows = match self
+                .select(of, &format!("{condition} ORDER BY {key} LIMIT {limit}"), params)
+                .await
+            {
+                Err(TablesError::Sql(SqlError::TooLarge { .. })) if *limit > 1 => {
+                    *limit = limit.div_ceil(4);
+                    continue;
+                }
+                Err(TablesError::Sql(SqlError::TooLarge { .. })) => return Err(too_large(of)),
+                rows => rows?,
+            };
+            if rows.is_empty() && window.take().is_some() {
+                continue;
+            }
+            let reaches_end = rows
+                .last()
+                .is_some_and(|last| Some(last.key.as_slice()) == range.until);
+            let is_last = reaches_end || rows.len() < *limit && window.is_none();
+            if rows
+                .iter()
+                .flat_map(|row| &row.values)
+                .map(SqlValue::len)
+                .sum::<usize>()
+                < RESULT_BYTES_MAX / 4
+            {
+                *limit = (*limit * 2).min(limit_max);
+            }
+            return Ok(Rows { rows, is_last });
+        }
+    }
+
+    /// Reads the rows that have one of the first keys of `keys`, and removes those keys. It takes as many as fit into one
+    /// statement and its result.
+    pub(super) async fn find(
+        &self,
+        of: &Selection,
+        keys: &mut &[Vec<SqlValue>],
+    ) -> Result<Vec<Row>, TablesError> {
+        let mut len = self.keys_at_once(of, keys);
+        loop {
+            let mut params = self.params();
+            let condition = self.having_keys(of, &keys[..len], &mut params);
+            match self.select(of, &condition, params).await {
+                Err(TablesError::Sql(SqlError::TooLarge { .. })) if len > 1 => len = len.div_ceil(4),
+                Err(TablesError::Sql(SqlError::TooLarge { .. })) => return Err(too_large(of)),
+                rows => {
+                    *keys = &keys[len..];
+                    return rows;
+                }
+            }
+        }
+    }
+
+    /// Writes rows with one statement, and replaces those with the same key. Rows without a key cannot be looked up, so
+    /// for them it returns the values that were stored.
+    pub(super) async fn write(
+        &self,
+        to: &Selection,
+        rows: &[&[SqlValue]],
+    ) -> Result<Vec<Vec<SqlValue>>, TablesError> {
+        let written: Vec<_> = (0..to.columns.len())
+            .filter(|at| !to.columns[*at].generated)
+            .collect();
+        let name = |at: &usize| quoted(&to.columns[*at].name);
+        let names = |positions: &[usize]| positions.iter().map(name).collect::<Vec<_>>().join(", ");
+        let mut params = self.params();
+        let lists = rows
+            .iter()
+            .map(|row| format!("({})", params.list(written.iter().map(|at| &row[*at]))));
+        let lists = lists.collect::<Vec<_>>().join(", ");
+        let updated = written
+            .iter()
+            .filter(|at| !to.key.contains(at) && !to.columns[**at].is_always_numbered);
+        let updated: Vec<_> = updated
+            .map(|at| format!("{0} = excluded.{0}", name(at)))
+            .collect();
+        let end = if to.key.is_empty() {
+            format!("RETURNING {}", self.readings(to))
+        } else if updated.is_empty() {
+            format!("ON CONFLICT ({}) DO NOTHING", names(&to.key))
+        } else {
+            format!(
+                "ON CONFLICT ({}) DO UPDATE SET {}",
+                names(&to.key),
+                updated.join(", ")
+            )
+        };
+        let overriding = if self.dialect == Dialect::Postgres {
+            " OVERRIDING SYSTEM VALUE"
+        } else {
+            ""
+        };
+        let statement = format!(
+            "INSERT INTO {} ({}){overriding} VALUES {lists} {end}",
+            quoted(&to.table),
+            names(&written)
+        );
+        let stored = self.change(&statement, params.values).await?.into_iter();
+        stored.map(|values| self.decoded(to, values)).collect()
+    }
+
+    /// Deletes the rows that have one of the first keys of `keys`, and removes those keys, even if that fails.
+    pub(super) async fn delete(&self, of: &Selection, keys: &mut &[Vec<SqlValue>]) -> Result<(), SqlError> {
+        let (first, rest) = keys.split_at(self.keys_at_once(of, keys));
+        *keys = rest;
+        let mut params = self.params();
+        let statement = format!(
+            "DELETE FROM {} WHERE {}",
+            quoted(&of.table),
+            self.having_keys(of, first, &mut params)
+        );
+        self.change(&statement, params.values).await.map(drop)
+    }
+
+    /// Deletes all rows.
+    pub(super) async fn clear(&self, of: &Selection) -> Result<(), SqlError> {
+        let mut params = self.params();
+        let statement = format!(
+            "DELETE FROM {} WHERE {}",
+            quoted(&of.table),
+            selected(of, &mut params)
+        );
+        self.change(&statement, params.values).await.map(drop)
+    }
+
+    /// Sets a column to null in all rows.
+    pub(super) async fn clear_column(&self, of: &Selection, at: usize) -> Result<(), SqlError> {
+        let (table, column) = (quoted(&of.table), quoted(&of.columns[at].name));
+        let statement = format!("UPDATE {table} SET {column} = NULL WHERE {column} IS NOT NULL");
+        self.change(&statement, Vec::new()).await.map(drop)
+    }
+
+    /// Returns `values` as Postgres spells them in the type of `column`, without that column's length or precision.
+    pub(super) async fn respelled(
+        &self,
+        column: &Column,
+        values: &[&SqlValue],
+    ) -> Result<Vec<SqlValue>, SqlError> {
+        let mut params = self.params();
+        let rows = values
+            .iter()
+            .enumerate()
+            .map(|(at, value)| format!("({at}, {})", params.add(value)));
+        let rows = rows.collect::<Vec<_>>().join(", ");
+        let value = self.reading(
+            column,
+            &format!("value::pg_catalog.{}", quoted(&column.base_type)),
+        );
+        let query = format!("SELECT {value} FROM (VALUES {rows}) AS given (at, value) ORDER BY at");
+        Ok(self.sql.query(&query, params.values, None).await?.rows.concat())
+    }
+
+    async fn change(&self, statement: &str, params: Vec<SqlValue>) -> Result<Vec<Vec<SqlValue>>, SqlError> {
+        if self.switches.is_empty() {
+            return Ok(self.sql.query(statement, params, None).await?.rows);
+        }
+        let mut transaction = self.sql.begin(None).await?;
+        for [off, _] in &self.switches {
+            transaction.execute(off, Vec::new()).await?;
+        }
+        let rows = transaction.query(statement, params).await?.rows;
+        if self.dialect == Dialect::Postgres {
+            // A table cannot be altered while a deferred key of it waits for its check.
+            transaction
+                .execute("SET CONSTRAINTS ALL IMMEDIATE", Vec::new())
+                .await?;
+        }
+        for [_, on] in &self.switches {
+            transaction.execute(on, Vec::new()).await?;
+        }
+        transaction.commit().await?;
+        Ok(rows)
+    }
+
+    async fn select(&self, of: &Selection, condition: &str, params: Params) -> Result<Vec<Row>, TablesError> {
+        let id = match self.dialect {
+            _ if !of.key.is_empty() => String::new(),
+            Dialect::Sqlite => format!(", {}", self.key(of).concat()),
+            Dialect::Postgres => ", ctid::text".to_owned(),
+        };
+        let query = format!(
+            "SELECT {}{id} FROM {} WHERE {condition}",
+            self.readings(of),
+            quoted(&of.table)
+        );
+        let row = |mut values: Vec<SqlValue>| {
+            let id = values.split_off(of.columns.len().min(values.len()));
+            let values = self.decoded(of, values)?;
+            Ok(Row {
+                key: if of.key.is_empty() { id } else { of.key_of(&values) },
+                values,
+            })
+        };
+        self.sql
+            .query(&query, params.values, None)
+            .await?
+            .rows
+            .into_iter()
+            .map(row)
+            .collect()
+    }
+
+    fn params(&self) -> Params {
+        Params {
+            dialect: self.dialect,
+            values: Vec::new(),
+        }
+    }
+
+    /// The expressions that identify a row. They name the table, because `ORDER BY` would otherwise mean a column of the result.
+    fn key(&self, of: &Selection) -> Vec<String> {
+        let is_free = |id: &&str| {
+            of.columns
+                .iter()
+                .all(|column| !column.name.eq_ignore_ascii_case(id))
+        };
+        let names = match self.dialect {
+            _ if !of.key.is_empty() => of.key.iter().map(|at| quoted(&of.columns[*at].name)).collect(),
+            Dialect::Sqlite => vec![
+                ["rowid", "_rowid_"]
+                    .into_iter()
+                    .find(is_free)
+                    .unwrap_or("oid")
+                    .to_owned(),
+            ],
+            Dialect::Postgres => vec!["ctid".to_owned()],
+        };
+        names
+            .iter()
+            .map(|name| format!("{}.{name}", quoted(&of.table)))
+            .collect()
+    }
+
+    /// The ID of a row some blocks ahead, if the range is open and has no index that sorts it.
+    fn window(&self, of: &Selection, range: Range<'_>) -> Option<Vec<SqlValue>> {
+        let (true, Dialect::Postgres, Some([SqlValue::Text(after)]), None) =
+            (of.key.is_empty(), self.dialect, range.after, range.until)
+        else {
+            return None;
+        };
+        let block: u64 = after.strip_prefix('(')?.split_once(',')?.0.parse().ok()?;
+        Some(vec![SqlValue::Text(format!("({},0)", block + BLOCKS_AHEAD))])
+    }
+
+    fn keys_at_once(&self, of: &Selection, keys: &[Vec<SqlValue>]) -> usize {
+        let len_of_one = match self.key(of).as_slice() {
+            [_] => "$1234, ".len(),
+            names => {
+                names
+                    .iter()
+                    .map(|name| name.len() + " = $1234 AND ".len())
+                    .sum::<usize>()
+                    + "(() OR )".len()
+            }
+        };
+        keys.len().min((CONDITION_LEN / len_of_one).max(1))
+    }
+
+    fn having_keys(&self, of: &Selection, keys: &[Vec<SqlValue>], params: &mut Params) -> String {
+        let (selected, names) = (selected(of, params), self.key(of));
+        if let [name] = names.as_slice() {
+            return format!(
+                "{selected} AND {name} IN ({})",
+                params.list(keys.iter().flatten())
+            );
+        }
+        // SQLite accepts no list of rows here, and can use its index for this form.
+        let term = |key: &Vec<SqlValue>| {
+            let parts = names
+                .iter()
+                .zip(key)
+                .map(|(name, value)| format!("{name} = {}", params.add(value)));
+            format!("({})", parts.collect::<Vec<_>>().join(" AND "))
+        };
+        format!(
+            "{selected} AND {}",
+            balanced(&keys.iter().map(term).collect::<Vec<_>>())
+        )
+    }
+
+    fn readings(&self, of: &Selection) -> String {
+        let readings = of
+            .columns
+            .iter()
+            .map(|column| self.reading(column, &quoted(&column.name)));
+        readings.collect::<Vec<_>>().join(", ")
+    }
+
+    /// The expression that reads `value`, which has the type of `column`.
+    fn reading(&self, column: &Column, value: &str) -> String {
+        match (self.dialect, column.kind) {
+            // SQLite does not guarantee that text is UTF-8, so text is read as bytes, and bytes are read as hexadecimal text.
+            (Dialect::Sqlite, Kind::Text | Kind::Numeric | Kind::Other) => {
+                format!(
+                    "CASE typeof({value}) WHEN 'text' THEN CAST({value} AS BLOB) WHEN 'blob' THEN hex({value}) ELSE {value} END"
+                )
+            }
+            // The text of an interval depends on the server's `IntervalStyle`, and the backend's own decoding does not.
+            (Dialect::Postgres, Kind::Other)
+                if !["interval", "_interval"].contains(&column.base_type.as_str()) =>
+            {
+                format!("{value}::text")
+            }
+            _ => value.to_owned(),
+        }
+    }
+
+    /// Reverses [`Self::reading`].
+    fn decoded(&self, of: &Selection, mut values: Vec<SqlValue>) -> Result<Vec<SqlValue>, TablesError> {
+        if values.len() != of.columns.len() {
+            return Err(TablesError::Refused(format!(
+                "a row of the table {} was returned without all of its columns",
+                of.table
+            )));
+        }
+        if self.dialect == Dialect::Postgres {
+            return Ok(values);
+        }
+        let mut invalid = None;
+        for (at, (column, value)) in of.columns.iter().zip(&mut values).enumerate() {
+            let is_swapped = matches!(column.kind, Kind::Text | Kind::Numeric | Kind::Other);
+            match value {
+                SqlValue::Blob(bytes) if is_swapped => match std::str::from_utf8(bytes) {
+                    Ok(text) => *value = SqlValue::Text(text.to_owned()),
+                    Err(_) => invalid = Some((column, "a string that is not UTF-8")),
+                },
+                SqlValue::Text(digits) if is_swapped => {
+                    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+                    *value = SqlValue::Blob((0..digits.len()).step_by(2).filter_map(byte).collect());
+                }
+                // The backend has replaced the bytes that are not UTF-8.
+                SqlValue::Text(text) if text.contains(char::REPLACEMENT_CHARACTER) => {
+                    invalid = Some((column, "a string that is not UTF-8"))
+                }
+                SqlValue::Null if of.key.contains(&at) => invalid = Some((column, "no value")),
+                _ => {}
+            }
+        }
+        invalid.map_or(Ok(()), |(column, what)| Err(of.refused(column, what, &values)))?;
+        Ok(values)
+    }
+}
+
+/// The condition for all rows of a selection.
+fn selected(of: &Selection, params: &mut Params) -> String {
+    match &of.only {
+        Some((column, text)) => format!(
+            "{} = {}",
+            quoted(column),
+            params.add(&SqlValue::Text(text.clone()))
+        ),
+        None => "1 = 1".to_owned(),
+    }
+}
+
+/// Joins terms with `OR` as a balanced tree, because SQLite limits the depth of an expression.
+fn balanced(terms: &[String]) -> String {
+    match terms {
+        [] => "1 = 0".to_owned(),
+        [term] => term.clone(),
+        _ => {
+            let (first, second) = terms.split_at(terms.len() / 2);
+            format!("({} OR {})", balanced(first), balanced(second))
+        }
+    }
+}
+
+fn too_large(of: &Selection) -> TablesError {
+    TablesError::Refused(format!(
+        "a row of the table {} has more than {} MiB: shrink or delete the row in the old database",
+        of.table,
+        RESULT_BYTES_MAX >> 20
+    ))
+}

@@ -1,0 +1,457 @@
+//! Checks the new database, and gives it the tables that it lacks.
+//!
+//! A table that an operator or a migration file has made is taken as it is. Two other kinds of tables are created again: those
+//! of this copy or of a failed attempt whose definition has changed in the old database, and the tables of an earlier use of
+//! a SQLite file.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::try_join;
+use weft_capabilities::SqlError;
+use weft_capabilities::sql::jobs::{JobsTable, is_table_of_jobs};
+use weft_capabilities::sql::schema::{HISTORY_TABLE, History};
+use weft_capabilities::sql::tables::{Dialect, Schema, SqlTables, Table, TablesError};
+
+use super::creation::{self, BY_HAND, Creation, digest, drops, id, listing, statements};
+use super::lacking::lacking;
+use super::names::Dialects;
+use super::rows::is_rejection;
+use super::transfer::{self, Transfer, parents_first};
+
+/// The digest of an object from an earlier use of the database. No definition has it.
+const OUTDATED: &str = "outdated";
+
+/// The objects that a copy creates. Each has the digest of its planned definition. Once it exists, a slash and the digest of
+/// its actual definition follow, by which a later attempt sees whether an operator has changed it.
+type Created = BTreeMap<String, String>;
+
+/// The parts of a database that a copy includes, besides the app's tables.
+#[derive(Clone, Copy)]
+pub(crate) struct Included<'a> {
+    /// The app whose jobs are copied.
+    pub app: &'a str,
+    /// Whether the new database keeps its own history of schema migrations.
+    pub keeps_history: bool,
+    /// Whether parts that cannot be reproduced may stay behind.
+    pub leave_behind: bool,
+}
+
+/// The two databases of a copy.
+#[derive(Clone, Copy)]
+pub(crate) struct Databases<'d> {
+    pub from: &'d dyn SqlTables,
+    pub to: &'d dyn SqlTables,
+    pub included: Included<'d>,
+}
+
+impl Databases<'_> {
+    pub(super) fn dialects(self) -> Dialects {
+        Dialects {
+            from: self.from.dialect(),
+            to: self.to.dialect(),
+        }
+    }
+
+    /// The part of the old schema that is copied, and the new schema.
+    pub(super) async fn schemas(self) -> Result<(Schema, Schema), TablesError> {
+        let (mut old, new) = try_join(self.from.schema(), self.to.schema()).await?;
+        let is_copied =
+            |name: &str| !(is_table_of_jobs(name) || self.included.keeps_history && name == HISTORY_TABLE);
+        old.tables.retain(|table| is_copied(&table.name));
+        old.sequences
+            .retain(|sequence| sequence.table.as_deref().is_none_or(is_copied));
+        Ok((old, new))
+    }
+
+    /// Plans the objects that the new database lacks now.
+    ///
+    /// # Errors
+    /// [`TablesError::Refused`] names the types that have no translation.
+    pub(crate) async fn missing(self) -> Result<Creation, TablesError> {
+        let (old, new) = self.schemas().await?;
+        creation::plan(&old, &new).map_err(TablesError::Refused)
+    }
+
+    /// Plans the objects of `created`, and those that the new database lacks.
+    ///
+    /// # Errors
+    /// [`TablesError::Refused`] names the parts that would stay behind, unless they may.
+    pub(super) async fn creation(
+        self,
+        old: &Schema,
+        new: &Schema,
+        created: &Created,
+    ) -> Result<Creation, TablesError> {
+        let mut others = new.clone();
+        others
+            .tables
+            .retain(|table| !created.contains_key(&id("table", &table.name)));
+        others
+            .views
+            .retain(|view| !created.contains_key(&id("view", view)));
+        others
+            .sequences
+            .retain(|sequence| !created.contains_key(&id("sequence", &sequence.name)));
+        others
+            .enums
+            .retain(|own| !created.contains_key(&id("type", &own.name)));
+        let mut creation = creation::plan(old, &others).map_err(TablesError::Refused)?;
+        creation.left_behind.splice(..0, self.not_copied().await?);
+        self.check_left_behind(&creation.left_behind)?;
+        Ok(creation)
+    }
+
+    /// Checks, before schema migrations run in the new database, that it gets everything besides the tables.
+    ///
+    /// # Errors
+    /// [`TablesError::Refused`] names what would stay behind.
+    pub(crate) async fn check_other_parts(self) -> Result<(), TablesError> {
+        let mut parts = self.not_copied().await?;
+        // An operator decides about --leave-behind by this list, so it includes the parts of the tables.
+        if !parts.is_empty()
+            && let Ok(creation) = self.missing().await
+        {
+            parts.extend(creation.left_behind);
+        }
+        self.check_left_behind(&parts)
+    }
+
+    async fn not_copied(self) -> Result<Vec<String>, TablesError> {
+        let mut parts = self.from.not_copied().await?;
+        if !parts.is_empty() {
+            let there = self.to.not_copied().await?;
+            parts.retain(|part| part.is_data || !there.contains(part));
+        }
+        Ok(parts.into_iter().map(|part| part.description).collect())
+    }
+
+    fn check_left_behind(self, parts: &[String]) -> Result<(), TablesError> {
+        if parts.is_empty() || self.included.leave_behind {
+            return Ok(());
+        }
+        Err(TablesError::Refused(format!(
+            "the copy to {} would leave this behind: {}. Create these parts and their empty tables in the new database \
+             yourself; or stop writes, copy the database with its own tools and deploy without --copy; or add \
+             --leave-behind if the app does not need these parts",
+            self.to.dialect().name(),
+            listing(parts)
+        )))
+    }
+
+    /// Whether the new database has an object of `created` that `creation` defines differently, or not at all.
+    pub(super) fn is_outdated(creation: &Creation, new: &Schema, created: &Created) -> bool {
+        let planned = digests(creation);
+        ids(new).iter().any(|id| {
+            created
+                .get(id)
+                .is_some_and(|digests| planned.get(id).map(String::as_str) != digests.split('/').next())
+        })
+    }
+
+    /// Creates the objects of `creation` in one transaction, which is rolled back unless `commits`. Returns whether there was
+    /// anything to do.
+    pub(super) async fn create(
+        self,
+        creation: &Creation,
+        new: &Schema,
+        created: &mut Created,
+        commits: bool,
+    ) -> Result<bool, TablesError> {
+        let (is_outdated, existing) = (Self::is_outdated(creation, new, created), ids(new));
+        let missing = creation
+            .objects
+            .iter()
+            .filter(|object| is_outdated || !existing.contains(&object.id));
+        let missing: Vec<_> = missing.collect();
+        if missing.is_empty() && !is_outdated {
+            return Ok(false);
+        }
+        let dropped = drops(new, &parents_first(&new.tables), |id| {
+            is_outdated && created.contains_key(id)
+        });
+        // The commit may succeed although this is cancelled, so the objects count as created from here on.
+        for (id, digest) in digests(creation) {
+            created.entry(id).or_insert(digest);
+        }
+        let mut transaction = self.to.begin(None).await?;
+        let dropped = dropped
+            .iter()
+            .map(|statement| ("outdated tables can't be dropped".to_owned(), statement.as_str()));
+        let added = statements(&missing)
+            .into_iter()
+            .map(|(object, statement)| (format!("the {} can't be created", object.id), statement));
+        for (what, statement) in dropped.chain(added).collect::<Vec<_>>() {
+            match transaction.execute(statement, Vec::new()).await {
+                Err(error) if is_rejection(&error) || matches!(error, SqlError::Constraint { .. }) => {
+                    return Err(TablesError::Refused(format!(
+                        "{what} in the new database: {error}; {BY_HAND}"
+                    )));
+                }
+                done => done?,
+            };
+        }
+        if commits {
+            transaction.commit().await?;
+            let planned = digests(creation);
+            created.retain(|id, _| !is_outdated && planned.contains_key(id) && existing.contains(id));
+            for (id, digest) in planned {
+                created.entry(id).or_insert(digest);
+            }
+        } else {
+            transaction.rollback().await?;
+        }
+        Ok(true)
+    }
+
+    /// Checks that the tables can be created and filled, and returns the objects that the copy will create. `pending` names
+    /// the schema migrations that run after the copy, and `earlier` has the objects of a failed attempt. Unless `replace`, the
+    /// new database must have no rows of the app.
+    ///
+    /// # Errors
+    /// [`TablesError::Refused`] says why the copy cannot begin. Nothing is changed.
+    pub(crate) async fn check(
+        self,
+        replace: bool,
+        pending: &[&str],
+        earlier: &Created,
+    ) -> Result<Created, TablesError> {
+        let (old, new) = self.schemas().await?;
+        let mut used = self.tables_with_rows(&old, &new).await?;
+        if !replace {
+            let has_jobs = JobsTable::has_jobs(self.to, self.included.app).await?;
+            if let Some(table) = used.first().map(String::as_str).or(has_jobs.then_some("of jobs")) {
+                return Err(TablesError::Refused(in_use(&format!(
+                    "rows in the table {table}"
+                ))));
+            }
+        }
+        let (mut created, actual) = (earlier.clone(), definitions(&new));
+        created.retain(|id, digests| {
+            actual
+                .get(id)
+                .is_some_and(|actual| digests.ends_with(&format!("/{actual}")))
+        });
+        self.check_other_tables(&old, &new, &used, &created).await?;
+        used.retain(|table| !created.contains_key(&id("table", table)));
+        let has_own_history = created.contains_key(&id("table", HISTORY_TABLE));
+        let outdated = self
+            .why_outdated((&old, &new), &used, pending, has_own_history)
+            .await?;
+
+        // A file belongs to one provider, so --replace covers all of it. A server may have other users.
+        let mut all = ids(&new);
+        all.retain(|id| !id.strip_prefix("table ").is_some_and(is_table_of_jobs));
+        let all: Created = all.into_iter().map(|id| (id, OUTDATED.to_owned())).collect();
+        let is_used_file = new.dialect == Dialect::Sqlite && !self.included.keeps_history && !used.is_empty();
+        let from_nothing = creation::plan(&old, &Schema::empty(new.dialect));
+        let suffices = |creation: Creation| {
+            creation.left_behind.is_empty() || outdated.is_some() && self.included.leave_behind
+        };
+        if is_used_file && from_nothing.is_ok_and(suffices) {
+            created = all;
+        } else if let Some(why) = outdated {
+            return Err(TablesError::Refused(format!(
+                "the new database is outdated, because {why}: update its tables, or copy into an empty database"
+            )));
+        }
+        let creation = self.creation(&old, &new, &created).await?;
+        transfer::plan(&old.tables, &creation.tables, self.dialects()).map_err(TablesError::Refused)?;
+        self.create(&creation, &new, &mut created, false).await?;
+        Ok(created)
+    }
+
+    /// Checks that replacing the rows of the tables `used` cannot change a table of a server that is not copied.
+    async fn check_other_tables(
+        self,
+        old: &Schema,
+        new: &Schema,
+        used: &[String],
+        created: &Created,
+    ) -> Result<(), TablesError> {
+        if new.dialect == Dialect::Sqlite || self.included.keeps_history {
+            return Ok(());
+        }
+        let copied: Vec<_> = old
+            .tables
+            .iter()
+            .filter_map(|table| self.dialects().table(table, &new.tables))
+            .collect();
+        let is_other =
+            |table: &&Table| !copied.contains(table) && !created.contains_key(&id("table", &table.name));
+        for table in new.tables.iter().filter(is_other) {
+            let reacts = |action: &String| action == "CASCADE" || action.starts_with("SET");
+            let mut references = table
+                .references
+                .iter()
+                .filter(|reference| used.contains(&reference.table));
+            if let Some(reference) =
+                references.find(|reference| reacts(&reference.on_delete) || reacts(&reference.on_update))
+                && !self.to.is_empty(table).await?
+            {
+                return Err(TablesError::Refused(format!(
+                    "--replace would also change the table {} of the new database, which is not copied, through its foreign \
+                     key to {}: copy into an empty database or schema",
+                    table.name, reference.table
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The tables of the new database whose rows the copy would replace.
+    async fn tables_with_rows(self, old: &Schema, new: &Schema) -> Result<Vec<String>, TablesError> {
+        let targets = old
+            .tables
+            .iter()
+            .filter_map(|table| self.dialects().table(table, &new.tables));
+        let targets: BTreeSet<_> = targets.map(|table| &table.name).collect();
+        let is_all = new.dialect == Dialect::Sqlite && !self.included.keeps_history;
+        let mut used = Vec::new();
+        for table in new
+            .tables
+            .iter()
+            .filter(|table| !table.is_virtual && !is_table_of_jobs(&table.name))
+        {
+            if (is_all || targets.contains(&table.name)) && !self.to.is_empty(table).await? {
+                used.push(table.name.clone());
+            }
+        }
+        Ok(used)
+    }
+
+    /// Looks for evidence that the tables of the new database are from an earlier state of the app. An empty table is no
+    /// such evidence, because an operator has made it for this copy.
+    async fn why_outdated(
+        self,
+        (old, new): (&Schema, &Schema),
+        used: &[String],
+        pending: &[&str],
+        has_own_history: bool,
+    ) -> Result<Option<String>, TablesError> {
+        let there = History::read(self.to).await?;
+        if self.included.keeps_history {
+            let early = pending.iter().find(|name| there.contains(name));
+            return Ok(early.map(|name| {
+                format!("the schema migration {name} has run there, but not on the rows of the old database")
+            }));
+        }
+        let here = History::read(self.from).await?;
+        if !has_own_history && there.names().next().is_some() {
+            if let Some(name) = here.names().filter(|name| !there.contains(name)).min() {
+                return Ok(Some(format!(
+                    "the schema migration {name} has run only in the old database"
+                )));
+            }
+            if let Some(name) = there.names().filter(|name| !here.contains(name)).min() {
+                return Ok(Some(format!(
+                    "the schema migration {name} has run only in the new database"
+                )));
+            }
+        }
+        let mut parts = Vec::new();
+        for name in used {
+            let is_target = |table: &&Table| {
+                self.dialects()
+                    .table(table, &new.tables)
+                    .is_some_and(|target| target.name == *name)
+            };
+            let pair = old
+                .tables
+                .iter()
+                .find(is_target)
+                .zip(new.tables.iter().find(|table| table.name == *name));
+            match pair.map(|(old, new)| Transfer::new(old, new, self.dialects()).map(|_| lacking(old, new))) {
+                Some(Ok(lacking)) => parts.extend(lacking.iter().map(|part| format!("it lacks {part}"))),
+                Some(Err(_)) if new.dialect == Dialect::Sqlite => {
+                    return Ok(Some(format!("its table {name} has other columns")));
+                }
+                Some(Err(_)) => {}
+                None => parts.push(format!("only it has the table {name}")),
+            }
+        }
+        Ok((!parts.is_empty() && !self.included.leave_behind)
+            .then(|| listing(&parts) + " (--leave-behind accepts that)"))
+    }
+
+    /// Whether the new database has a table with the name of one that is copied.
+    ///
+    /// # Errors
+    /// If a schema cannot be read.
+    pub(crate) async fn share_a_table(self) -> Result<bool, TablesError> {
+        let (old, new) = self.schemas().await?;
+        Ok(old
+            .tables
+            .iter()
+            .any(|table| self.dialects().table(table, &new.tables).is_some()))
+    }
+}
+
+/// The refusal of a new store that has data, which `what` describes.
+pub(crate) fn in_use(what: &str) -> String {
+    format!(
+        "the new backend has {what} already: choose an empty store, or add --replace if nobody needs that data, which is \
+         then overwritten"
+    )
+}
+
+/// Returns a table that has rows, if any does.
+///
+/// # Errors
+/// [`TablesError`]
+pub(crate) async fn first_with_rows(database: &dyn SqlTables) -> Result<Option<String>, TablesError> {
+    for table in database.schema().await?.tables {
+        if !database.is_empty(&table).await? {
+            return Ok(Some(table.name));
+        }
+    }
+    Ok(None)
+}
+
+fn ids(schema: &Schema) -> BTreeSet<String> {
+    definitions(schema).into_keys().collect()
+}
+
+/// The digest of the actual definition of each object, by its ID.
+fn definitions(schema: &Schema) -> BTreeMap<String, String> {
+    let tables = schema.tables.iter().map(|table| {
+        (
+            id("table", &table.name),
+            [&table.statements, &table.last_statements, &table.others]
+                .map(|part| part.join(";"))
+                .concat(),
+        )
+    });
+    let views = schema.views.iter().map(|view| (id("view", view), String::new()));
+    let sequences = schema.sequences.iter().map(|own| {
+        (
+            id("sequence", &own.name),
+            own.statement.clone().unwrap_or_default(),
+        )
+    });
+    let enums = schema
+        .enums
+        .iter()
+        .map(|own| (id("type", &own.name), own.statement.clone()));
+    tables
+        .chain(views)
+        .chain(sequences)
+        .chain(enums)
+        .map(|(id, definition)| (id, digest(&definition)))
+        .collect()
+}
+
+/// Adds the actual definitions in `new` to the objects that have just been created.
+pub(super) fn sign(created: &mut Created, new: &Schema) {
+    let actual = definitions(new);
+    for (id, digests) in created.iter_mut().filter(|(_, digests)| !digests.contains('/')) {
+        digests.extend(actual.get(id).map(|actual| format!("/{actual}")));
+    }
+}
+
+fn digests(creation: &Creation) -> Created {
+    creation
+        .objects
+        .iter()
+        .map(|object| (object.id.clone(), object.digest()))
+        .collect()
+}
