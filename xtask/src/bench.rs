@@ -9,6 +9,7 @@
 mod commits;
 mod compile;
 mod compute;
+mod copy;
 mod density;
 mod growth;
 mod handler;
@@ -60,7 +61,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -92,6 +93,8 @@ enum Part {
     Interpreters,
     /// Durable calls on Postgres, compared with Graphile Worker
     Jobs,
+    /// `weft deploy --copy` of a million rows and of a million keys, against the build of `--before`
+    Copy,
     /// Static files against nginx, WebSockets against Pushpin, and Conduit against Node
     Web,
     /// Thumbnails and text classification, compared with native code
@@ -218,7 +221,8 @@ struct Row {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
-    let wanted = |part: &Part| args.only.is_empty() || args.only.contains(part);
+    let is_usual = |part: &Part| *part != Part::Copy || args.before.is_some();
+    let wanted = |part: &Part| args.only.is_empty() && is_usual(part) || args.only.contains(part);
     let parts: Vec<_> = Part::value_variants().iter().copied().filter(wanted).collect();
     let subjects = prepare(project, &parts, args)?;
     let mut rows = Vec::new();
@@ -237,6 +241,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Record => record::measure(&subjects, &mut rows),
             Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
             Part::Jobs => jobs::measure(project, &subjects, &mut rows),
+            Part::Copy => copy::measure(&subjects, &mut rows),
             Part::Web => web::measure(project, &subjects, &mut rows),
             Part::Compute => compute::measure(project, &subjects, &mut rows),
             Part::Instructions => instructions::measure(&subjects, &mut rows),
@@ -295,7 +300,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
             valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
         };
-        if [Part::Objects, Part::Servers, Part::Jobs, Part::Web]
+        if [Part::Objects, Part::Servers, Part::Jobs, Part::Copy, Part::Web]
             .iter()
             .any(|part| parts.contains(part))
         {
@@ -316,9 +321,11 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         "config",
         "echo",
         "fault",
+        "kv",
         "logger",
         "pusher",
         "resilient",
+        "sql",
     ];
     guests.extend(actors::SHOP);
     actors::run(project, &guests)?;
@@ -365,7 +372,10 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
     }
-    if parts.contains(&Part::Jobs) || parts.contains(&Part::Web) {
+    if [Part::Jobs, Part::Copy, Part::Web]
+        .iter()
+        .any(|part| parts.contains(part))
+    {
         programs.push("postgres-server");
     }
     project.release(profile, &programs)

@@ -174,3 +174,8 @@ pub(crate) fn servers(cache: &Cache) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+/// Returns the path of `redis-server`, which it installs if necessary.
+pub(crate) fn redis(cache: &Cache) -> anyhow::Result<std::path::PathBuf> {
+    servers::ensure(cache, Server::Redis)
+}
