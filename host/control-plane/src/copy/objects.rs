@@ -31,6 +31,8 @@ const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// If rounds stop getting shorter, writes are paused as long as a round takes at most this long, which is half of a
 /// pause.
 const STEADY_ROUND_MAX: Duration = Duration::from_secs(PAUSE_TIMEOUT.as_secs() / 2);
+/// After this many such rounds, writes are paused if a round fits into a whole pause, in which no actor competes with it.
+const STEADY_ROUNDS_MAX: usize = 2;
 
 /// Copying failed.
 #[derive(Debug, thiserror::Error)]
@@ -112,7 +114,7 @@ pub async fn copy_while_used(
     let (old, earlier) = (from.store(), copied.keys.load(Relaxed));
     copy_all(&*old, to, scopes, copied).await?;
     let count = copied.keys.load(Relaxed) - earlier;
-    let mut before = Duration::MAX;
+    let (mut before, mut steady_rounds) = (Duration::MAX, 0);
     for _ in 0..ROUNDS_MAX {
         if !is_alone {
             break;
@@ -130,7 +132,13 @@ pub async fn copy_while_used(
         let elapsed = started.elapsed();
         // If as much is written during a round as during the one before, the next one takes as long.
         let is_steady = elapsed > before / 4 * 3;
-        if elapsed <= SHORT_ROUND || is_steady && elapsed <= STEADY_ROUND_MAX {
+        steady_rounds = if is_steady { steady_rounds + 1 } else { 0 };
+        let round_max = if steady_rounds < STEADY_ROUNDS_MAX {
+            STEADY_ROUND_MAX
+        } else {
+            PAUSE_TIMEOUT
+        };
+        if elapsed <= SHORT_ROUND || is_steady && elapsed <= round_max {
             break;
         }
         before = elapsed;
@@ -251,7 +259,7 @@ pub(crate) async fn copy_tracked(
             // It may have been cleared or replaced. Objects that were written later are tracked too.
             copy.delete_stale(container).await?;
         }
-        copy.process_objects(objects, ObjectAction::Copy).await?;
+        copy.process_objects(objects, ObjectAction::Overwrite).await?;
     }
     Ok(())
 }
@@ -317,6 +325,8 @@ pub async fn containers(
 enum ObjectAction {
     /// Copy it if it differs.
     Copy,
+    /// Copy it without comparing it first, because it has just been written.
+    Overwrite,
     /// Only check whether the old store has it.
     CheckExists,
 }
@@ -455,7 +465,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Whether the old store has an object. With [`ObjectAction::Copy`], copies it if it differs.
+    /// Whether the old store has an object. Copies it if `action` says so.
     async fn sync_object(&self, object: &Object, action: ObjectAction) -> Result<bool, CopyError> {
         use BlobError as B;
         let failed = |error| CopyError::of_object(object, error);
@@ -468,11 +478,12 @@ impl Copy<'_> {
             return Ok(true);
         }
         self.copied.keys.fetch_add(1, Relaxed);
-        let is_same = match self.within(self.to.object_info(object)).await? {
-            Ok(new) => new.size == old.size && self.is_same(object).await?,
-            Err(B::NoSuchObject | B::NoSuchContainer) => false,
-            Err(error) => return Err(failed(error)),
-        };
+        let is_same = action == ObjectAction::Copy
+            && match self.within(self.to.object_info(object)).await? {
+                Ok(new) => new.size == old.size && self.is_same(object).await?,
+                Err(B::NoSuchObject | B::NoSuchContainer) => false,
+                Err(error) => return Err(failed(error)),
+            };
         if is_same {
             return Ok(true);
         }
