@@ -96,7 +96,7 @@ mod tests {
                 CommitsAtOnce,
             ),
             ("DELETE FROM t", CommitsAtOnce),
-            ("CREATE INDEX CONCURRENTLY i ON t (n)", CommitsAtOnce),
+            ("CREATE INDEX CONCURRENTLY i ON t (n)", Standalone::CommitsInParts),
             ("CALL mine()", Standalone::Calls),
             ("/* a */ delete from t returning *", CommitsAfterResult),
             ("UPDATE t SET n = 1 RETURNING n", CommitsAfterResult),
