@@ -83,14 +83,14 @@ export const app = (name, guest, actor, more) => ({
 });
 
 /** Deploys and stocks the shop, and returns a visit to it. @param {string} http @param {Record<string, object>} providers Others than its own. */
-export async function shop(http, providers = {}, more = "") {
+export async function shop(http, providers = {}, more = "", edit = (/** @type {string} */ text) => text) {
   let text = readFileSync("../../../actors/examples/shop/app.yaml", "utf8").replaceAll(
     "../../../target/guests",
     `${GUESTS}`,
   );
   for (const [name, provider] of Object.entries(providers))
     text = text.replace(new RegExp(`${name}: {.*`), `${name}: ${JSON.stringify(provider)}`);
-  await deploy(text + more);
+  await deploy(edit(text) + more);
   for (const [actor, host] of [
     ["catalog", "eu-2"],
     ["pricing", "us-1"],

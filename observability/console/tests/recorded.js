@@ -54,7 +54,8 @@ async function blog() {
 const visits = [buy];
 const goods = { capability: "key-value", backend: "redis", config: { url: redis } };
 const ledger = { capability: "sql", backend: "postgres", config: { url: postgres, isolation: "read-committed" } };
-await shop(hosts[0].http, { goods, ledger }, "record: 100%");
+// A call that runs out of time cannot be judged in a replay, and a busy machine misses the shop's 200 ms.
+await shop(hosts[0].http, { goods, ledger }, "record: 100%", (text) => text.replace("200ms", "10s"));
 // The first order creates the tables.
 await buy();
 if (apps.includes("conduit")) {

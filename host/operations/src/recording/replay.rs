@@ -166,6 +166,9 @@ impl Replayer {
                     .flat_map(|played| &played.notes)
                     .map(ToString::to_string),
             );
+            let is_only_faster = played
+                .as_ref()
+                .is_ok_and(|played| verdict::is_only_faster(&original, played));
             let replayed = Replayed {
                 verdict,
                 reason,
@@ -174,7 +177,7 @@ impl Replayer {
             };
             if let Some(ended) = replayed
                 .ended()
-                .filter(|ended| verdict::difference(&replayed.original, ended).is_some())
+                .filter(|ended| !is_only_faster && verdict::difference(&replayed.original, ended).is_some())
             {
                 changed.extend(ended.parent.clone().map(|span| (span, ended.clone())));
             }

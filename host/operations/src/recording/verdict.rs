@@ -165,6 +165,14 @@ pub(super) fn is_denied(invocation: &Invocation) -> bool {
     matches!(status(invocation), Some(401 | 403))
 }
 
+/// Whether a replay may have met the original's deadline only because its calls are answered at once.
+pub(super) fn is_only_faster(original: &Invocation, played: &Played) -> bool {
+    let has_expired = |invocation: &Invocation| invocation.ending.outcome == Outcome::Deadline.as_str();
+    let has_waited = original.calls.iter().any(|call| call.waited);
+    let does_the_same = played.omitted.is_empty() && !has_other_timers(original, &played.invocation);
+    has_expired(original) && !has_expired(&played.invocation) && has_waited && does_the_same
+}
+
 /// Judges the replay of one invocation, and gives the reason.
 pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String) {
     let (replayed, had_failed) = (&played.invocation, has_failed(original));
@@ -180,6 +188,11 @@ pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String)
             Verdict::NotJudged,
             "the code waits for a result that the original did not wait for".to_owned(),
         );
+    }
+    if is_only_faster(original, played) {
+        let reason =
+            "the original ran out of time, and the replay makes the same calls without waiting for them";
+        return (Verdict::NotJudged, reason.to_owned());
     }
     let is_rejected =
         |invocation| original.parent.is_none() && status(invocation).is_some_and(|status| status >= 400);
@@ -213,6 +226,32 @@ None if has_other_timers(original, replayed) => (Verdict::NotJudged, "the code s
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expired_invocation_is_not_fixed_by_calls_that_take_no_time() {
+        let call = Call {
+            waited: true,
+            ..Call::default()
+        };
+        let mut original = Invocation {
+            calls: vec![call.clone()],
+            ..Invocation::default()
+        };
+        (original.ending.outcome, original.ending.failed) = (Outcome::Deadline.as_str().into(), true);
+        for (omitted, verdict) in [(Vec::new(), Verdict::NotJudged), (vec![call], Verdict::Fixed)] {
+            assert_eq!(
+                judge(
+                    &original,
+                    &Played {
+                        omitted,
+                        ..Played::default()
+                    }
+                )
+                .0,
+                verdict
+            );
+        }
+    }
 
     #[test]
     fn changed_timer_matters_only_if_it_could_have_ended_during_the_original() {
