@@ -28,6 +28,7 @@ use weft_tls::Trust;
 use crate::address::{Address, SslMode};
 use crate::bounded::{Bounded, Overrun};
 use crate::error::{self, OpenError};
+use crate::indirect::IndirectCode;
 use crate::notifications::SCHEMA_CHANNEL;
 use crate::pooler;
 use crate::session::Session;
@@ -101,6 +102,7 @@ pub(crate) struct Connector {
     pub(crate) notifications: broadcast::Sender<String>,
     /// Counts the changes of the schema that this host has made, heard of, or may have missed.
     pub(crate) schema_changes: Arc<AtomicU64>,
+    indirect_code: IndirectCode,
 }
 
 impl Connector {
@@ -146,6 +148,7 @@ impl Connector {
             runtime: Handle::current(),
             notifications: broadcast::Sender::new(NOTIFICATIONS_MAX),
             schema_changes: Arc::default(),
+            indirect_code: IndirectCode::default(),
             tasks,
         })
     }
@@ -386,6 +389,10 @@ impl Canceller {
     /// The number of changes of the schema that this host knows of.
     pub(crate) fn schema_changes(&self) -> u64 {
         self.connector.schema_changes.load(Relaxed)
+    }
+
+    pub(crate) fn indirect_code(&self) -> &IndirectCode {
+        &self.connector.indirect_code
     }
 
     pub(crate) fn count_schema_change(&self) {

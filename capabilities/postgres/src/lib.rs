@@ -19,6 +19,7 @@ mod bounded;
 mod connect;
 pub mod direct;
 mod error;
+mod indirect;
 mod notifications;
 mod param;
 mod plain;

@@ -10,9 +10,8 @@
 //!
 //! This is decided once for each statement that a connection prepares, and not for each run.
 //!
-//! The check does not see code that a plain statement runs indirectly, through a trigger, a view or a function over a
-//! table's rows. That is acceptable because a user who may create those objects can already change what other users of
-//! the database see. Temporary objects are removed by the reset that follows their `CREATE`.
+//! The text does not show the code that a plain statement runs through a trigger or a view. [`crate::indirect`] covers
+//! that code.
 
 use weft_capabilities::sql::lexer::{Piece, PieceKind, pieces};
 use weft_capabilities::sql::tables::Dialect;

@@ -343,6 +343,31 @@ impl Lease {
         }
     }
 
+    /// Arranges a reset after this user if [stored code](crate::indirect) may use the session. No transaction may be open.
+    pub(crate) async fn consider_indirect_code(&mut self, deadline: Instant) -> Result<(), SqlError> {
+        let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
+        let (code, schema_changes) = (
+            session.canceller.indirect_code(),
+            session.canceller.schema_changes(),
+        );
+        let uses_session = match code.known(schema_changes) {
+            Some(known) => known,
+            None => {
+                self.left = Cleanup::Statement;
+                let asked = timeout_at(deadline.into(), code.ask(&session.client, schema_changes)).await;
+                let answer = asked.map_err(|_| SqlError::DeadlineExceeded)?.map_err(|error| {
+                    error::of_statement(error).unwrap_or_else(|| SqlError::Unavailable {
+                        message: "the connection was lost".to_owned(),
+                    })
+                })?;
+                self.left = Cleanup::Nothing;
+                answer
+            }
+        };
+        session.needs_reset |= uses_session;
+        Ok(())
+    }
+
     /// Runs a command of the pool that begins or ends a transaction.
     pub(crate) async fn own(&mut self, command: &str, deadline: Instant) -> Result<(), Failure> {
         let Some(session) = self.session.as_deref_mut() else {
@@ -465,6 +490,9 @@ impl Lease {
         effect: Effect,
         deadline: Instant,
     ) -> Result<Output, Failure> {
+        self.consider_indirect_code(deadline)
+            .await
+            .map_err(Failure::Reported)?;
         let session = self.session.as_deref().ok_or(Failure::Lost)?;
         let standalone = match session.statements.standalone(text) {
             Some(known) => known,
@@ -478,7 +506,7 @@ impl Lease {
             || standalone == Standalone::Calls
             || standalone == Standalone::CommitsAfterResult && effect == Effect::Rows;
         let begin = needs_transaction.then(|| {
-            if leaves_no_state(text) {
+            if !session.needs_reset && leaves_no_state(text) {
                 "BEGIN"
             } else {
                 "BEGIN; DISCARD SEQUENCES"

@@ -38,6 +38,17 @@ const DENIED: &[&str] = &[
 ];
 /// Commands whose rows the server counts, although they change none.
 const READS: &[&str] = &["EXPLAIN", "SELECT", "SHOW", "TABLE", "VALUES"];
+/// The words after `CREATE` of a statement that replaces an object, or that stores [code](crate::indirect).
+const ANNOUNCED: &[&str] = &[
+    "OR",
+    "FUNCTION",
+    "PROCEDURE",
+    "TRIGGER",
+    "VIEW",
+    "RECURSIVE",
+    "RULE",
+    "POLICY",
+];
 
 /// Whether the statement may change rows, judged by its first word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +59,7 @@ pub(crate) enum Kind {
     SetsLocally,
     /// It creates an object, which may hide another one from this session.
     Creates,
-    /// It alters, replaces or drops an object, which the prepared statements of any session may use.
+    /// It alters, replaces or drops an object, or it stores code. That may affect the statements of any session.
     Alters,
 }
 
@@ -93,7 +104,7 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     if READS.iter().any(is) || word == "(" {
         return Ok(Kind::Reads);
     }
-    if is(&"ALTER") || is(&"DROP") || is(&"CREATE") && is_followed_by("OR") {
+    if is(&"ALTER") || is(&"DROP") || is(&"CREATE") && ANNOUNCED.iter().any(|word| is_followed_by(word)) {
         return Ok(Kind::Alters);
     }
     Ok(if is(&"CREATE") {

@@ -30,6 +30,7 @@ impl Transaction {
         deadline: Instant,
         connector: &Connector,
     ) -> Result<Self, SqlError> {
+        lease.consider_indirect_code(deadline).await?;
         lease
             .own(begin, deadline)
             .await

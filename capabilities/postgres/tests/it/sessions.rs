@@ -1,10 +1,13 @@
 //! State that one user leaves on a connection must not be visible to the next user.
 
+use std::time::{Duration, Instant};
+
 use weft_capabilities::sql::jobs::{Jobs, JobsTable, Release};
+use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::Postgres;
+use weft_servers::{PgBouncer, Postgres};
 
 use crate::{open, run};
 
@@ -18,6 +21,19 @@ async fn function(admin: &dyn Sql, name: &str, commands: &[&str]) {
         "CREATE FUNCTION {name}() RETURNS INTEGER LANGUAGE plpgsql AS $$ BEGIN {body} RETURN 1; END $$"
     );
     run(admin, &make).await;
+}
+
+/// Runs statements in the way of a schema migration.
+async fn migrate(database: &dyn Sql, body: &str) {
+    let nothing = || "SELECT 1".to_owned();
+    let script = Script {
+        before: nothing(),
+        body: body.to_owned(),
+        after: nothing(),
+        is_atomic: true,
+    };
+    let deadline = Instant::now() + Duration::from_secs(60);
+    database.run_script(script, deadline).await.unwrap();
 }
 
 /// A database whose users share a single connection, one after the other.
@@ -124,6 +140,92 @@ async fn session_state_never_reaches_the_next_user_of_a_connection() {
     assert!(matches!(own.rows[0][0], SqlValue::Integer(_)));
     transaction.rollback().await.unwrap();
     let others = database.query("SELECT lastval()", Vec::new(), None).await;
+    assert!(matches!(others, Err(SqlError::Syntax { .. })), "{others:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_code_leaves_nothing_for_the_next_user() {
+    let server = Postgres::start();
+    let pooler = PgBouncer::start(&server, "pool_mode = transaction\ndefault_pool_size = 1");
+    let trigger = |body: &str| {
+        format!(
+            "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$;
+             CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()"
+        )
+    };
+    let (call, insert) = (
+        "set_config('DateStyle', 'German', false)",
+        "INSERT INTO t DEFAULT VALUES",
+    );
+    let cases = [
+        (trigger("SET DateStyle = German"), insert),
+        (trigger("-- a comment\n set session DateStyle = German"), insert),
+        (trigger(&format!("PERFORM {call}")), insert),
+        (trigger("EXECUTE 'SE' || 'T DateStyle = German'"), insert),
+        (format!("CREATE VIEW v AS SELECT {call}"), "SELECT * FROM v"),
+        (format!("ALTER TABLE t ALTER note SET DEFAULT {call}"), insert),
+        (format!("ALTER TABLE t ADD CHECK ({call} <> '')"), insert),
+        (
+            format!("CREATE FUNCTION lower(int) RETURNS text LANGUAGE sql RETURN {call}"),
+            "SELECT lower(1)",
+        ),
+    ];
+    let options = PostgresOptions {
+        connections: 1,
+        ..PostgresOptions::new(server.url_at(pooler.port()))
+    };
+    for database in [of_one_connection(&server), PostgresSql::open(&options).unwrap()] {
+        for (code, statement) in &cases {
+            migrate(
+                &database,
+                "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE TABLE t (note text)",
+            )
+            .await;
+            let before = ask(&database, "SHOW DateStyle").await;
+            migrate(&database, code).await;
+            run(&database, statement).await;
+            assert_eq!(ask(&database, "SHOW DateStyle").await, before, "{code}");
+            let mut transaction = database.begin(None).await.unwrap();
+            transaction.execute(statement, Vec::new()).await.unwrap();
+            transaction.commit().await.unwrap();
+            assert_eq!(
+                ask(&database, "SHOW DateStyle").await,
+                before,
+                "{code} in a transaction"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_statement_is_followed_by_a_reset_only_if_stored_code_uses_the_session() {
+    let server = Postgres::start();
+    let (database, admin) = (of_one_connection(&server), open(&server.url()));
+    let harmless = "CREATE EXTENSION pg_trgm; CREATE TABLE t (id serial, n int CHECK (n > 0)); CREATE VIEW v AS SELECT now() FROM t;
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE t SET n = 1; RETURN NEW; END $$;
+        CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()";
+    migrate(&database, harmless).await;
+    let SqlValue::Integer(process) = ask(&database, "SELECT pg_backend_pid()").await else {
+        panic!("the id of a process is a number");
+    };
+    // The pool lends its only connection after any reset, and a denied statement sends nothing.
+    let last_statement = async || {
+        run(&database, "INSERT INTO t DEFAULT VALUES").await;
+        database.execute("BEGIN", Vec::new(), None).await.unwrap_err();
+        ask(
+            &admin,
+            &format!("SELECT query FROM pg_stat_activity WHERE pid = {process}"),
+        )
+        .await
+    };
+    assert_eq!(
+        last_statement().await,
+        SqlValue::Text("INSERT INTO t DEFAULT VALUES".to_owned())
+    );
+
+    run(&database, "CREATE VIEW latest AS SELECT lastval()").await;
+    assert!(matches!(last_statement().await, SqlValue::Text(text) if text.contains("RESET ALL")));
+    let others = database.query("SELECT * FROM latest", Vec::new(), None).await;
     assert!(matches!(others, Err(SqlError::Syntax { .. })), "{others:?}");
 }
 
@@ -258,7 +360,7 @@ async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
     run(&database, "ANALYZE weft_jobs").await;
     work().await;
     add(BACKLOG).await;
-    tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
     work().await;
 
     // The server publishes its statistics with a delay.
@@ -266,7 +368,7 @@ async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
     let scanned = loop {
         match ask(&database, statistic).await {
             SqlValue::Integer(scanned) => break scanned,
-            _ => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
+            _ => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     };
     assert!(scanned < BACKLOG, "{scanned} rows were read without an index");
