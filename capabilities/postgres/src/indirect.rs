@@ -11,6 +11,8 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 /// How long an answer is used. This limits the effect of a change of the schema that was not announced.
 const ANSWER_LIFE: Duration = Duration::from_secs(30);
+/// How much longer other callers use an expired answer while one caller renews it.
+const RENEWAL_WAIT: Duration = Duration::from_secs(10);
 
 /// The latest answer for one database, which all of its sessions share.
 #[derive(Default)]
@@ -22,13 +24,19 @@ struct Answer {
     /// The number of schema changes that the host knew when it asked.
     schema_changes: u64,
     asked: Instant,
+    is_being_renewed: bool,
 }
 
 impl IndirectCode {
-    /// Whether indirect code may use the session, if that is known after `schema_changes` changes.
+    /// Whether indirect code may use the session after `schema_changes` changes. `None` if the caller has to ask.
     pub(crate) fn known(&self, schema_changes: u64) -> Option<bool> {
-        let answer = (*self.0.lock())?;
-        let is_valid = answer.schema_changes == schema_changes && answer.asked.elapsed() < ANSWER_LIFE;
+        let mut answer = self.0.lock();
+        let answer = answer
+            .as_mut()
+            .filter(|answer| answer.schema_changes == schema_changes)?;
+        let age = answer.asked.elapsed();
+        let is_valid = age < ANSWER_LIFE
+            || std::mem::replace(&mut answer.is_being_renewed, true) && age < ANSWER_LIFE + RENEWAL_WAIT;
         is_valid.then_some(answer.uses_session)
     }
 
@@ -47,11 +55,17 @@ impl IndirectCode {
             Err(error) if error.code().is_some_and(|code| ["42", "0A"].iter().any(|class| code.code().starts_with(class))) => true,
             Err(error) => return Err(error),
         };
-        *self.0.lock() = Some(Answer {
+        let before = self.0.lock().replace(Answer {
             uses_session,
             schema_changes,
             asked,
+            is_being_renewed: false,
         });
+        if uses_session && !before.is_some_and(|before| before.uses_session) {
+            tracing::info!(
+                "stored code in Postgres may use the session, so connections are reset after every caller"
+            );
+        }
         Ok(uses_session)
     }
 }

@@ -11,32 +11,30 @@ WITH pattern AS (
     UNION ALL SELECT pg_catalog.concat(polqual, polwithcheck) FROM pg_catalog.pg_policy
     UNION ALL SELECT tgqual::text FROM pg_catalog.pg_trigger
     UNION ALL SELECT typdefaultbin::text FROM pg_catalog.pg_type WHERE oid >= 16384
+    UNION ALL SELECT proargdefaults::text FROM pg_catalog.pg_proc WHERE oid >= 16384
+    -- Postgres 13 lacks the column `prosqlbody`, and `pg_get_functiondef` would wait for locks on the body's tables.
+    UNION ALL SELECT pg_catalog.to_jsonb(p) ->> 'prosqlbody' FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = ''
 )
 SELECT EXISTS (
     SELECT FROM expression WHERE tree ~ (
-        SELECT 'funcid (' || pg_catalog.string_agg(oid::text, '|') || ') '
+        SELECT '(funcid (' || pg_catalog.string_agg(oid::text, '|') || ')|:relid '
+            || 'pg_catalog.pg_settings'::regclass::oid::text || ') '
         FROM pg_catalog.pg_proc, pattern WHERE proname ~ ('^(' || functions || ')$')
     )
 ) OR EXISTS (
     SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang, pattern
-    WHERE p.oid >= 16384 AND p.prokind IN ('f', 'p') AND CASE
-        -- A function of an extension counts only if a trigger or a stored expression uses it.
-        WHEN EXISTS (
+    WHERE p.oid >= 16384 AND CASE
+        -- The last alternative finds `SET` at the start of a statement, and not in an `UPDATE`.
+        WHEN l.lanname IN ('sql', 'plpgsql') THEN p.prosrc ~* (
+            '[[:<:]](' || functions || '|' || words || ')[[:>:]]|u&"|'
+            || '(^|;|[*]/|--[^' || pg_catalog.chr(10) || ']*' || pg_catalog.chr(10) || '|[[:<:]](begin|then|else|loop))'
+            || '[[:space:]]*set[[:>:]](?![[:space:]]+(local|constraints)[[:>:]])'
+        )
+        -- Compiled code cannot be read, so it is judged by the name of its symbol.
+        WHEN l.lanname IN ('c', 'internal') THEN p.prosrc ~ functions AND NOT EXISTS (
             SELECT FROM pg_catalog.pg_depend
             WHERE classid = 'pg_catalog.pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
-        ) AND (l.lanname IN ('c', 'internal') OR NOT EXISTS (
-            SELECT FROM pg_catalog.pg_depend
-            WHERE refclassid = 'pg_catalog.pg_proc'::regclass AND refobjid = p.oid AND classid = ANY (ARRAY[
-                'pg_catalog.pg_trigger', 'pg_catalog.pg_rewrite', 'pg_catalog.pg_attrdef', 'pg_catalog.pg_constraint',
-                'pg_catalog.pg_policy'
-            ]::regclass[])
-        )) THEN false
-        WHEN l.lanname NOT IN ('sql', 'plpgsql') THEN true
-        -- The last alternative finds `SET` at the start of a statement, and not in an `UPDATE`.
-        ELSE CASE WHEN p.prosrc = '' THEN pg_catalog.pg_get_functiondef(p.oid) ELSE p.prosrc END ~* (
-            '[[:<:]](' || functions || '|' || words || ')[[:>:]]|u&"|'
-            || '(^|;|[*]/|--[^' || pg_catalog.chr(10) || ']*|[[:<:]](begin|then|else|loop))[[:space:]]*'
-            || 'set[[:>:]](?![[:space:]]+(local|constraints)[[:>:]])'
         )
+        ELSE true
     END
 )

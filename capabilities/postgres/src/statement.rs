@@ -48,6 +48,9 @@ const ANNOUNCED: &[&str] = &[
     "RECURSIVE",
     "RULE",
     "POLICY",
+    "CONSTRAINT",
+    "DOMAIN",
+    "EXTENSION",
 ];
 
 /// Whether the statement may change rows, judged by its first word.
@@ -104,7 +107,15 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     if READS.iter().any(is) || word == "(" {
         return Ok(Kind::Reads);
     }
-    if is(&"ALTER") || is(&"DROP") || is(&"CREATE") && ANNOUNCED.iter().any(|word| is_followed_by(word)) {
+    let mut stores_code = || {
+        ANNOUNCED.iter().any(|word| is_followed_by(word))
+            || code.any(|piece| {
+                ["lastval", "currval", "setseed"]
+                    .into_iter()
+                    .any(|name| piece.is(name))
+            })
+    };
+    if is(&"ALTER") || is(&"DROP") || is(&"CREATE") && stores_code() {
         return Ok(Kind::Alters);
     }
     Ok(if is(&"CREATE") {

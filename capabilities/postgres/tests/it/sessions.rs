@@ -162,6 +162,14 @@ async fn stored_code_leaves_nothing_for_the_next_user() {
         (trigger("-- a comment\n set session DateStyle = German"), insert),
         (trigger(&format!("PERFORM {call}")), insert),
         (trigger("EXECUTE 'SE' || 'T DateStyle = German'"), insert),
+        (
+            "CREATE VIEW v AS TABLE pg_settings".to_owned(),
+            "UPDATE v SET setting = 'German' WHERE name = 'DateStyle'",
+        ),
+        (
+            format!("CREATE FUNCTION upper(int, text DEFAULT {call}) RETURNS text LANGUAGE sql RETURN $2"),
+            "SELECT upper(1)",
+        ),
         (format!("CREATE VIEW v AS SELECT {call}"), "SELECT * FROM v"),
         (format!("ALTER TABLE t ALTER note SET DEFAULT {call}"), insert),
         (format!("ALTER TABLE t ADD CHECK ({call} <> '')"), insert),
@@ -202,7 +210,9 @@ async fn plain_statement_is_followed_by_a_reset_only_if_stored_code_uses_the_ses
     let server = Postgres::start();
     let (database, admin) = (of_one_connection(&server), open(&server.url()));
     let harmless = "CREATE EXTENSION pg_trgm; CREATE TABLE t (id serial, n int CHECK (n > 0)); CREATE VIEW v AS SELECT now() FROM t;
-        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE t SET n = 1; RETURN NEW; END $$;
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN -- set the number
+            UPDATE t SET n = 1; RETURN NEW; END $$;
+        CREATE TYPE span AS RANGE (subtype = float8);
         CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()";
     migrate(&database, harmless).await;
     let SqlValue::Integer(process) = ask(&database, "SELECT pg_backend_pid()").await else {
