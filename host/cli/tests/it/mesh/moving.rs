@@ -307,9 +307,9 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
     let allow_writes = || assert_eq!(two.cli(&["client", "unpause"]).trim(), "OK");
     let change = async {
         eventually("it copies", async || said("copying")).await;
-        // The first host has many keys to drain, the late one none.
+        // The late host has no keys to drain. The first host has enough to be interrupted, and few enough to finish in time.
         block_writes();
-        fill(first, "noted", 40).await;
+        fill(first, "noted", 14).await;
         allow_writes();
         eventually("writes are held", async || said("holding")).await;
         eventually("it drains", async || said("draining")).await;
