@@ -202,7 +202,7 @@ fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> String 
     let mut definition = format!("{} {declared}", quoted(&name));
     if let Some(collation) = collation {
         definition += &format!(" COLLATE {collation}");
-        // SQLite compares bytes, as this collation does.
+        // Both SQLite and the collation "C" compare bytes.
         if collation != "\"C\"" {
             table
                 .dialect_only

@@ -13,7 +13,7 @@ const CONDITION_LEN: usize = 24 << 10;
 /// How many blocks of a Postgres table without a key are searched for the next page. The server sorts all their rows.
 const BLOCKS_AHEAD: u64 = 16;
 
-/// Queries that return the table of each trigger, the statement that disables the trigger, and the one that enables it.
+/// Queries that return the table of each trigger, and the statements that disable and enable the trigger.
 const SQLITE_TRIGGERS: &str = r#"SELECT tbl_name, 'DROP TRIGGER "' || replace(name, '"', '""') || '"', sql
     FROM sqlite_schema WHERE type = 'trigger' ORDER BY rowid"#;
 const POSTGRES_TRIGGERS: &str = "SELECT c.relname, format('ALTER TABLE %I DISABLE TRIGGER %I', c.relname, t.tgname),

@@ -159,7 +159,7 @@ fn is_plain(number: &str) -> bool {
     !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// Turns `= ANY (ARRAY[…])` and `<> ALL (ARRAY[…])`, as which Postgres stores a list, back into `IN` and `NOT IN`.
+/// Restores `IN` and `NOT IN`, which Postgres stores as `= ANY (ARRAY[…])` and `<> ALL (ARRAY[…])`.
 fn with_lists(mut all: Vec<Token>) -> Option<Vec<Token>> {
     let is_list = |pair: &[Token]| {
         pair[0].is_sign("=") && pair[1].is("ANY") || pair[0].is_sign("<>") && pair[1].is("ALL")
