@@ -15,7 +15,7 @@ use tracing_subscriber::layer::{Layer, SubscriberExt};
 use crate::environment::Environment;
 use crate::logs;
 use crate::metrics::HostMetrics;
-use crate::metrics::catalog::TRACE_RETENTION;
+use crate::metrics::catalog::{TELEMETRY_ITEMS, TRACE_RETENTION};
 pub use crate::metrics::text::TextFormat;
 use crate::otlp::{Exporters, LogQueues, Queue, Source};
 use crate::propagators::Propagators;
@@ -132,9 +132,17 @@ fn start(
 impl Telemetry {
     /// Starts telemetry for the whole process: logs go to stderr, filtered by `WEFT_LOG`; all signals are
     /// exported where the standard `OTEL_` variables say. Call it once, inside a tokio runtime that outlives
-    /// [`Self::shutdown`], before the first log line.
+    /// [`Self::shutdown`], before the first log line. Call [`logs::queue::flush`] before the process ends.
     pub fn init(config: TelemetryConfig) -> Result<Self, InitError> {
-        let (telemetry, dispatch) = Self::build(config)?;
+        let lookup = |name: &str| std::env::var(name).ok();
+        let directives = Environment(&lookup)
+            .get(logs::FILTER_VAR)
+            .map(|variable| variable.value);
+        logs::note_filter(directives.as_deref().unwrap_or(config.log_filter));
+        let (telemetry, dispatch) = Self::build_with(config, &lookup, logs::queue::start())?;
+        telemetry.metrics().observe(|readings| {
+            readings.add(&TELEMETRY_ITEMS, ["stderr", "dropped"], logs::queue::dropped());
+        });
         tracing::dispatcher::set_global_default(dispatch).map_err(|_| InitError::AlreadyInstalled)?;
         Ok(telemetry)
     }

@@ -8,7 +8,7 @@
 mod attributes;
 mod environment;
 pub mod init;
-mod logs;
+pub mod logs;
 pub mod metrics;
 mod otlp;
 mod propagation;

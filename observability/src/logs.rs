@@ -2,11 +2,15 @@
 //!
 //! Owns the two formats and the filter. Must not know what is logged.
 
+pub mod queue;
+
 use std::fmt;
 use std::io::IsTerminal;
+use std::sync::OnceLock;
 
 use tracing::field::{Field, Visit};
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
@@ -49,6 +53,26 @@ const PARTS: [(&str, &[&str]); 4] = [
     ("weft_runtime", &["weft_engine", "weft_providers", "weft_os"]),
     ("weft_runtime::provider", &["weft_providers"]),
 ];
+
+/// The most detailed level at which the lines of guests are logged, if the filter of this process says so.
+static GUEST_LEVEL: OnceLock<Option<Level>> = OnceLock::new();
+
+/// Notes the filter of this process. A directive for spans or fields, or without a level, may admit any line.
+pub(crate) fn note_filter(directives: &str) {
+    let text = format!("{FILTER_BASE},{}", directives.trim());
+    let is_plain = !text.contains('[') && !text.split(',').any(|directive| directive.trim().ends_with('='));
+    if let (true, Ok(targets)) = (is_plain, text.trim_end_matches(',').parse::<Targets>()) {
+        let mut levels = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR].into_iter();
+        GUEST_LEVEL.get_or_init(|| levels.find(|level| targets.would_enable("guest", level)));
+    }
+}
+
+/// Whether the filter may admit a guest's line of this level.
+pub fn shows_guest_level(level: Level) -> bool {
+    GUEST_LEVEL
+        .get()
+        .is_none_or(|shown| shown.is_some_and(|shown| level <= shown))
+}
 
 /// The base filter with the operator's directives on top.
 pub(crate) fn filter(directives: Option<&str>) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {

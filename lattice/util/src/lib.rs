@@ -1,6 +1,8 @@
-//! Small helpers that both the lattice and the capabilities need: pauses between retries, and the causes of errors.
+//! Small helpers that both the lattice and the capabilities need: pauses between retries, the causes of errors, and fair
+//! shares of budgets.
 
 mod backoff;
+pub mod budget;
 mod error;
 
 pub use backoff::Backoff;

@@ -112,7 +112,7 @@ impl ActorMetrics {
             log_lines: Default::default(),
             guest_spans: Default::default(),
             guest_points: Default::default(),
-            guest: GuestMetrics::default(),
+            guest: GuestMetrics::of(name.unwrap_or_default()),
             reused: Default::default(),
             restored: Default::default(),
             discarded: Default::default(),

@@ -302,7 +302,7 @@ catalog! {
             "Bytes that the host can still write to the file system with the data folder.";
         TELEMETRY_ITEMS: Counter, count("{item}"), "weft.telemetry.items", [WEFT_SIGNAL, WEFT_OUTCOME],
             "Spans (`traces`), lines (`logs`) and data points (`metrics`) for the OTLP receiver: `exported`, or `dropped` because the receiver \
-             is down, is too slow or rejects them.";
+             is down, is too slow or rejects them. The signal `stderr` counts the log lines that were `dropped` because standard error was not read.";
         TRACE_RETENTION: Counter, count("{request}"), "weft.trace.retention", [WEFT_OUTCOME],
             "Failed and slow requests whose trace was `retained`, or `skipped` because their actor had more than 10 in a second.";
         TASK_COUNT: Gauge, count("{task}"), "weft.task.count", [],

@@ -7,24 +7,25 @@ pub(crate) mod export;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::LazyLock;
 
 use parking_lot::Mutex;
+use weft_util::budget::{Share, Shares};
 
 use super::Value;
 use super::text::prometheus_word;
 
 /// The maximum number of series of one actor.
 const ACTOR_SERIES_MAX: usize = 200;
-/// The maximum number of series of all actors. As histograms, they produce about as much text as the host's metrics.
+/// The number of series of all actors, beyond which only apps with few series get more. As histograms,
+/// they produce about as much text as the host's metrics.
 const SERIES_MAX: usize = 4_000;
 /// The maximum combined length of the name, unit and attributes of a series, in bytes.
 const KEY_LEN_MAX: usize = 512;
 /// The maximum number of bounds of a histogram, which is about twice OpenTelemetry's default.
 const BOUNDS_MAX: usize = 32;
 
-static SERIES: AtomicUsize = AtomicUsize::new(0);
+static SERIES: LazyLock<Shares> = LazyLock::new(|| Shares::new(SERIES_MAX, SERIES_MAX / 4));
 
 /// Identifies a series of an actor. Names that Prometheus can't tell apart are the same.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,9 +160,20 @@ impl Measurement {
 
 /// The series of one actor.
 #[derive(Default)]
-pub struct GuestMetrics(Mutex<BTreeMap<SeriesKey, Measurement>>);
+pub struct GuestMetrics {
+    app: Box<str>,
+    series: Mutex<BTreeMap<SeriesKey, (Measurement, Share)>>,
+}
 
 impl GuestMetrics {
+    /// Creates the series of the actor with this full name.
+    pub(super) fn of(actor: &str) -> Self {
+        Self {
+            app: actor.rsplit_once('/').map_or(actor, |(app, _)| app).into(),
+            series: Mutex::default(),
+        }
+    }
+
     /// Adds to a series. The series restarts if its kind or its buckets have changed, for example in a new revision.
     ///
     /// # Errors
@@ -173,17 +185,15 @@ impl GuestMetrics {
                  bucket bounds",
             );
         }
-        let mut all = self.0.lock();
-        if let Some(total) = all.get_mut(key) {
+        let mut all = self.series.lock();
+        if let Some((total, _)) = all.get_mut(key) {
             *total = added
                 .combined(total, |added, total| added + total, u64::saturating_add)
                 .unwrap_or(added);
         } else if all.len() < ACTOR_SERIES_MAX
-            && SERIES
-                .fetch_update(Relaxed, Relaxed, |used| (used < SERIES_MAX).then_some(used + 1))
-                .is_ok()
+            && let Some(share) = SERIES.try_take(&self.app)
         {
-            all.insert(key.clone(), added);
+            all.insert(key.clone(), (added, share));
         } else {
             return Err(
                 "metrics are limited to 200 series per actor and 4,000 per host: use fewer distinct attribute \
@@ -194,13 +204,11 @@ impl GuestMetrics {
     }
 
     pub(super) fn all(&self) -> BTreeMap<SeriesKey, Measurement> {
-        self.0.lock().clone()
-    }
-}
-
-impl Drop for GuestMetrics {
-    fn drop(&mut self) {
-        SERIES.fetch_sub(self.0.lock().len(), Relaxed);
+        let series = self.series.lock();
+        series
+            .iter()
+            .map(|(key, (total, _))| (key.clone(), total.clone()))
+            .collect()
     }
 }
 
@@ -224,6 +232,21 @@ mod tests {
         assert!(add(0, f64::NAN).is_err() && add(0, -1.0).is_err());
         add(0, 2.0).unwrap();
         assert_eq!(metrics.all().pop_first().unwrap().1, Measurement::Counter(3.0));
+    }
+
+    #[test]
+    fn app_with_many_actors_leaves_series_to_another_app() {
+        let fill = |actor: String| {
+            let metrics = GuestMetrics::of(&actor);
+            for n in 0..ACTOR_SERIES_MAX as u64 {
+                let key = SeriesKey::new("a", "", vec![("n".into(), n.into())]).unwrap();
+                let _ = metrics.record(&key, Measurement::Counter(1.0));
+            }
+            metrics
+        };
+        let greedy = Vec::from_iter((0..30).map(|number| fill(format!("default/greedy/a{number}"))));
+        assert!(greedy[29].all().is_empty());
+        assert_eq!(fill("default/other/a".to_owned()).all().len(), ACTOR_SERIES_MAX);
     }
 
     #[test]
