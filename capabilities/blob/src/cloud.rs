@@ -15,6 +15,7 @@ mod client;
 mod error;
 mod key;
 mod open;
+mod reply;
 mod write;
 
 use std::io;
@@ -22,7 +23,7 @@ use std::ops::Range;
 use std::path::Path as Folder;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
@@ -30,20 +31,23 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, sleep};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::blob_store::{
     CANNOT_LIST_PLAIN, OBJECT_SIZE_MAX, PAGE_LEN_MAX, check_batch, check_containers, within,
 };
 use weft_capabilities::{
-    BlobError, BlobRead, BlobStore, BlobWriter, Container, ContainerInfo, Listing, Object, ObjectInfo,
-    ObjectPage,
+    Backoff, BlobError, BlobRead, BlobStore, BlobWriter, Container, ContainerInfo, Listing, Object,
+    ObjectInfo, ObjectPage,
 };
 use weft_http::HttpClient;
 
 pub(crate) use self::open::OpenError;
 pub use self::open::{CloudOptions, Service};
+use self::reply::Rejection;
 use crate::staging::Staging;
 
 /// The maximum number of attempts to delete objects. A delete is retried if the connection ends before the response,
@@ -56,6 +60,12 @@ const MARKER_CHECKS_MAX: usize = 8;
 /// The maximum number of chunks that are read ahead of the reader. Each is what arrived in one piece from the
 /// connection.
 const CHUNKS_AHEAD: usize = 4;
+/// How long a bucket is taken to exist after it was listed. That is shorter than the interval of health checks.
+const BUCKET_SEEN_FOR: Duration = Duration::from_secs(10);
+/// How long a copy may stay pending, and the bounds of the pause between two checks of it.
+const COPY_WAIT: Duration = Duration::from_secs(10 * 60);
+const COPY_PAUSE_MIN: Duration = Duration::from_millis(50);
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The cursor after a page that contains only the object whose name equals the requested prefix. No server returns this
 /// value.
@@ -73,6 +83,10 @@ struct Inner {
     layout: key::Layout,
     /// Whether listings omit an object whose key equals the requested prefix.
     omits_exact: bool,
+    /// Whether a write of an object discards the parts of all other uploads to that object.
+    discards_parts: bool,
+    /// When the bucket was last found to exist.
+    bucket_seen: Mutex<Option<Instant>>,
     /// For objects that are too large for memory and have no target yet.
     staging: Staging,
     object_size_max: u64,
@@ -106,6 +120,8 @@ impl CloudBlobStore {
             },
             // object_store treats such an object as a directory marker.
             omits_exact: matches!(options.service, Service::Azure { .. }),
+            discards_parts: matches!(options.service, Service::Azure { .. }),
+            bucket_seen: Mutex::default(),
             staging,
             object_size_max: options.object_size_max.min(OBJECT_SIZE_MAX),
             http,
@@ -148,18 +164,48 @@ impl Inner {
         let marker = key::marker(&self.layout.prefix, container)?;
         match self.cloud.head(&marker).await {
             Ok(found) => Ok(found.last_modified.into()),
-            Err(object_store::Error::NotFound { .. }) => Err(BlobError::NoSuchContainer),
+            Err(object_store::Error::NotFound { .. }) => {
+                self.check_bucket(&marker).await?;
+                Err(BlobError::NoSuchContainer)
+            }
             Err(error) => Err(error::of(error)),
         }
+    }
+
+    /// Fails if `missing` was not found because the bucket does not exist. Only a listing tells the two cases apart.
+    async fn check_bucket(&self, missing: &Path) -> Result<(), BlobError> {
+        if self
+            .bucket_seen
+            .lock()
+            .is_some_and(|seen| seen.elapsed() < BUCKET_SEEN_FOR)
+        {
+            return Ok(());
+        }
+        let options = PaginatedListOptions {
+            max_keys: Some(1),
+            ..PaginatedListOptions::default()
+        };
+        match self.cloud.list_paginated(Some(missing.as_ref()), options).await {
+            Err(error) if error::is(&error, Rejection::NoBucket) => return Err(error::of(error)),
+            // The credentials need not allow listings.
+            _ => *self.bucket_seen.lock() = Some(Instant::now()),
+        }
+        Ok(())
     }
 
     /// Translates an error about `object`. If it was not found, the container may be missing, too.
     async fn about(&self, object: &Object, error: object_store::Error) -> BlobError {
         match error::of(error) {
-            BlobError::NoSuchObject => match self.container(object.container()).await {
-                Ok(_) => BlobError::NoSuchObject,
-                Err(error) => error,
-            },
+            BlobError::NoSuchObject => {
+                let checked = async {
+                    self.container(object.container()).await?;
+                    if self.layout.is_plain(object.container()) {
+                        self.check_bucket(&self.layout.key(object)?).await?;
+                    }
+                    Ok(())
+                };
+                checked.await.err().unwrap_or(BlobError::NoSuchObject)
+            }
             error => error,
         }
     }
@@ -329,14 +375,31 @@ impl Inner {
         }
     }
 
+    /// Whether two objects have the same key. With plain keys, their names may still differ.
+    fn is_same(&self, one: &Object, other: &Object) -> Result<bool, BlobError> {
+        Ok(self.layout.key(one)? == self.layout.key(other)?)
+    }
+
+    /// Returns when the server has confirmed that the copy is complete.
     async fn copy(&self, from: &Object, to: &Object) -> Result<(), BlobError> {
-        if from == to {
+        if self.is_same(from, to)? {
             // S3 refuses this.
             return self.info(from).await.map(drop);
         }
         self.container(to.container()).await?;
-        let keys = (self.layout.key(from)?, self.layout.key(to)?);
-        match self.cloud.copy(&keys.0, &keys.1).await {
+        let (source, target) = (self.layout.key(from)?, self.layout.key(to)?);
+        let mut backoff = Backoff::new(COPY_PAUSE_MIN, COPY_PAUSE_MAX);
+        let until = Instant::now() + COPY_WAIT;
+        let mut copied = self.cloud.copy(&source, &target).await;
+        while copied
+            .as_ref()
+            .is_err_and(|error| error::is(error, Rejection::CopyPending))
+            && Instant::now() < until
+        {
+            sleep(backoff.next_pause()).await;
+            copied = self.cloud.head(&target).await.map(drop);
+        }
+        match copied {
             Ok(()) => Ok(()),
             Err(error) => Err(self.about(from, error).await),
         }
@@ -527,7 +590,7 @@ impl BlobStore for CloudBlobStore {
         let (from, to) = (from.clone(), to.clone());
         self.run(async move |inner: Arc<Inner>| {
             inner.copy(&from, &to).await?;
-            if from == to {
+            if inner.is_same(&from, &to)? {
                 return Ok(());
             }
             inner.delete(vec![inner.layout.key(&from)?]).await

@@ -18,6 +18,8 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -74,7 +76,7 @@ pub struct OpenError {
 /// A blob store in a folder. Its owner must ensure that only one process uses the folder at a time.
 pub struct FsBlobStore {
     files: Files,
-    object_size_max: u64,
+    object_size_max: AtomicU64,
 }
 
 /// Runs file operations, with a limit on how many run at once.
@@ -134,8 +136,13 @@ impl FsBlobStore {
         };
         Ok(Self {
             files,
-            object_size_max: options.object_size_max.min(OBJECT_SIZE_MAX),
+            object_size_max: options.object_size_max.into(),
         })
+    }
+
+    /// Applies `options` to the writes that begin from now on.
+    pub fn set_options(&self, options: FsOptions) {
+        self.object_size_max.store(options.object_size_max, Relaxed);
     }
 }
 
@@ -227,7 +234,7 @@ impl BlobStore for FsBlobStore {
                 staged: Some(staged),
                 pending: BytesMut::new(),
                 size: 0,
-                size_max: self.object_size_max,
+                size_max: self.object_size_max.load(Relaxed).min(OBJECT_SIZE_MAX),
                 _permit: permit,
             });
             Ok(writer)

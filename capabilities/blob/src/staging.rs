@@ -89,9 +89,8 @@ pub(crate) struct Staged {
 }
 
 impl Staged {
-    /// Syncs the file and renames it to `to`, which replaces an existing file.
+    /// Renames the file to `to`, which replaces an existing file. The caller has synced the file.
     pub(crate) fn put(self, to: &Path) -> io::Result<()> {
-        self.file.sync_all()?;
         fs::rename(&self.path, to)?;
         sync_folder_of(to)
     }

@@ -8,17 +8,16 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use blob_store::MemoryBlobStore;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
 use crate::key_value::KeyValueError;
 use crate::key_value::expiry::Expiry;
 use crate::ordered::{Ordered, Table, Watchers, Write, Written};
-
-pub use blob_store::MemoryBlobStore;
-use parking_lot::{RwLock, RwLockReadGuard};
 
 /// The default limit of a store's size, in bytes: a part of a small machine's memory, and enough for tests.
 pub(crate) const BYTES_MAX_DEFAULT: usize = 256 << 20;
@@ -89,6 +88,11 @@ impl MemoryKeyValue {
     pub fn with_ttl(mut self, ttl: Duration) -> Self {
         self.map.get_mut().ttl = Some(ttl);
         self
+    }
+
+    /// Changes when the values expire that are written from now on.
+    pub fn set_ttl(&self, ttl: Option<Duration>) {
+        self.map.write().ttl = ttl;
     }
 
     fn map(&self) -> Result<RwLockReadGuard<'_, Map>, KeyValueError> {

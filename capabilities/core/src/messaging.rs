@@ -4,6 +4,7 @@
 //! subjects, [`delivery`] carries messages from a backend to its subscribers, and [`memory`] is the in-process backend.
 
 pub(crate) mod delivery;
+mod groups;
 pub mod memory;
 pub mod subject;
 
@@ -11,9 +12,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-
 pub use delivery::{Delivery, Refused, Settle, Subscriber, Subscription, subscription};
+use futures::future::BoxFuture;
+pub use groups::{GroupState, Leftover, Position, StoredGroups};
 pub use memory::MemoryMessaging;
 pub use subject::{INBOX, Scope, SubjectFault, matches};
 
@@ -230,6 +231,11 @@ pub trait Messaging: Send + Sync + 'static {
 
     /// Returns the backend's dead letters, if it stores any.
     fn dead_letters(&self) -> Option<&dyn DeadLetters> {
+        None
+    }
+
+    /// Returns the backend's groups, if it stores them.
+    fn stored_groups(&self) -> Option<&dyn StoredGroups> {
         None
     }
 

@@ -27,6 +27,8 @@ pub const RESULT_BYTES_MAX: usize = 8 << 20;
 pub(crate) const RESULT_ROWS_MAX: usize = 100_000;
 /// The maximum number of bytes of one statement's text.
 pub const STATEMENT_LEN_MAX: usize = 64 << 10;
+/// The statement by which a host checks that a database answers.
+pub const HEALTH_CHECK: &str = "SELECT 1";
 /// The maximum number of parameters in one statement. This is SQLite's limit, and half of Postgres's limit.
 pub const PARAMS_LEN_MAX: usize = 32_766;
 /// The maximum number of bytes of one statement's parameters.

@@ -15,7 +15,6 @@ use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::error_chain;
@@ -23,11 +22,9 @@ use weft_tls::{Identity, Trust, Verify};
 
 use crate::RequestBody;
 use crate::error::{HttpError, of_connect, of_tls};
-use crate::pool::{Connection, Key};
+use crate::pool::{Connection, Key, Reservation};
 use crate::proxy::Proxy;
 
-/// The maximum number of open connections: a part of the file descriptors that a process may have.
-const CONNECTIONS_MAX: usize = 1_024;
 /// The maximum number of bytes of a response's headers.
 const HEADERS_LEN_MAX: u32 = 64 << 10;
 /// The maximum number of headers of a response.
@@ -44,7 +41,6 @@ pub(crate) struct Connector {
     extra_roots: Arc<Vec<CertificateDer<'static>>>,
     identity: Option<Identity>,
     tls: Arc<Mutex<Option<Arc<ClientConfig>>>>,
-    open: Arc<Semaphore>,
     tasks: TaskTracker,
 }
 
@@ -113,7 +109,6 @@ impl Connector {
             extra_roots: Arc::new(extra_roots),
             identity,
             tls: Arc::default(),
-            open: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             tasks,
         }
     }
@@ -125,12 +120,8 @@ impl Connector {
         addresses: &[SocketAddr],
         key: &Key,
         proxy: Option<&Proxy>,
+        share: Reservation,
     ) -> Result<Connection, HttpError> {
-        let permit = self
-            .open
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| HttpError::ConnectionLimitReached)?;
         let (address, mut stream) = first_to_connect(addresses)
             .await
             .map_err(|error| through(proxy, error))?;
@@ -139,16 +130,19 @@ impl Connector {
         if let Some(proxy) = proxy.filter(|_| key.needs_tunnel()) {
             proxy.tunnel(&mut stream, &key.host, key.port).await?;
         }
+        let mut share = Some(share);
         let sender = if key.tls {
-            self.secure(stream, key, permit).await?
+            self.secure(stream, key, &mut share).await?
         } else if key.is_h2c {
-            self.http2(stream, permit).await?
+            self.http2(stream, share.take()).await?
         } else {
-            self.http1(stream, permit).await?
+            self.http1(stream).await?
         };
         Ok(Connection {
             sender,
             peer: address.ip(),
+            sharing: None,
+            share,
         })
     }
 
@@ -156,7 +150,7 @@ impl Connector {
         &self,
         stream: TcpStream,
         key: &Key,
-        permit: OwnedSemaphorePermit,
+        share: &mut Option<Reservation>,
     ) -> Result<Sender, HttpError> {
         let name = match key.address() {
             Some(address) => ServerName::from(address),
@@ -168,16 +162,15 @@ impl Connector {
             .await
             .map_err(|error| of_tls(&error))?;
         if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-            self.http2(stream, permit).await
+            self.http2(stream, share.take()).await
         } else {
-            self.http1(stream, permit).await
+            self.http1(stream).await
         }
     }
 
     async fn http1(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        permit: OwnedSemaphorePermit,
     ) -> Result<Sender, HttpError> {
         let (sender, connection) = http1::Builder::new()
             .max_buf_size(HEADERS_LEN_MAX as usize)
@@ -187,15 +180,15 @@ impl Connector {
         self.tasks.spawn(async move {
             // Errors of the connection are reported to the request that they affect.
             drop(connection.await);
-            drop(permit);
         });
         Ok(Sender::Http1(sender))
     }
 
+    /// The connection has one owner, so it keeps `share` until it is closed.
     async fn http2(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        permit: OwnedSemaphorePermit,
+        share: Option<Reservation>,
     ) -> Result<Sender, HttpError> {
         let (sender, connection) = http2::Builder::new(Tasks(self.tasks.clone()))
             .timer(TokioTimer::new())
@@ -204,7 +197,7 @@ impl Connector {
             .await?;
         self.tasks.spawn(async move {
             drop(connection.await);
-            drop(permit);
+            drop(share);
         });
         Ok(Sender::Http2(sender))
     }

@@ -172,7 +172,7 @@ impl HttpClient {
         }
         if let Some(address) = key
             .address()
-            .filter(|address| !policy.allows_address(*address, key.port, named))
+            .filter(|address| !policy.allows_address(key.scheme(), *address, key.port, named))
         {
             return Err(HttpError::DestinationIpProhibited(Some(address)));
         }
@@ -187,16 +187,24 @@ impl HttpClient {
                 .insert(TE, HeaderValue::from_static("trailers"));
         }
         join_cookies(request.headers_mut());
-        let allows = |address: IpAddr| proxy.is_some() || policy.allows_address(address, key.port, named);
+        let allows = |address: IpAddr| {
+            proxy.is_some() || policy.allows_address(key.scheme(), address, key.port, named)
+        };
         let replay = Replay::new(request);
         let (mut tries, mut was_repeated) = (0, false);
         loop {
             tries += 1;
-            let connection = match self.reused(&key, &allows, tries).await {
+            let connection = match self.reused(&key, policy.owner(), &allows, tries).await {
                 Some(connection) => connection,
                 None => {
-                    self.connected(&key, proxy.as_ref(), &allows, options.connect_timeout)
-                        .await?
+                    self.connected(
+                        &key,
+                        policy.owner(),
+                        proxy.as_ref(),
+                        &allows,
+                        options.connect_timeout,
+                    )
+                    .await?
                 }
             };
             let Some((request, sent)) = replay.request() else {
@@ -227,6 +235,7 @@ impl HttpClient {
     async fn reused(
         &self,
         key: &Key,
+        owner: &str,
         allows: &(dyn Fn(IpAddr) -> bool + Sync),
         tries: usize,
     ) -> Option<pool::Connection> {
@@ -234,28 +243,25 @@ impl HttpClient {
             return None;
         }
         loop {
-            let mut kept = self.0.pool.take(key, allows)?;
+            let mut kept = self.0.pool.take(key, owner, allows)?;
             if kept.sender.ready().await {
                 return Some(kept);
             }
         }
     }
 
-    /// Opens a connection. If it is HTTP/2, other requests can share it at once.
+    /// Opens a connection. If it is HTTP/2, other requests of `owner` can share it at once.
     async fn connected(
         &self,
         key: &Key,
+        owner: &str,
         proxy: Option<&Proxy>,
         allows: &(dyn Fn(IpAddr) -> bool + Sync),
         timeout: Duration,
     ) -> Result<pool::Connection, HttpError> {
-        let connecting = tokio::time::timeout(timeout, self.connect(key, proxy, allows));
-        let connection = connecting.await.map_err(|_| HttpError::ConnectionTimeout)??;
-        if let Sender::Http2(sender) = &connection.sender {
-            let shared = pool::Connection {
-                sender: Sender::Http2(sender.clone()),
-                peer: connection.peer,
-            };
+        let connecting = tokio::time::timeout(timeout, self.connect(key, owner, proxy, allows));
+        let mut connection = connecting.await.map_err(|_| HttpError::ConnectionTimeout)??;
+        if let Some(shared) = connection.share(owner) {
             self.0.pool.keep(key.clone(), shared);
         }
         Ok(connection)
@@ -268,29 +274,34 @@ impl HttpClient {
         self.0.tasks.wait().await;
     }
 
-    /// Resolves a host, which may be a name or an IP address.
+    /// Resolves a host, which may be a name or an IP address, in a turn of `owner`.
     ///
     /// # Errors
     /// Fails if the host has no address.
-    pub async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, HttpError> {
+    pub async fn resolve(&self, owner: &str, host: &str) -> Result<Vec<IpAddr>, HttpError> {
         if let Ok(address) = host.trim_matches(['[', ']']).parse() {
             return Ok(vec![address]);
         }
         if host.len() > NAME_LEN_MAX {
             return Err(HttpError::DnsError("the name is too long".to_owned()));
         }
-        let (names, host) = (self.0.names.clone(), host.to_ascii_lowercase());
-        self.on_task(async move { names.resolve(&host).await }).await
+        let (names, owner, host) = (self.0.names.clone(), owner.to_owned(), host.to_ascii_lowercase());
+        self.on_task(async move { names.resolve(&owner, &host).await })
+            .await
     }
 
     async fn connect(
         &self,
         key: &Key,
+        owner: &str,
         proxy: Option<&Proxy>,
         allows: &(dyn Fn(IpAddr) -> bool + Sync),
     ) -> Result<pool::Connection, HttpError> {
         let (host, port) = proxy.map_or(Ok((key.host.as_str(), key.port)), Proxy::address)?;
-        let found = self.resolve(host).await.map_err(|error| through(proxy, error))?;
+        let found = self
+            .resolve(owner, host)
+            .await
+            .map_err(|error| through(proxy, error))?;
         let first = found.first().copied();
         let addresses: Vec<_> = found
             .into_iter()
@@ -300,8 +311,13 @@ impl HttpClient {
         if addresses.is_empty() {
             return Err(HttpError::DestinationIpProhibited(first));
         }
+        let share = self
+            .0
+            .pool
+            .try_reserve(owner)
+            .ok_or(HttpError::ConnectionLimitReached)?;
         let (connector, key, proxy) = (self.0.connector.clone(), key.clone(), proxy.cloned());
-        self.on_task(async move { connector.connect(&addresses, &key, proxy.as_ref()).await })
+        self.on_task(async move { connector.connect(&addresses, &key, proxy.as_ref(), share).await })
             .await
     }
 
@@ -416,9 +432,15 @@ async fn exchange(
 ) -> Result<Exchanged, (HttpError, Processed)> {
     let request =
         shape(request, &connection.sender, key, proxy).map_err(|error| (error, Processed::Maybe))?;
+    let waiting = connection.waiting();
     let sent = connection.sender.send(request);
     match tokio::time::timeout_at(first_byte_by, sent).await {
-        Ok(Ok(response)) => Ok((connection, response)),
+        Ok(Ok(response)) => {
+            if let Some(waiting) = waiting {
+                waiting.answered();
+            }
+            Ok((connection, response))
+        }
         Ok(Err((error, was_sent))) => {
             let taken = if !was_sent || is_refused(&error) {
                 Processed::No

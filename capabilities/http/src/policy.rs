@@ -24,7 +24,7 @@ pub trait Policy: Send + Sync {
     fn allows(&self, scheme: &str, host: &str, port: u16) -> Verdict;
 
     /// Whether the request may go to this address of the host. `named` is true if the verdict was [`Verdict::Private`].
-    fn allows_address(&self, address: IpAddr, _port: u16, named: bool) -> bool {
+    fn allows_address(&self, _scheme: &str, address: IpAddr, _port: u16, named: bool) -> bool {
         named || is_public(address)
     }
 
@@ -37,6 +37,12 @@ pub trait Policy: Send + Sync {
     /// Whether requests without TLS go to this host by HTTP/2.
     fn speaks_h2c(&self, _host: &str, _port: u16) -> bool {
         false
+    }
+
+    /// The name to which connections and lookups are charged. Only callers with the same owner share an HTTP/2 connection, because a slow
+    /// reader stalls its other streams.
+    fn owner(&self) -> &str {
+        ""
     }
 }
 
@@ -106,12 +112,12 @@ impl Policy for AllowList {
         best
     }
 
-    fn allows_address(&self, address: IpAddr, port: u16, named: bool) -> bool {
+    fn allows_address(&self, scheme: &str, address: IpAddr, port: u16, named: bool) -> bool {
         named
             || is_public(address)
             || self.0.iter().any(|entry| {
-                let port_fits = entry.port.is_none_or(|allowed| allowed == port);
-                port_fits && matches!(&entry.host, HostPattern::Addresses(net) if net.contains(&address))
+                matches!(entry.host, HostPattern::Addresses(_))
+                    && entry.verdict(scheme, &address.to_string(), port) != Verdict::Denied
             })
     }
 }
@@ -179,8 +185,9 @@ mod tests {
         let list = AllowList(vec![entry(HostPattern::Any), named]);
         assert_eq!(list.allows("https", "10.1.2.3", 443), Verdict::Private);
         assert_eq!(list.allows("https", "10.2.0.1", 443), Verdict::Public);
-        assert!(!list.allows_address("10.2.0.1".parse().unwrap(), 443, false));
-        assert!(list.allows_address("10.1.2.3".parse().unwrap(), 443, false));
-        assert!(!list.allows_address("10.1.2.3".parse().unwrap(), 80, false));
+        assert!(!list.allows_address("https", "10.2.0.1".parse().unwrap(), 443, false));
+        assert!(list.allows_address("https", "10.1.2.3".parse().unwrap(), 443, false));
+        assert!(!list.allows_address("https", "10.1.2.3".parse().unwrap(), 80, false));
+        assert!(!list.allows_address("http", "10.1.2.3".parse().unwrap(), 443, false));
     }
 }

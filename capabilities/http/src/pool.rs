@@ -1,20 +1,35 @@
-//! The pool of idle connections.
+//! The pool of idle connections, and the limit on the connections that each app has in use.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use weft_util::budget::{Descriptor, Share, Shares};
 
 use crate::connect::Sender;
 
+/// The number of connections that any app may have in use: a part of the file descriptors that a process may have. Idle
+/// connections are closed to stay within it.
+const CONNECTIONS_MAX: usize = 1_024;
+/// Further connections, for the apps that have few.
+const SPARE_CONNECTIONS: usize = 256;
+/// How often expired connections are closed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of idle connections to one host.
 const IDLE_PER_HOST_MAX: usize = 16;
 /// The maximum number of hosts with idle connections.
 const HOSTS_MAX: usize = 128;
 /// How long an idle connection stays in the pool. Many servers close it after 60 s.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// How long an abandoned request must have waited before its HTTP/2 connection is suspected to be dead.
+const SILENCE_MIN: Duration = Duration::from_millis(50);
 
 /// The target of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -60,58 +75,214 @@ impl Key {
     }
 }
 
+/// What a connection in use takes from the budgets of its owner.
+pub(crate) struct Reservation {
+    _share: Share,
+    /// Set for a new connection.
+    descriptor: Option<Descriptor>,
+}
+
 /// A connection and its remote address.
 pub(crate) struct Connection {
     pub(crate) sender: Sender,
     pub(crate) peer: IpAddr,
+    /// Set for HTTP/2.
+    pub(crate) sharing: Option<Arc<Sharing>>,
+    /// Set while a request uses a connection of HTTP/1.1.
+    pub(crate) share: Option<Reservation>,
+}
+
+/// The state of an HTTP/2 connection that its requests share.
+pub(crate) struct Sharing {
+    owner: String,
+    responses: AtomicU64,
+    /// Set if the connection may be dead. Its streams continue, but it gets no new ones.
+    is_silent: AtomicBool,
+}
+
+/// A request that waits for its response on an HTTP/2 connection.
+///
+/// If the request is abandoned, and no response at all has arrived since it was sent, the pool leaves the connection. Pings
+/// would find a dead connection too, but gRPC servers close the connections of clients that send them.
+pub(crate) struct Waiting {
+    sharing: Arc<Sharing>,
+    responses: u64,
+    since: Instant,
+}
+
+impl Waiting {
+    pub(crate) fn answered(self) {
+        self.sharing.responses.fetch_add(1, Relaxed);
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        if self.sharing.responses.load(Relaxed) == self.responses && self.since.elapsed() >= SILENCE_MIN {
+            self.sharing.is_silent.store(true, Relaxed);
+        }
+    }
+}
+
+impl Connection {
+    /// Returns a second handle of an HTTP/2 connection, which `owner` owns if it is new.
+    pub(crate) fn share(&mut self, owner: &str) -> Option<Self> {
+        let Sender::Http2(sender) = &self.sender else {
+            return None;
+        };
+        let sharing = self.sharing.get_or_insert_with(|| {
+            Arc::new(Sharing {
+                owner: owner.to_owned(),
+                responses: AtomicU64::new(0),
+                is_silent: AtomicBool::new(false),
+            })
+        });
+        Some(Self {
+            sender: Sender::Http2(sender.clone()),
+            peer: self.peer,
+            sharing: Some(sharing.clone()),
+            share: None,
+        })
+    }
+
+    /// Notes that a request is sent.
+    pub(crate) fn waiting(&self) -> Option<Waiting> {
+        self.sharing.clone().map(|sharing| Waiting {
+            responses: sharing.responses.load(Relaxed),
+            since: Instant::now(),
+            sharing,
+        })
+    }
+
+    fn owner(&self) -> Option<&str> {
+        self.sharing.as_ref().map(|sharing| sharing.owner.as_str())
+    }
+
+    fn is_usable(&self) -> bool {
+        !self.sender.is_closed()
+            && self
+                .sharing
+                .as_ref()
+                .is_none_or(|sharing| !sharing.is_silent.load(Relaxed))
+    }
+}
+
+pub(crate) struct Pool {
+    in_use: Shares,
+    idle: Mutex<Idle>,
 }
 
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<HashMap<Key, Vec<(Instant, Connection)>>>);
+struct Idle {
+    /// The connections to each host, with the times at which they expire.
+    hosts: HashMap<Key, Vec<(Instant, Connection)>>,
+    /// Runs while there are connections.
+    sweeper: Option<AbortOnDropHandle<()>>,
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        Self {
+            in_use: Shares::new(CONNECTIONS_MAX, SPARE_CONNECTIONS),
+            idle: Mutex::default(),
+        }
+    }
+}
 
 impl Pool {
     /// Returns an open connection whose address this caller may use.
-    pub(crate) fn take(&self, key: &Key, allows: impl Fn(IpAddr) -> bool) -> Option<Connection> {
-        let mut hosts = self.0.lock();
-        let idle = hosts.get_mut(key)?;
+    pub(crate) fn take(&self, key: &Key, owner: &str, allows: impl Fn(IpAddr) -> bool) -> Option<Connection> {
+        let mut all = self.idle.lock();
+        let idle = all.hosts.get_mut(key)?;
         let now = Instant::now();
-        idle.retain(|(until, connection)| *until > now && !connection.sender.is_closed());
-        let fits = |(_, kept): &(Instant, Connection)| allows(kept.peer);
+        idle.retain(|(until, connection)| *until > now && connection.is_usable());
+        let fits = |(_, kept): &(Instant, Connection)| {
+            allows(kept.peer) && kept.owner().is_none_or(|own| own == owner)
+        };
         let at = idle.iter().rposition(fits)?;
-        match &idle[at].1.sender {
-            // An HTTP/2 connection is shared, so it stays in the pool and its idle time restarts.
-            Sender::Http2(sender) => {
-                let taken = Connection {
-                    sender: Sender::Http2(sender.clone()),
-                    peer: idle[at].1.peer,
-                };
-                idle[at].0 = now + IDLE_MAX;
-                Some(taken)
-            }
-            Sender::Http1(_) => Some(idle.swap_remove(at).1),
-        }
+        let Some(shared) = idle[at].1.share(owner) else {
+            let (_share, descriptor) = (self.in_use.try_take(owner)?, None);
+            let share = Some(Reservation { _share, descriptor });
+            return Some(Connection {
+                share,
+                ..idle.remove(at).1
+            });
+        };
+        // An HTTP/2 connection is shared, so it stays in the pool and its idle time restarts.
+        idle[at].0 = now + IDLE_MAX;
+        Some(shared)
     }
 
-    pub(crate) fn keep(&self, key: Key, connection: Connection) {
-        let mut hosts = self.0.lock();
-        let now = Instant::now();
+    /// Makes room for a new connection of `owner`. While descriptors are scarce, no connection of HTTP/1.1 stays idle.
+    /// Returns `None` if the owner has its share in use.
+    pub(crate) fn try_reserve(&self, owner: &str) -> Option<Reservation> {
+        let (_share, descriptor) = (self.in_use.try_take(owner)?, Descriptor::try_take(owner));
+        if descriptor.as_ref().is_none_or(Descriptor::is_spare) {
+            self.idle
+                .lock()
+                .hosts
+                .values_mut()
+                .for_each(|idle| idle.retain(|(_, kept)| kept.sharing.is_some()));
+        }
+        let descriptor = Some(descriptor?);
+        let mut idle = self.idle.lock();
+        if self.in_use.used() + idle.hosts.values().map(Vec::len).sum::<usize>() > CONNECTIONS_MAX {
+            let oldest = idle.hosts.values_mut().filter(|idle| !idle.is_empty());
+            drop(oldest.min_by_key(|idle| idle[0].0).map(|idle| idle.remove(0)));
+        }
+        Some(Reservation { _share, descriptor })
+    }
+
+    pub(crate) fn keep(self: &Arc<Self>, key: Key, mut connection: Connection) {
+        let descriptor = connection
+            .share
+            .take()
+            .and_then(|reservation| reservation.descriptor);
+        if descriptor.is_some_and(|descriptor| descriptor.is_spare()) {
+            return;
+        }
+        let Idle { hosts, sweeper } = &mut *self.idle.lock();
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&key) {
-            hosts.retain(|_, idle| {
-                idle.retain(|(until, connection)| *until > now && !connection.sender.is_closed());
-                !idle.is_empty()
-            });
-            if hosts.len() >= HOSTS_MAX {
-                return;
+            let last_use = |idle: &[(Instant, Connection)]| idle.iter().map(|(until, _)| *until).max();
+            let oldest = hosts.iter().min_by_key(|(_, idle)| last_use(idle));
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                hosts.remove(&oldest);
             }
         }
         let idle = hosts.entry(key).or_default();
+        // Only the newest HTTP/2 connection of an owner gets further requests.
+        if connection.owner().is_some() {
+            idle.retain(|(_, kept)| (kept.owner(), kept.peer) != (connection.owner(), connection.peer));
+        }
         if idle.len() >= IDLE_PER_HOST_MAX {
             idle.remove(0);
         }
-        idle.push((now + IDLE_MAX, connection));
+        idle.push((Instant::now() + IDLE_MAX, connection));
+        if sweeper.as_ref().is_none_or(AbortOnDropHandle::is_finished)
+            && let Ok(runtime) = Handle::try_current()
+        {
+            *sweeper = Some(AbortOnDropHandle::new(runtime.spawn(sweep(Arc::downgrade(self)))));
+        }
     }
 
     pub(crate) fn clear(&self) {
-        self.0.lock().clear();
+        *self.idle.lock() = Idle::default();
+    }
+}
+
+/// Closes expired connections until the pool is empty.
+async fn sweep(pool: Weak<Pool>) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        let Some(pool) = pool.upgrade() else { return };
+        let (mut all, now) = (pool.idle.lock(), Instant::now());
+        all.hosts.retain(|_, idle| {
+            idle.retain(|(until, connection)| *until > now && connection.is_usable());
+            !idle.is_empty()
+        });
+        if all.hosts.is_empty() {
+            all.sweeper = None;
+            return;
+        }
     }
 }

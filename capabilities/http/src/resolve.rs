@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use weft_util::budget::{Turn, Turns};
 
 use crate::HttpError;
 
@@ -19,11 +20,13 @@ const CACHE_TTL: Duration = Duration::from_secs(30);
 const NAMES_MAX: usize = 1_024;
 /// The maximum number of addresses that are used for one name.
 const ADDRESSES_MAX: usize = 16;
+/// The most lookups at once. Each blocks a thread, for seconds if no server answers.
+const LOOKUPS_MAX: usize = 128;
 
 /// Resolves the names of hosts.
 pub trait Resolve: Send + Sync + 'static {
-    /// Returns the addresses of `host`, a lower-case name.
-    fn resolve(&self, host: &str) -> BoxFuture<'static, io::Result<Vec<IpAddr>>>;
+    /// Returns the addresses of `host`, a lower-case name. The turn must last as long as the lookup occupies a thread.
+    fn resolve(&self, host: &str, turn: Turn) -> BoxFuture<'static, io::Result<Vec<IpAddr>>>;
 }
 
 /// The system's resolver.
@@ -31,14 +34,22 @@ pub trait Resolve: Send + Sync + 'static {
 pub struct SystemResolver;
 
 impl Resolve for SystemResolver {
-    fn resolve(&self, host: &str) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+    fn resolve(&self, host: &str, turn: Turn) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
         let host = host.to_owned();
         async move {
             // Always this machine, whatever a DNS server says (RFC 6761, section 6.3).
             if host.ends_with(".localhost") {
                 return Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
             }
-            let found = tokio::net::lookup_host((host.as_str(), 0)).await?;
+            // The runtime has few threads for blocking work, which files and stores need.
+            let (answer, answered) = tokio::sync::oneshot::channel();
+            std::thread::Builder::new()
+                .name("weft-dns".to_owned())
+                .spawn(move || {
+                    let _ = answer.send((host.as_str(), 0).to_socket_addrs());
+                    drop(turn);
+                })?;
+            let found = answered.await.map_err(io::Error::other)??;
             Ok(found.map(|address| address.ip()).collect())
         }
         .boxed()
@@ -48,6 +59,7 @@ impl Resolve for SystemResolver {
 /// Caches the answers of a resolver for [`CACHE_TTL`].
 pub(crate) struct Cache {
     resolver: Arc<dyn Resolve>,
+    lookups: Turns,
     cached: Mutex<HashMap<String, (Instant, Vec<IpAddr>)>>,
 }
 
@@ -55,23 +67,29 @@ impl Cache {
     pub(crate) fn new(resolver: Arc<dyn Resolve>) -> Self {
         Self {
             resolver,
+            lookups: Turns::new(LOOKUPS_MAX, LOOKUPS_MAX / 4),
             cached: Mutex::default(),
         }
     }
 
-    pub(crate) async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, HttpError> {
-        let now = Instant::now();
-        {
-            let cached = self.cached.lock();
-            if let Some((until, addresses)) = cached.get(host)
-                && *until > now
-            {
-                return Ok(addresses.clone());
-            }
+    fn cached(&self, host: &str) -> Option<Vec<IpAddr>> {
+        let cached = self.cached.lock();
+        let (until, addresses) = cached.get(host)?;
+        (*until > Instant::now()).then(|| addresses.clone())
+    }
+
+    pub(crate) async fn resolve(&self, owner: &str, host: &str) -> Result<Vec<IpAddr>, HttpError> {
+        if let Some(addresses) = self.cached(host) {
+            return Ok(addresses);
         }
+        let turn = self.lookups.take(owner).await;
+        if let Some(addresses) = self.cached(host) {
+            return Ok(addresses);
+        }
+        let now = Instant::now();
         let mut addresses = self
             .resolver
-            .resolve(host)
+            .resolve(host, turn)
             .await
             .map_err(|error| HttpError::DnsError(error.to_string()))?;
         interleave(&mut addresses);
@@ -118,7 +136,7 @@ mod tests {
     struct Rebinding(AtomicU8);
 
     impl Resolve for Rebinding {
-        fn resolve(&self, _host: &str) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+        fn resolve(&self, _host: &str, _: Turn) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
             let last = self.0.fetch_add(1, Ordering::Relaxed);
             async move { Ok(vec![IpAddr::from([1, 1, 1, last])]) }.boxed()
         }
@@ -127,11 +145,36 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn dns_answer_is_cached_for_its_ttl() {
         let cache = Cache::new(Arc::new(Rebinding::default()));
-        let first = cache.resolve("a.test").await.unwrap();
+        let first = cache.resolve("", "a.test").await.unwrap();
         tokio::time::advance(CACHE_TTL - Duration::from_secs(1)).await;
-        assert_eq!(cache.resolve("a.test").await.unwrap(), first);
+        assert_eq!(cache.resolve("", "a.test").await.unwrap(), first);
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert_ne!(cache.resolve("a.test").await.unwrap(), first);
+        assert_ne!(cache.resolve("", "a.test").await.unwrap(), first);
+    }
+
+    #[tokio::test]
+    async fn lookups_that_hang_leave_threads_for_another_owner() {
+        struct Hanging;
+        impl Resolve for Hanging {
+            fn resolve(&self, host: &str, turn: Turn) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+                let hangs = host != "good.test";
+                async move {
+                    let _turn = turn;
+                    if hangs {
+                        std::future::pending::<()>().await;
+                    }
+                    Ok(vec![Ipv4Addr::LOCALHOST.into()])
+                }
+                .boxed()
+            }
+        }
+        let cache = Cache::new(Arc::new(Hanging));
+        let mut flood = Vec::from_iter(
+            (0..2 * LOOKUPS_MAX).map(|_| tokio::task::unconstrained(cache.resolve("a", "bad.test")).boxed()),
+        );
+        assert!(flood.iter_mut().all(|lookup| lookup.now_or_never().is_none()));
+        assert!(cache.resolve("a", "good.test").now_or_never().is_none());
+        assert!(cache.resolve("b", "good.test").now_or_never().unwrap().is_ok());
     }
 
     #[test]
@@ -151,7 +194,7 @@ mod tests {
     async fn number_of_cached_dns_names_is_limited() {
         let cache = Cache::new(Arc::new(Rebinding::default()));
         for name in 0..NAMES_MAX * 2 {
-            cache.resolve(&format!("{name}.test")).await.unwrap();
+            cache.resolve("", &format!("{name}.test")).await.unwrap();
         }
         assert!(cache.cached.lock().len() <= NAMES_MAX);
     }

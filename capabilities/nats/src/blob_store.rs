@@ -26,9 +26,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use weft_capabilities::blob_store::{
-    CONTAINERS_LEN_MAX, OBJECT_SIZE_MAX, PAGE_LEN_MAX, check_batch, check_containers,
-};
+use weft_capabilities::blob_store::{OBJECT_SIZE_MAX, PAGE_LEN_MAX, check_batch, check_containers};
 use weft_capabilities::{
     BlobError, BlobRead, BlobStore, BlobWriter, Container, ContainerInfo, Listing, Object, ObjectInfo,
     ObjectPage,
@@ -43,6 +41,8 @@ use crate::connect::{NatsOptions, Source};
 use crate::error::{OpenError, Reason, RequestError};
 use crate::jetstream::{self, Failure, Storage, code};
 use crate::link::{Connection, Link};
+use crate::listing::Sections;
+use crate::subjects::Subjects;
 
 /// The default prefix.
 const PREFIX_DEFAULT: &str = "weft";
@@ -138,7 +138,7 @@ impl NatsBlobStore {
         let link = Arc::new(Link::start(source, set_up, Vec::new(), nats.timeout));
         let (closing, runtime, garbage_collector) =
             (CancellationToken::new(), Handle::current(), TaskTracker::new());
-        let (waste, task) = GarbageCollector::new(link.clone());
+        let (waste, task) = GarbageCollector::new(link.clone(), nats.urls.clone(), options.grace);
         garbage_collector.spawn_on(task.run(closing.clone()), &runtime);
         Ok(Self(Arc::new(Inner {
             link,
@@ -189,7 +189,9 @@ impl Inner {
     }
 
     fn bucket(&self, container: &Container) -> Bucket {
-        Bucket::of(&self.options.prefix, container)
+        let bucket = Bucket::of(&self.options.prefix, container);
+        self.waste.used(&bucket);
+        bucket
     }
 
     /// Runs a request on the connection, until `until`.
@@ -259,6 +261,7 @@ impl Inner {
             Failure::RequestError(RequestError::NoResponders | RequestError::Late(_))
         );
         if is_store || is_silence {
+            self.waste.full(bucket);
             let info = self.ask(async |connection: Connection| bucket.info(&connection).await);
             match info.await {
                 Ok(info) if is_store && info.config.max_bytes > 0 => return BlobError::Full,
@@ -277,7 +280,8 @@ impl Inner {
         self.ask(async |connection: Connection| {
             bucket.delete_metadata(&connection, object, last.sequence).await
         })
-        .await?;
+        .await
+        .inspect_err(|_| self.doubt(bucket, object, last))?;
         self.collect_replaced(bucket, last);
         Ok(())
     }
@@ -287,6 +291,13 @@ impl Inner {
         self.waste.seen(bucket);
         if let Some(nuid) = last.found.as_ref().and_then(|found| found.meta.chunks_of()) {
             self.waste.replaced(bucket, nuid, self.options.grace);
+        }
+    }
+
+    /// Schedules a check of the chunks of an object that may have been replaced or deleted.
+    fn doubt(&self, bucket: &Bucket, object: &str, last: &Last) {
+        if let Some(nuid) = last.found.as_ref().and_then(|found| found.meta.chunks_of()) {
+            self.waste.doubted(bucket, object, nuid);
         }
     }
 
@@ -306,22 +317,13 @@ impl Inner {
     async fn list(&self, bucket: &Bucket, listing: Listing<'_>) -> Result<ObjectPage, BlobError> {
         let limit = listing.limit.clamp(1, PAGE_LEN_MAX);
         let mut names = crate::listing::Listing::new(listing.cursor, limit);
-        let (stream, filter) = (bucket.stream(), format!("{}>", bucket.metas()));
+        let mut subjects = Subjects::new(&bucket.stream(), &format!("{}>", bucket.metas()));
         loop {
-            let offset = names.offset();
-            let (stream, filter) = (&stream, &filter);
-            let (total, subjects) = self
-                .ask(async move |connection: Connection| {
-                    jetstream::subjects(&connection, stream, filter, offset).await
-                })
-                .await?;
-            let name = |subject: &str| {
-                let name = bucket.object(subject)?;
-                name.starts_with(listing.prefix).then_some(name)
-            };
-            if names.take(total, subjects.into_keys(), name) {
-                break;
-            }
+            let subjects = &mut subjects;
+            let next = self.ask(async move |connection: Connection| subjects.next(&connection).await);
+            let Some(section) = next.await? else { break };
+            let objects = section.iter().filter_map(|subject| bucket.object(subject));
+            names.extend(objects.filter(|name| name.starts_with(listing.prefix)));
         }
         let (names, more) = names.finish();
         let cursor = names.last().filter(|_| more).cloned();
@@ -330,10 +332,10 @@ impl Inner {
 
     /// The containers of one app, or the shared ones.
     async fn containers(&self, scope: Option<(&str, &str)>) -> Result<Vec<Container>, BlobError> {
-        let mut names = crate::listing::Listing::new(None, CONTAINERS_LEN_MAX);
+        let mut sections = Sections::default();
         let mut containers = HashMap::new();
         loop {
-            let offset = names.offset();
+            let offset = sections.offset();
             let (total, streams) = self
                 .ask(async move |connection: Connection| {
                     jetstream::streams(&connection, BUCKETS, offset).await
@@ -345,8 +347,7 @@ impl Inner {
                 Some((name.clone(), container))
             }));
             check_containers(containers.len())?;
-            let known = |stream: &str| containers.contains_key(stream).then(|| stream.to_owned());
-            if names.take(total, streams.iter().map(|stream| stream.name.clone()), known) {
+            if sections.take(total, streams.iter().map(|stream| stream.name.clone())) {
                 break;
             }
         }

@@ -162,6 +162,10 @@ pub(crate) struct Delivered {
     pub(crate) attempt: u32,
     /// The message's sequence in the stream.
     pub(crate) sequence: u64,
+    /// The number of this delivery among all deliveries of the consumer, from 1.
+    pub(crate) number: u64,
+    /// When the stream stored the message, in nanoseconds since 1970.
+    pub(crate) stored_at_ns: u64,
 }
 
 impl Delivered {
@@ -169,14 +173,18 @@ impl Delivered {
     /// follow the long form.
     pub(crate) fn read(acks: &str) -> Option<Self> {
         let tokens: Vec<_> = acks.split('.').collect();
-        let (attempt, sequence) = match tokens[..] {
-            ["$JS", "ACK", _, _, delivered, sequence, _, _, _] => (delivered, sequence),
-            ["$JS", "ACK", _, _, _, _, delivered, sequence, _, _, _, ..] => (delivered, sequence),
+        let (attempt, sequence, number, time) = match tokens[..] {
+            ["$JS", "ACK", _, _, delivered, sequence, number, time, _] => (delivered, sequence, number, time),
+            ["$JS", "ACK", _, _, _, _, delivered, sequence, number, time, _, ..] => {
+                (delivered, sequence, number, time)
+            }
             _ => return None,
         };
         Some(Self {
             attempt: attempt.parse().ok()?,
             sequence: sequence.parse().ok()?,
+            number: number.parse().ok()?,
+            stored_at_ns: time.parse().ok()?,
         })
     }
 }
@@ -200,7 +208,12 @@ mod tests {
             ("$JS.ACK.weft.mailer.x.10.4.1700000000.0", None),
             ("_INBOX.a.1", None),
         ] {
-            let delivered = delivered.map(|(attempt, sequence)| Delivered { attempt, sequence });
+            let delivered = delivered.map(|(attempt, sequence)| Delivered {
+                attempt,
+                sequence,
+                number: 4,
+                stored_at_ns: 1_700_000_000,
+            });
             assert_eq!(Delivered::read(acks), delivered, "{acks}");
         }
     }

@@ -40,9 +40,11 @@ const UNAVAILABLE: u16 = 503;
 /// JetStream's error codes.
 pub(crate) mod code {
     pub(crate) const NO_MESSAGE: u32 = 10_037;
+    pub(crate) const CONSUMER_NOT_FOUND: u32 = 10_014;
     /// The stream exists with other settings.
     pub(crate) const STREAM_EXISTS: u32 = 10_058;
     pub(crate) const STREAM_NOT_FOUND: u32 = 10_059;
+    pub(crate) const SUBJECTS_OVERLAP: u32 = 10_065;
     pub(crate) const STORE_FAILED: u32 = 10_077;
     pub(crate) const MAX_BYTES_REQUIRED: u32 = 10_113;
     const WRONG_SEQUENCE: u32 = 10_071;
@@ -106,9 +108,16 @@ pub(crate) enum Failure {
     #[error("the stream is full: {bytes_max} bytes")]
     Full { bytes_max: usize },
     #[error(
-        "this version of the NATS server can't expire single messages, which watches and expiring keys need: use 2.11 or later"
+        "this version of the NATS server can't expire single messages, which watches and expiring keys need: use 2.11.5 or later"
     )]
     TooOld,
+    #[error("the listing does not end, because writes are faster than it, or a replica stays behind")]
+    Outpaced,
+    #[error(
+        "the subjects of the stream {0} do not fit into one reply over a leaf node's link: allow the NATS user to publish to \
+         $JS.API.CONSUMER.*.{0}.> and $JS.API.CONSUMER.MSG.NEXT.{0}.*"
+    )]
+    TooManySubjects(String),
     #[error("JetStream sent an unexpected response")]
     Unreadable(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -264,9 +273,26 @@ pub(crate) struct StreamConfig {
     pub(crate) allow_direct: bool,
     #[serde(default)]
     pub(crate) allow_msg_ttl: bool,
+    /// Nanoseconds for which the server marks a subject whose last message has expired; 0 for no markers.
+    #[serde(default)]
+    pub(crate) subject_delete_marker_ttl: u64,
+    #[serde(default)]
+    pub(crate) storage: String,
+    #[serde(default)]
+    pub(crate) metadata: HashMap<String, String>,
 }
 
 impl StreamConfig {
+    /// Whether the server that stores the stream expires single messages. Before 2.11.5, it accepts that setting for an
+    /// existing stream and then ignores it (nats-server#6920). Before 2.11, it does not name its version.
+    pub(crate) fn can_expire_messages(&self) -> bool {
+        let version = self.metadata.get("_nats.ver").into_iter();
+        let numbers = version
+            .flat_map(|version| version.split(['.', '-']))
+            .map_while(|number| number.parse::<u32>().ok());
+        numbers.ge([2, 11, 5])
+    }
+
     /// Whether a single server answers direct gets, so that they never return stale data.
     pub(crate) fn is_alone(&self) -> bool {
         self.allow_direct && self.num_replicas <= 1
@@ -276,7 +302,13 @@ impl StreamConfig {
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct StreamState {
     #[serde(default)]
-    bytes: u64,
+    pub(crate) bytes: u64,
+    #[serde(default)]
+    pub(crate) messages: u64,
+    #[serde(default)]
+    pub(crate) last_seq: u64,
+    #[serde(default)]
+    pub(crate) consumer_count: u64,
     /// The subjects, and the number of messages of each.
     #[serde(default)]
     pub(crate) subjects: HashMap<String, u64>,
@@ -322,14 +354,13 @@ pub(crate) struct Done {
     success: bool,
 }
 
-/// Lists a stream's subjects that match `filter`: their number, and those from index `offset` on that fit in a
-/// response.
+/// The state of a stream, with up to 100,000 of the subjects that match `filter`, from index `offset` on.
 pub(crate) async fn subjects(
     connection: &Connection,
     stream: &str,
     filter: &str,
     offset: usize,
-) -> Result<(usize, HashMap<String, u64>), Failure> {
+) -> Result<StreamInfo, Failure> {
     #[derive(Serialize)]
     struct Question<'a> {
         subjects_filter: &'a str,
@@ -339,8 +370,31 @@ pub(crate) async fn subjects(
         subjects_filter: filter,
         offset,
     };
-    let info: StreamInfo = ask(connection, &format!("STREAM.INFO.{stream}"), &question).await?;
-    Ok((info.total, info.state.subjects))
+    ask(connection, &format!("STREAM.INFO.{stream}"), &question).await
+}
+
+/// The sequence of the last message whose subject matches `filter`, or 0, from the leader of the stream's replicas. `None` if
+/// such a message is just being written. Servers before 2.11 know no wildcards here, and then answer 0.
+///
+/// Every other request to the leader returns the whole message. This one is a write that expects an impossible sequence,
+/// so the server rejects it and names the right sequence.
+pub(crate) async fn last_sequence(connection: &Connection, filter: &str) -> Result<Option<u64>, Failure> {
+    let (subject, mut headers) = (filter.replace(['*', '>'], "_"), HeaderMap::new());
+    headers.insert(EXPECTED, (1_u64 << 62).to_string());
+    if subject != filter {
+        headers.insert("Nats-Expected-Last-Subject-Sequence-Subject", filter);
+    }
+    match publish(connection, subject, Some(headers), Bytes::new()).await {
+        Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => Ok(refusal
+            .description
+            .rsplit(' ')
+            .next()
+            .and_then(|number| number.parse().ok())),
+        Err(failure) => Err(failure),
+        Ok(_) => Err(Failure::Unreadable(
+            "the server has ignored an expected sequence".into(),
+        )),
+    }
 }
 
 /// Lists the streams with a subject that matches `filter`, ordered by name: their number, and those from index `offset`
@@ -380,14 +434,35 @@ pub(crate) async fn streams(
     Ok((listed.total, streams.map(|stream| stream.config).collect()))
 }
 
-/// How full a stream is.
-pub(crate) async fn usage(connection: &Connection, stream: &str) -> Result<Usage, Failure> {
-    let info: StreamInfo = ask(
+/// The settings and the state of a stream.
+pub(crate) async fn info<T: DeserializeOwned>(connection: &Connection, stream: &str) -> Result<T, Failure> {
+    ask(
         connection,
         &format!("STREAM.INFO.{stream}"),
         &serde_json::json!({}),
     )
-    .await?;
+    .await
+}
+
+/// Changes settings of a stream. The server has no conditional update, so a concurrent update may undo the change.
+pub(crate) async fn update(
+    connection: &Connection,
+    stream: &str,
+    change: impl FnOnce(&mut serde_json::Map<String, serde_json::Value>),
+) -> Result<StreamInfo, Failure> {
+    /// An update needs the whole configuration.
+    #[derive(Deserialize)]
+    struct Whole {
+        config: serde_json::Map<String, serde_json::Value>,
+    }
+    let Whole { mut config } = info(connection, stream).await?;
+    change(&mut config);
+    ask(connection, &format!("STREAM.UPDATE.{stream}"), &config).await
+}
+
+/// How full a stream is.
+pub(crate) async fn usage(connection: &Connection, stream: &str) -> Result<Usage, Failure> {
+    let info: StreamInfo = info(connection, stream).await?;
     Ok(Usage {
         bytes: info.state.bytes,
         bytes_max: u64::try_from(info.config.max_bytes)
@@ -503,12 +578,27 @@ pub(crate) async fn create_stream<T: DeserializeOwned>(
         Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_EXISTS => {}
         created => return created,
     }
-    ask(connection, &format!("STREAM.INFO.{name}"), &serde_json::json!({})).await
+    info(connection, name).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_servers_from_2_11_5_on_expire_single_messages() {
+        for (version, expires) in [
+            ("2.11.4", false),
+            ("2.11.5", true),
+            ("2.11.10", true),
+            ("2.12.0-RC.1", true),
+            ("", false),
+        ] {
+            let config = serde_json::json!({ "metadata": { "_nats.ver": version } });
+            let config: StreamConfig = serde_json::from_value(config).unwrap();
+            assert_eq!(config.can_expire_messages(), expires, "{version}");
+        }
+    }
 
     #[test]
     fn jetstream_replies_are_parsed_as_results_errors_or_garbage() {

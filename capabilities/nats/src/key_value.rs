@@ -1,11 +1,12 @@
 //! Key-value in a JetStream bucket.
 //!
-//! A key's value is the last message of a subject, as in NATS's own key-value clients ([`name`]). A deleted key is
-//! purged, and its subject disappears from the stream. So the stream's subjects are the keys, and a listing reads them
-//! at one moment ([`Listing`]). Increments and swaps read the value, and write the new one if the subject still has the
+//! A key's value is the last message of a subject, as in NATS's own key-value clients ([`name`]). [`stream`] says how
+//! keys are deleted, and [`list`] how they are listed. Increments and swaps read the value, and write the new one if the subject still has the
 //! same last message.
 
 mod expiry;
+mod list;
+mod markers;
 mod name;
 mod scan;
 mod stream;
@@ -15,6 +16,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,10 +26,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::Backoff;
 use weft_capabilities::key_value::expiry::{Action, Expiry, add};
-use weft_capabilities::key_value::{BatchBytes, InFlight, PAGE_LEN_MAX, Scan, WatchSlots, check_value};
+use weft_capabilities::key_value::{BatchBytes, InFlight, Scan, WatchSlots, check_value};
 use weft_capabilities::{
     Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
 };
@@ -39,7 +41,6 @@ use crate::connect::{NatsOptions, Source};
 use crate::error::OpenError;
 use crate::jetstream::{self, Storage};
 use crate::link::{Connection, Link};
-use crate::listing::Listing;
 
 /// How long watches have to end when the store is closed.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
@@ -59,7 +60,7 @@ const TRIES_MAX: u32 = 64;
 const PAUSE_MIN: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// The JetStream bucket, and its settings if it has to be created. An existing one is not changed.
+/// The JetStream bucket, and its settings if it has to be created. An existing bucket keeps these settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketOptions {
     /// Its name.
@@ -73,6 +74,8 @@ pub struct BucketOptions {
     pub ttl: Option<Duration>,
     /// Its size; `None` for no limit.
     pub bytes_max: Option<u64>,
+    /// The app that asks for these settings. No other app uses the bucket without asking for the same TTL.
+    pub app: Option<String>,
 }
 
 impl Default for BucketOptions {
@@ -83,8 +86,28 @@ impl Default for BucketOptions {
             storage: Storage::default(),
             ttl: None,
             bytes_max: None,
+            app: None,
         }
     }
+}
+
+/// Reads the settings of the bucket `name` without creating it. Returns `None` if it does not exist.
+///
+/// # Errors
+/// The server is unavailable, or the options are invalid.
+pub async fn find_bucket(options: &NatsOptions, name: &str) -> Result<Option<BucketOptions>, KeyValueError> {
+    let source = jetstream::check_name(name).and_then(|()| Source::new(options));
+    let source = source.map_err(|error| KeyValueError::Backend(Box::new(error)))?;
+    let link = Link::start(
+        source,
+        Box::new(|_| std::future::ready(Ok(())).boxed()),
+        Vec::new(),
+        options.timeout,
+    );
+    let asked = async { stream::settings(&link.connection().await?.0, name).await };
+    let found = link.within(link.deadline(), asked).await;
+    link.close();
+    Ok(found?)
 }
 
 /// A key-value store on NATS.
@@ -96,12 +119,15 @@ pub struct NatsKeyValue {
     /// One lock per change of a key, so that callers on this host don't make each other fail.
     stripes: [Mutex<()>; STRIPES],
     hasher: RandomState,
+    /// Set when the server has denied the consumer of a listing.
+    lists_subjects: AtomicBool,
     /// Runs the tasks of watches.
     runtime: Handle,
     watch_slots: WatchSlots,
     watches: TaskTracker,
     /// Cancelled when the store is closed.
     watching: CancellationToken,
+    _maintenance: AbortOnDropHandle<()>,
 }
 
 impl NatsKeyValue {
@@ -115,16 +141,26 @@ impl NatsKeyValue {
         jetstream::check_name(&bucket.name)?;
         let source = Source::new(options)?;
         let prefix = stream::prefix(&bucket.name);
+        let older_hosts = options.older_hosts.clone();
         let set_up = move |connection: Connection| {
-            let bucket = bucket.clone();
-            async move { Stream::find_or_create(&connection, &bucket).await.map(Arc::new) }.boxed()
+            let (bucket, older_hosts) = (bucket.clone(), older_hosts.clone());
+            async move {
+                Stream::find_or_create(&connection, &bucket, older_hosts)
+                    .await
+                    .map(Arc::new)
+            }
+            .boxed()
         };
+        let link = Arc::new(Link::start(source, Box::new(set_up), Vec::new(), options.timeout));
+        let maintenance = Handle::current().spawn(markers::maintain(link.clone(), prefix.clone()));
         Ok(Self {
-            link: Arc::new(Link::start(source, Box::new(set_up), Vec::new(), options.timeout)),
+            link,
+            _maintenance: AbortOnDropHandle::new(maintenance),
             in_flight: InFlight::default(),
             prefix,
             stripes: std::array::from_fn(|_| Mutex::default()),
             hasher: RandomState::new(),
+            lists_subjects: AtomicBool::new(false),
             runtime: Handle::current(),
             watch_slots: WatchSlots::new(watch::WATCHES_MAX),
             watches: TaskTracker::new(),
@@ -167,22 +203,17 @@ impl NatsKeyValue {
         Ok(self.link.within(until, asked).await?)
     }
 
-    /// Removes all messages of a subject.
-    async fn purge(&self, until: Instant, subject: &str) -> Result<(), KeyValueError> {
+    /// Deletes the key of a subject, if its last message has the sequence `expected`. Returns whether it did.
+    async fn remove(
+        &self,
+        until: Instant,
+        subject: &str,
+        expected: Option<u64>,
+    ) -> Result<bool, KeyValueError> {
         let _permit = self.in_flight.admit(subject.len(), until).await?;
         let asked = async {
             let (connection, stream) = self.link.connection().await?;
-            stream.purge(&connection, subject).await
-        };
-        Ok(self.link.within(until, asked).await?)
-    }
-
-    /// Removes the message `sequence` of a subject, if it is still the last one. Returns whether it did.
-    async fn purge_one(&self, until: Instant, subject: &str, sequence: u64) -> Result<bool, KeyValueError> {
-        let _permit = self.in_flight.admit(subject.len(), until).await?;
-        let asked = async {
-            let (connection, stream) = self.link.connection().await?;
-            stream.purge_one(&connection, subject, sequence).await
+            stream.delete(&connection, subject, expected).await
         };
         Ok(self.link.within(until, asked).await?)
     }
@@ -202,32 +233,7 @@ impl NatsKeyValue {
 
     async fn delete(&self, bucket: &Bucket, key: &str) -> Result<(), KeyValueError> {
         let subject = Names::of(&self.prefix, bucket)?.subject(bucket, key)?;
-        self.purge(self.link.deadline(), &subject).await
-    }
-
-    async fn list_keys(
-        &self,
-        bucket: &Bucket,
-        cursor: Option<&str>,
-        limit: usize,
-    ) -> Result<Page, KeyValueError> {
-        let (names, until) = (Names::of(&self.prefix, bucket)?, self.link.deadline());
-        let mut listing = Listing::new(cursor, limit.clamp(1, PAGE_LEN_MAX));
-        loop {
-            let filter = names.filter();
-            let _permit = self.in_flight.admit(filter.len(), until).await?;
-            let asked = async {
-                let (connection, stream) = self.link.connection().await?;
-                stream.subjects(&connection, &filter, listing.offset()).await
-            };
-            let (total, subjects) = self.link.within(until, asked).await?;
-            if listing.take(total, subjects.into_keys(), |subject| names.key(subject)) {
-                break;
-            }
-        }
-        let (keys, more) = listing.finish();
-        let cursor = keys.last().filter(|_| more).cloned();
-        Ok(Page { keys, cursor })
+        self.remove(self.link.deadline(), &subject, None).await.map(drop)
     }
 
     /// Applies the action that `decide` chooses for a key's last message. If the key changes meanwhile, `decide` is
@@ -248,7 +254,7 @@ impl NatsKeyValue {
             let (action, outcome) = decide(last)?;
             let is_applied = match action {
                 Action::Nothing => true,
-                Action::Delete => self.purge_one(until, subject, sequence).await?,
+                Action::Delete => self.remove(until, subject, Some(sequence)).await?,
                 Action::Put(value, expiry) => {
                     let due = match expiry {
                         Expiry::Default => None,
@@ -341,7 +347,7 @@ impl NatsKeyValue {
             .collect::<Result<_, _>>()?;
         let until = self.link.deadline();
         streams::iter(subjects)
-            .map(|subject| async move { self.purge(until, &subject).await })
+            .map(|subject| async move { self.remove(until, &subject, None).await.map(drop) })
             .buffer_unordered(BATCH_AT_ONCE)
             .try_for_each(|()| async { Ok(()) })
             .await

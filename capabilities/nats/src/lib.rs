@@ -21,11 +21,13 @@ mod listing;
 mod messaging;
 mod pull;
 mod replies;
+mod subjects;
+mod walk;
 
 pub use crate::blob_store::{NatsBlobStore, ObjectOptions};
-pub use crate::connect::{Auth, NatsOptions};
+pub use crate::connect::{Auth, NatsOptions, OlderHosts};
 pub use crate::error::OpenError;
 pub use crate::jetstream::Storage;
-pub use crate::key_value::{BucketOptions, NatsKeyValue};
+pub use crate::key_value::{BucketOptions, NatsKeyValue, find_bucket};
 pub use crate::messaging::NatsMessaging;
 pub use crate::messaging::durable::{JetStreamMessaging, StreamOptions};

@@ -128,6 +128,19 @@ impl Connection {
         Ok(waiting)
     }
 
+    /// Sends a request whose replies go to `inbox`. The handle fails if the server denies the request or the connection is lost.
+    pub(crate) async fn ask_for_many(
+        &self,
+        subject: Subject,
+        inbox: &str,
+        payload: Bytes,
+    ) -> Result<PendingReply, RequestError> {
+        let subject = self.routed(subject);
+        let waiting = self.0.replies.enter(subject.clone(), inbox)?;
+        self.publish(subject, Some(inbox.into()), None, payload).await?;
+        Ok(waiting)
+    }
+
     /// Returns the subject to which a JetStream request is sent. In another domain or account, key writes also go
     /// through the API prefix.
     pub(crate) fn routed(&self, subject: Subject) -> Subject {
@@ -136,6 +149,13 @@ impl Connection {
             (Some(prefix), None) if subject.starts_with("$KV.") => format!("{prefix}.{subject}").into(),
             _ => subject,
         }
+    }
+
+    /// Whether the replies of JetStream may pass a leaf node's link, which a reply above `max_payload` disconnects.
+    pub(crate) fn may_cross_leaf_link(&self) -> bool {
+        let server = self.0.client.current().server_info();
+        let own_prefix = server.domain.map(|domain| format!("$JS.{domain}.API"));
+        !server.jetstream || self.0.api_prefix.is_some() && self.0.api_prefix != own_prefix
     }
 
     /// The maximum number of bytes in a message, including its headers.
@@ -174,11 +194,23 @@ impl Connection {
         subject: &str,
         group: Option<&str>,
     ) -> Result<Subscriber, RequestError> {
-        let heard = self.0.client.subscribe(subject, group).await;
-        let heard = heard.map_err(|_| RequestError::Lost)?;
+        let heard = self.subscribe(subject, group).await?;
         // If the server denies the subscription, it says so before it returns this message.
         self.barrier(subject).await?;
         Ok(heard)
+    }
+
+    /// Subscribes to a subject, in time for the replies to later requests of this connection.
+    pub(crate) async fn subscribe(
+        &self,
+        subject: &str,
+        group: Option<&str>,
+    ) -> Result<Subscriber, RequestError> {
+        self.0
+            .client
+            .subscribe(subject, group)
+            .await
+            .map_err(|_| RequestError::Lost)
     }
 
     /// Waits until the server has processed all earlier messages. Fails if it denies access to `subject`.

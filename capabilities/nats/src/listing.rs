@@ -12,31 +12,25 @@ use std::collections::BTreeSet;
 /// were deleted, the next attempt goes back twice as far.
 const OVERLAP: usize = 1_000;
 
-/// A page under construction.
-pub(crate) struct Listing {
-    after: Option<String>,
-    /// The smallest keys after `after`. One more than the page has, to know whether there are more.
-    keys: BTreeSet<String>,
-    len_max: usize,
+/// Chooses the offsets of sections.
+pub(crate) struct Sections {
     /// All subjects up to this one were listed.
     known_to: Option<String>,
     offset: usize,
     overlap: usize,
 }
 
-impl Listing {
-    /// A page of at most `limit` keys after `after`.
-    pub(crate) fn new(after: Option<&str>, limit: usize) -> Self {
+impl Default for Sections {
+    fn default() -> Self {
         Self {
-            after: after.map(str::to_owned),
-            keys: BTreeSet::new(),
-            len_max: limit + 1,
             known_to: None,
             offset: 0,
             overlap: OVERLAP,
         }
     }
+}
 
+impl Sections {
     /// The offset of the next section.
     pub(crate) fn offset(&self) -> usize {
         self.offset
@@ -47,19 +41,11 @@ impl Listing {
         self.known_to.as_deref().is_some_and(|known| subject <= known)
     }
 
-    /// Adds the section that begins at [`Listing::offset`], of `total` subjects. Returns whether it was the last one.
-    pub(crate) fn take(
-        &mut self,
-        total: usize,
-        subjects: impl ExactSizeIterator<Item = String>,
-        key: impl Fn(&str) -> Option<String>,
-    ) -> bool {
+    /// Notes the section that begins at [`Sections::offset`], of `total` subjects. Returns whether it was the last one.
+    pub(crate) fn take(&mut self, total: usize, subjects: impl ExactSizeIterator<Item = String>) -> bool {
         let len = subjects.len();
         let (mut first, mut last): (Option<String>, Option<String>) = (None, None);
         for subject in subjects {
-            if let Some(key) = key(&subject) {
-                self.put(key);
-            }
             if first.as_ref().is_none_or(|first| subject < *first) {
                 first = Some(subject.clone());
             }
@@ -79,6 +65,30 @@ impl Listing {
         self.overlap = (len / 2).clamp(1, OVERLAP);
         self.offset = end.saturating_sub(self.overlap);
         len == 0 || end >= total
+    }
+}
+
+/// A page under construction.
+pub(crate) struct Listing {
+    after: Option<String>,
+    /// The smallest keys after `after`. One more than the page has, to know whether there are more.
+    keys: BTreeSet<String>,
+    len_max: usize,
+}
+
+impl Listing {
+    /// A page of at most `limit` keys after `after`.
+    pub(crate) fn new(after: Option<&str>, limit: usize) -> Self {
+        Self {
+            after: after.map(str::to_owned),
+            keys: BTreeSet::new(),
+            len_max: limit + 1,
+        }
+    }
+
+    /// Adds the keys that belong to the page.
+    pub(crate) fn extend(&mut self, keys: impl IntoIterator<Item = String>) {
+        keys.into_iter().for_each(|key| self.put(key));
     }
 
     fn put(&mut self, key: String) {
@@ -117,7 +127,7 @@ mod tests {
         after: Option<&str>,
         limit: usize,
     ) -> (Vec<String>, bool) {
-        let mut listing = Listing::new(after, limit);
+        let (mut listing, mut sections) = (Listing::new(after, limit), Sections::default());
         for turn in 0.. {
             assert!(turn < 10_000, "it never ends");
             // The other keys change with each request, until there are no more changes.
@@ -125,9 +135,14 @@ mod tests {
                 .union(&others[turn.min(others.len() - 1)])
                 .cloned()
                 .collect();
-            let from = listing.offset().min(now.len());
+            let from = sections.offset().min(now.len());
             let told: Vec<_> = now[from..].iter().take(section).cloned().collect();
-            if listing.take(now.len(), told.into_iter(), |subject| Some(subject.to_owned())) {
+            listing.extend(
+                told.iter()
+                    .filter(|subject| !sections.has_passed(subject))
+                    .cloned(),
+            );
+            if sections.take(now.len(), told.into_iter()) {
                 break;
             }
         }

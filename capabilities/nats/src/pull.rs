@@ -9,8 +9,9 @@ use async_nats::{Message, Subject};
 use futures::StreamExt as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use crate::error::RequestError;
 use crate::jetstream::{self, API, Failure, nanos};
 use crate::link::Connection;
 
@@ -19,11 +20,78 @@ use crate::link::Connection;
 const OPEN_WAIT: Duration = Duration::from_secs(5);
 /// How long a leaving member waits for messages in flight: under load, these are all that it requested.
 const LEAVE_WAIT: Duration = Duration::from_millis(100);
+/// How long a request for the present messages may be silent. Some servers never end it if its last message has just been
+/// removed (nats-server#7457).
+const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The messages that an ended request did not receive.
 const PENDING: &str = "Nats-Pending-Messages";
 
 const NO_MESSAGES: u16 = 404;
 const TIMED_OUT: u16 = 408;
+const NO_RESPONDERS: u16 = 503;
+
+/// Creates a consumer, or updates its settings.
+pub(crate) async fn create_consumer(
+    connection: &Connection,
+    stream: &str,
+    consumer: &str,
+    config: &Value,
+) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Made {
+        #[expect(dead_code, reason = "an answer without it is a refusal")]
+        name: String,
+    }
+    let question = json!({ "stream_name": stream, "config": config });
+    let subject = format!("CONSUMER.CREATE.{stream}.{consumer}");
+    jetstream::ask::<Made>(connection, &subject, &question)
+        .await
+        .map(drop)
+}
+
+/// The result of [`pull_now`].
+pub(crate) struct Pulled {
+    pub(crate) messages: Vec<Message>,
+    /// Whether the server has gone silent. It may count further messages as delivered.
+    pub(crate) is_cut_off: bool,
+}
+
+/// Pulls up to `len` messages that are waiting now. `consumer` is `STREAM.CONSUMER`.
+pub(crate) async fn pull_now(connection: &Connection, consumer: &str, len: usize) -> Result<Pulled, Failure> {
+    let inbox = connection.inbox();
+    let mut received = connection.subscribe(&inbox, None).await?;
+    let subject = format!("{API}.CONSUMER.MSG.NEXT.{consumer}");
+    let request = json!({ "batch": len, "no_wait": true }).to_string();
+    let denied = connection
+        .ask_for_many(subject.into(), &inbox, request.into())
+        .await?;
+    let receive = async {
+        let mut messages = Vec::new();
+        while messages.len() < len {
+            let Ok(message) = timeout(SILENCE_MAX, received.next()).await else {
+                return Ok(Pulled {
+                    messages,
+                    is_cut_off: true,
+                });
+            };
+            let message = message.ok_or(RequestError::Lost)?;
+            match message.status.map(|status| status.as_u16()) {
+                None => messages.push(message),
+                Some(NO_MESSAGES | TIMED_OUT) => break,
+                Some(NO_RESPONDERS) => return Err(RequestError::NoResponders.into()),
+                Some(_) => return Err(RequestError::Lost.into()),
+            }
+        }
+        Ok(Pulled {
+            messages,
+            is_cut_off: false,
+        })
+    };
+    tokio::select! {
+        received = receive => received,
+        Err(unanswered) = denied.arrived() => Err(unanswered.into()),
+    }
+}
 
 /// A consumer to pull from.
 pub(crate) struct Pull {
@@ -49,14 +117,7 @@ impl Pull {
         config: &Value,
         ahead: usize,
     ) -> Result<Self, Failure> {
-        #[derive(Deserialize)]
-        struct Made {
-            #[expect(dead_code, reason = "an answer without it is a refusal")]
-            name: String,
-        }
-        let question = json!({ "stream_name": stream, "config": config });
-        let subject = format!("CONSUMER.CREATE.{stream}.{consumer}");
-        let _made: Made = jetstream::ask(&connection, &subject, &question).await?;
+        create_consumer(&connection, stream, consumer, config).await?;
         let inbox = connection.inbox();
         Ok(Self {
             received: connection.listen(&inbox, None).await?,

@@ -251,10 +251,13 @@ impl Connector {
             );
         }
         let is_pooled = is_pooler && !self.is_direct;
+        let mut pool_settings = None;
         if is_pooled {
-            pooler::learn_types(&client)
-                .await
-                .map_err(|error| error::of_connect(&error))?;
+            let learned = async {
+                pooler::learn_types(&client).await?;
+                pooler::PoolSettings::find(&client).await
+            };
+            pool_settings = Some(learned.await.map_err(|error| error::of_connect(&error))?);
         }
         let canceller = Canceller {
             number,
@@ -264,7 +267,7 @@ impl Connector {
             is_tls,
             endpoint,
         };
-        let session = Session::new(client, driver.abort_handle(), overrun, canceller, is_pooled);
+        let session = Session::new(client, driver.abort_handle(), overrun, canceller, pool_settings);
         driver.detach();
         Ok(session)
     }

@@ -30,11 +30,34 @@ SELECT EXISTS (
             || '(^|;|[*]/|--[^' || pg_catalog.chr(10) || ']*' || pg_catalog.chr(10) || '|[[:<:]](begin|then|else|loop))'
             || '[[:space:]]*set[[:>:]](?![[:space:]]+(local|constraints)[[:>:]])'
         )
-        -- Compiled code cannot be read, so it is judged by the name of its symbol.
-        WHEN l.lanname IN ('c', 'internal') THEN p.prosrc ~ functions AND NOT EXISTS (
+        -- Compiled code cannot be read. The server's own is judged by the name of its symbol, and extensions follow below.
+        WHEN l.lanname IN ('c', 'internal') THEN (l.lanname = 'c' OR p.prosrc ~ functions) AND NOT EXISTS (
             SELECT FROM pg_catalog.pg_depend
             WHERE classid = 'pg_catalog.pg_proc'::regclass AND objid = p.oid AND deptype = 'e'
         )
         ELSE true
     END
+) OR EXISTS (
+    -- A volatile function of an extension can do anything. The listed extensions are known not to use the session.
+    SELECT FROM pg_catalog.pg_proc p
+    JOIN pg_catalog.pg_language l ON l.oid = p.prolang AND l.lanname = 'c'
+    JOIN pg_catalog.pg_depend member
+        ON member.classid = 'pg_catalog.pg_proc'::regclass AND member.objid = p.oid AND member.deptype = 'e'
+    JOIN pg_catalog.pg_extension e ON e.oid = member.refobjid
+    WHERE p.oid >= 16384 AND p.provolatile = 'v'
+        AND e.extname <> ALL ('{moddatetime, pg_stat_statements, pgcrypto, uuid-ossp}')
+        AND (
+            EXISTS (
+                SELECT FROM pg_catalog.pg_depend d
+                WHERE d.refclassid = 'pg_catalog.pg_proc'::regclass AND d.refobjid = p.oid AND d.classid = ANY (
+                    '{pg_attrdef, pg_cast, pg_constraint, pg_operator, pg_policy, pg_proc, pg_rewrite, pg_trigger}'::regclass[]
+                )
+                UNION ALL SELECT FROM pg_catalog.pg_type
+                WHERE oid >= 16384 AND typdefaultbin::text LIKE '%funcid ' || p.oid::text || ' %'
+            ) OR EXISTS (
+                SELECT FROM pg_catalog.pg_proc caller JOIN pg_catalog.pg_language l ON l.oid = caller.prolang
+                WHERE caller.oid >= 16384 AND l.lanname IN ('sql', 'plpgsql')
+                    AND pg_catalog.strpos(pg_catalog.lower(caller.prosrc), pg_catalog.lower(p.proname::text)) > 0
+            )
+        )
 )

@@ -48,7 +48,9 @@ use tokio_util::task::TaskTracker;
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::SqlTables;
-use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
+use weft_capabilities::sql::{
+    Executed, HEALTH_CHECK, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement,
+};
 use weft_tls::Trust;
 
 use crate::address::{Address, SslMode};
@@ -205,7 +207,7 @@ impl PostgresSql {
         check_statement(text, &params)?;
         let deadline = deadline_of(deadline);
         let mut lease = Lease::new(pool.get(deadline).await?);
-        if !params.is_empty() {
+        if text != HEALTH_CHECK {
             self.listener.start(&self.connector);
         }
         let mut ran = lease.run_alone(text, &params, effect, deadline).await;

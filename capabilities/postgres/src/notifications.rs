@@ -1,9 +1,9 @@
 //! Sends and receives the notifications that announce new jobs and changes of the schema.
 //!
-//! A notification is sent after its transaction, because Postgres commits all transactions that contain a `NOTIFY`
+//! The notification of a job is sent after its transaction, because Postgres commits all transactions that contain a `NOTIFY`
 //! one at a time. The listener has one connection outside the pool.
 //!
-//! That connection is opened for the first subscriber to jobs, or when a statement with parameters may be prepared. A pooler
+//! That connection is opened for the first subscriber to jobs, or for the first statement that is no health check. A pooler
 //! hands its server connections to other clients between transactions, so a host behind a pooler receives no notifications.
 //! It keeps no prepared statements either.
 
@@ -28,6 +28,8 @@ use crate::session::{Lease, Session};
 
 /// The channel on which a host announces that it has changed the schema.
 pub(crate) const SCHEMA_CHANNEL: &str = "weft_schema";
+/// The command that announces a change of the schema when its transaction commits.
+pub(crate) const ANNOUNCE_SCHEMA_CHANGE: &str = "NOTIFY weft_schema";
 
 /// How often the listener checks its connection, or tries to open one. Hosts also poll for jobs, so this need not be short.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 use weft_capabilities::sql::execution::TIME_MAX;
+
+use crate::reset;
 
 /// The types of a database that a session looks up when it is opened, with one or two queries each.
 const TYPES: &str = "SELECT t.oid FROM pg_catalog.pg_type t LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem \
@@ -44,6 +47,66 @@ pub(crate) fn with_settings(begin: &str, time: Duration) -> String {
 /// The settings as commands whose effect outlasts their transaction. The caller must reset the connection before it leaves it.
 pub(crate) fn lasting_settings(time: Duration) -> String {
     format!("SET client_encoding=UTF8; SET {}", settings(time).join("; SET "))
+}
+
+/// The names of the settings that the pooler has made on the server's connection, with the roles last.
+const SET_BY_POOLER: &str = "SELECT name FROM pg_catalog.pg_settings WHERE source = 'session' \
+    UNION ALL SELECT 'session_authorization' FROM pg_catalog.pg_stat_activity \
+    WHERE pid = pg_catalog.pg_backend_pid() AND usename <> session_user \
+    UNION ALL SELECT 'role' WHERE pg_catalog.current_setting('role') <> 'none'";
+
+/// The custom variables that are set and that stored code reads. Postgres does not list them.
+const CUSTOM_VARIABLES: &str = include_str!("variables.sql");
+
+/// The settings that a pooler makes when it connects, such as a role in PgBouncer's `connect_query`. It does not repeat them after
+/// a reset, so the reset restores the values that its transaction has found.
+#[derive(Default)]
+pub(crate) struct PoolSettings {
+    names: Vec<String>,
+    /// How many of the first `names` are custom variables.
+    custom_len: usize,
+    values: Vec<String>,
+}
+
+impl PoolSettings {
+    pub(crate) async fn find(client: &Client) -> Result<Self, Error> {
+        let custom = match values(client, CUSTOM_VARIABLES).await {
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Vec::new(),
+            custom => custom?,
+        };
+        let mut settings = Self {
+            custom_len: custom.len(),
+            names: [custom, values(client, SET_BY_POOLER).await?].concat(),
+            values: Vec::new(),
+        };
+        // A reset also follows a first transaction that fails to begin.
+        settings.read_before(client, "").await?;
+        Ok(settings)
+    }
+
+    /// Reads the present values, and then runs `commands` in the same message.
+    pub(crate) async fn read_before(&mut self, client: &Client, commands: &str) -> Result<(), Error> {
+        let (custom, listed) = self.names.split_at(self.custom_len);
+        // Another connection of the pooler may lack a variable, for which `SHOW` would fail.
+        let read = |name| format!("SELECT coalesce(pg_catalog.current_setting('{name}', true), ''); ");
+        let mut reads: String = custom.iter().map(read).collect();
+        if !reads.is_empty() {
+            reads = format!("BEGIN; {reads}COMMIT; ");
+        }
+        // Unlike a query, `SHOW` may precede a `BEGIN` that sets the isolation level.
+        reads.extend(listed.iter().flat_map(|name| ["SHOW ", name, "; "]));
+        self.values = values(client, &(reads + commands)).await?;
+        Ok(())
+    }
+
+    /// The commands that reset the connection to the values that were read.
+    pub(crate) fn reset(&self) -> String {
+        let restore = |(name, value): (&String, &String)| {
+            let value = value.replace('\\', "\\\\").replace('\'', "''");
+            format!("; SELECT pg_catalog.set_config('{name}', E'{value}', false)")
+        };
+        reset::commands() + &String::from_iter(self.names.iter().zip(&self.values).map(restore))
+    }
 }
 
 /// Whether a login failed for its options, in the words of PgBouncer and of RDS Proxy.

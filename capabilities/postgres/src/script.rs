@@ -1,5 +1,5 @@
-//! Runs an operator's script. Each part is sent whole with the simple query protocol. The caller resets the session
-//! afterwards.
+//! Runs an operator's script. Each part is sent whole with the simple query protocol. The last part announces the change
+//! of the schema. The caller resets the session afterwards.
 //!
 //! A pooler gives the server's connection to another client whenever no transaction is open. Behind a pooler, a
 //! script therefore begins a new transaction in the same message that ends one, and its last message resets the connection.
@@ -15,7 +15,8 @@ use weft_capabilities::sql::lexer::{Piece, line_at, pieces, statements};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::Dialect;
 
-use crate::{pooler, reset};
+use crate::notifications::ANNOUNCE_SCHEMA_CHANGE;
+use crate::pooler::{self, PoolSettings};
 
 /// How long a statement waits for a lock, unless the script sets it: actors' statements on that table queue behind it.
 const LOCK_TIMEOUT: &str = "10s";
@@ -23,14 +24,18 @@ const LOCK_TIMEOUT: &str = "10s";
 pub(crate) async fn run(
     client: &Client,
     script: &Script,
-    is_pooled: bool,
+    pool_settings: Option<&mut PoolSettings>,
     deadline: Instant,
 ) -> Result<(), SqlError> {
-    if is_pooled {
-        let ran = run_behind_pooler(client, script, deadline).await;
+    if let Some(pool_settings) = pool_settings {
+        let read = pool_settings.read_before(client, "").await;
+        read.map_err(|error| with_line(&error, "", 0))?;
+        // The connection keeps no prepared statements.
+        let reset = pool_settings.reset() + "; DEALLOCATE ALL";
+        let ran = run_behind_pooler(client, script, &reset, deadline).await;
         if ran.is_err() {
             // If this fails too, the connection is lost, and the pooler closes the server's.
-            drop(client.batch_execute(&format!("ROLLBACK; {}", full_reset())).await);
+            drop(client.batch_execute(&format!("ROLLBACK; {reset}")).await);
         }
         return ran;
     }
@@ -47,14 +52,20 @@ pub(crate) async fn run(
         .max(1);
     let before =
         format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'");
-    let after = format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {commit}");
+    let after =
+        format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {ANNOUNCE_SCHEMA_CHANGE}; {commit}");
     for text in [&before, body, &after] {
         run_all(client, text).await?;
     }
     Ok(())
 }
 
-async fn run_behind_pooler(client: &Client, script: &Script, deadline: Instant) -> Result<(), SqlError> {
+async fn run_behind_pooler(
+    client: &Client,
+    script: &Script,
+    reset: &str,
+    deadline: Instant,
+) -> Result<(), SqlError> {
     let Script { before, after, .. } = script;
     let settings = pooler::lasting_settings(deadline.saturating_duration_since(Instant::now()));
     let commit = if script.is_atomic { "" } else { "COMMIT; BEGIN" };
@@ -66,7 +77,7 @@ async fn run_behind_pooler(client: &Client, script: &Script, deadline: Instant) 
     let is_alone = !script.is_atomic && statements(&script.body, Dialect::Postgres).len() == 1;
     match run_counted(client, &body).await {
         Err((error, _)) if is_alone && error.code() == Some(&SqlState::ACTIVE_SQL_TRANSACTION) => {
-            run_all(client, &format!("ROLLBACK; {}", full_reset())).await?;
+            run_all(client, &format!("ROLLBACK; {reset}")).await?;
             run_all(client, &script.body).await?;
             run_all(client, "BEGIN").await?;
         }
@@ -83,14 +94,9 @@ async fn run_behind_pooler(client: &Client, script: &Script, deadline: Instant) 
     // Deferred triggers still see the script's settings.
     run_all(
         client,
-        &format!("SET CONSTRAINTS ALL IMMEDIATE; {}; {after}; COMMIT", full_reset()),
+        &format!("SET CONSTRAINTS ALL IMMEDIATE; {reset}; {after}; {ANNOUNCE_SCHEMA_CHANGE}; COMMIT"),
     )
     .await
-}
-
-/// Resets a connection that keeps no prepared statements.
-fn full_reset() -> String {
-    reset::commands() + "; DEALLOCATE ALL"
 }
 
 /// Inserts `BEGIN` after each statement of `text` that ends a transaction. All statements keep their lines.
@@ -123,7 +129,7 @@ async fn run_all(client: &Client, text: &str) -> Result<(), SqlError> {
 }
 
 /// Runs the statements of `text`. An error comes with the number of completed ones, because many errors carry no position.
-async fn run_counted(client: &Client, text: &str) -> Result<(), (tokio_postgres::Error, usize)> {
+pub(crate) async fn run_counted(client: &Client, text: &str) -> Result<(), (tokio_postgres::Error, usize)> {
     let messages = client.simple_query_raw(text).await;
     let mut messages = pin!(messages.map_err(|error| (error, 0))?);
     let mut completed = 0;

@@ -17,10 +17,11 @@ use weft_capabilities::sql::{BoundedRows, Executed, SqlError, SqlValue};
 use crate::bounded::Overrun;
 use crate::connect::Canceller;
 use crate::direct::DirectError;
-use crate::notifications::SCHEMA_CHANNEL;
+use crate::notifications::ANNOUNCE_SCHEMA_CHANGE;
 use crate::param::{self, Param};
 use crate::plain::leaves_no_state;
 use crate::pool::PooledSession;
+use crate::pooler::PoolSettings;
 use crate::prepared::{Prepared, PreparedStatements};
 use crate::standalone::Standalone;
 use crate::statement::{self, Kind};
@@ -34,8 +35,8 @@ const END_WAIT: Duration = Duration::from_secs(5);
 const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of attempts to clean up a connection: a late cancel request may interrupt one.
 const END_TRIES: usize = 3;
-/// The warning for a change of the schema that could not be announced.
-const NOT_ANNOUNCED: &str = "failed to announce a change of the schema in Postgres: other hosts may use the former types of columns for 30 s";
+/// The warning for a failed script that may have changed the schema in part, if that could not be announced.
+const NOT_ANNOUNCED: &str = "failed to announce that a failed operation may have changed the schema in Postgres: run `NOTIFY weft_schema` if it did";
 /// How long the announcement of a schema change may take. Hosts that miss it follow when their statements expire.
 const ANNOUNCE_WAIT: Duration = Duration::from_secs(1);
 
@@ -49,6 +50,7 @@ pub(crate) struct Session {
     client: Client,
     /// Whether it leads to a [`pooler`].
     is_pooled: bool,
+    pool_settings: PoolSettings,
     /// The runtime of its task.
     pub(crate) runtime: Id,
     /// The connection's task. It ends once the client is dropped and all responses have arrived.
@@ -58,6 +60,8 @@ pub(crate) struct Session {
     statements: PreparedStatements,
     /// Whether a statement may have left something on the connection.
     needs_reset: bool,
+    /// Whether it was used without a reset because the search for [stored code](crate::indirect) had found none.
+    was_trusted: bool,
     /// Whether the present user has created, altered or dropped an object. Statements are then not kept, because they could
     /// be prepared for a temporary table, or for a change that is rolled back.
     has_own_schema: bool,
@@ -77,23 +81,25 @@ pub(crate) enum Failure {
 }
 
 impl Session {
-    /// For a connection whose task runs on this runtime.
+    /// For a connection whose task runs on this runtime. Only a connection to a pooler has `pool_settings`.
     pub(crate) fn new(
         client: Client,
         driver: AbortHandle,
         overrun: Overrun,
         canceller: Canceller,
-        is_pooled: bool,
+        pool_settings: Option<PoolSettings>,
     ) -> Self {
         Self {
             client,
-            is_pooled,
+            is_pooled: pool_settings.is_some(),
+            pool_settings: pool_settings.unwrap_or_default(),
             runtime: Handle::current().id(),
             driver,
             overrun,
             canceller: Arc::new(canceller),
             statements: PreparedStatements::default(),
             needs_reset: false,
+            was_trusted: false,
             has_own_schema: false,
             must_announce: false,
             used: Instant::now(),
@@ -126,13 +132,12 @@ impl Session {
         self.client.batch_execute(commands).await
     }
 
-    /// Makes the sessions of all hosts drop their prepared statements. No transaction may be open. Returns whether the
-    /// connection is still usable.
+    /// Makes the sessions of all hosts drop their prepared statements after an operation that failed. No transaction may be
+    /// open. Returns whether the connection is still usable.
     async fn announce_schema_change(&mut self) -> bool {
         self.must_announce = false;
         self.canceller.count_schema_change();
-        let command = format!("NOTIFY {SCHEMA_CHANNEL}");
-        let sent = timeout(ANNOUNCE_WAIT, self.client.batch_execute(&command)).await;
+        let sent = timeout(ANNOUNCE_WAIT, self.client.batch_execute(ANNOUNCE_SCHEMA_CHANGE)).await;
         let is_sent = matches!(sent, Ok(Ok(())));
         if !is_sent {
             tracing::warn!("{NOT_ANNOUNCED}");
@@ -141,20 +146,23 @@ impl Session {
     }
 
     /// Ends a transaction behind a pooler. The reset is sent in the same message, because the pooler then gives the
-    /// connection to another client.
+    /// connection to another client. Plain statements get it too, because no announcement of stored code passes a pooler.
     async fn end_pooled(&mut self, command: &str) -> Result<(), Failure> {
-        match (self.needs_reset, command) {
-            (false, _) => self.own(command).await,
-            // Deferred triggers still see the transaction's settings.
-            (true, "COMMIT") => {
-                self.own(&format!(
-                    "SET CONSTRAINTS ALL IMMEDIATE; {}; COMMIT",
-                    reset::commands()
-                ))
-                .await
+        let reset = self.pool_settings.reset();
+        // A failed commit would skip the reset, so the deferred checks come first if the caller may have left state.
+        if self.needs_reset && command == "COMMIT" {
+            self.own(&format!("SET CONSTRAINTS ALL IMMEDIATE; {reset}; COMMIT"))
+                .await?;
+            self.needs_reset = false;
+            return Ok(());
+        }
+        match script::run_counted(&self.client, &format!("{command}; {reset}")).await {
+            Ok(()) => {}
+            Err((error, 1..)) if command == "COMMIT" => {
+                tracing::warn!(%error, "failed to reset a connection behind a pooler after a commit");
             }
-            (true, _) => self.own(&format!("{command}; {}", reset::commands())).await,
-        }?;
+            Err((error, _)) => return Err(self.failure(error)),
+        }
         self.needs_reset = false;
         Ok(())
     }
@@ -346,24 +354,37 @@ impl Lease {
     /// Arranges a reset after this user if [stored code](crate::indirect) may use the session. No transaction may be open.
     pub(crate) async fn consider_indirect_code(&mut self, deadline: Instant) -> Result<(), SqlError> {
         let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
+        if session.is_pooled {
+            // Every transaction ends with a reset there.
+            return Ok(());
+        }
         let (code, schema_changes) = (
             session.canceller.indirect_code(),
             session.canceller.schema_changes(),
         );
+        let lost = || SqlError::Unavailable {
+            message: "the connection was lost".to_owned(),
+        };
         let uses_session = match code.known(schema_changes) {
             Some(known) => known,
             None => {
                 self.left = Cleanup::Statement;
                 let asked = timeout_at(deadline.into(), code.ask(&session.client, schema_changes)).await;
-                let answer = asked.map_err(|_| SqlError::DeadlineExceeded)?.map_err(|error| {
-                    error::of_statement(error).unwrap_or_else(|| SqlError::Unavailable {
-                        message: "the connection was lost".to_owned(),
-                    })
-                })?;
+                let asked = asked.map_err(|_| SqlError::DeadlineExceeded)?;
+                let answer = asked.map_err(|error| error::of_statement(error).unwrap_or_else(lost))?;
                 self.left = Cleanup::Nothing;
                 answer
             }
         };
+        if std::mem::replace(&mut session.was_trusted, !uses_session) && uses_session {
+            // An earlier caller may have run the code before the search found it.
+            (session.needs_reset, self.left) = (true, Cleanup::Statement);
+            let cleared = timeout_at(deadline.into(), session.clear(false)).await;
+            if !matches!(cleared.map_err(|_| SqlError::DeadlineExceeded)?, Ok(true)) {
+                return Err(lost());
+            }
+            self.left = Cleanup::Nothing;
+        }
         session.needs_reset |= uses_session;
         Ok(())
     }
@@ -378,12 +399,10 @@ impl Lease {
             match (session.is_pooled, command.starts_with("BEGIN")) {
                 (false, _) => session.own(command).await,
                 (true, true) => {
-                    session
-                        .own(&pooler::with_settings(
-                            command,
-                            deadline.saturating_duration_since(Instant::now()),
-                        ))
-                        .await
+                    let begin =
+                        pooler::with_settings(command, deadline.saturating_duration_since(Instant::now()));
+                    let begun = session.pool_settings.read_before(&session.client, &begin).await;
+                    begun.map_err(|error| session.failure(error))
                 }
                 (true, false) => session.end_pooled(command).await,
             }
@@ -403,28 +422,42 @@ impl Lease {
         (self.left, session.needs_reset, session.must_announce) = (Cleanup::Statement, true, true);
         let ran = timeout_at(
             deadline.into(),
-            script::run(&session.client, script, session.is_pooled, deadline),
+            script::run(
+                &session.client,
+                script,
+                session.is_pooled.then_some(&mut session.pool_settings),
+                deadline,
+            ),
         )
         .await;
         let ran = ran.map_err(|_| SqlError::DeadlineExceeded)?;
         match ran {
-            Ok(()) => self.committed().await,
+            Ok(()) => self.committed(),
             Err(_) => self.left = Cleanup::Transaction,
         }
         ran
     }
 
-    /// Reports that the user's statements are committed, and announces any change of the schema among them.
-    pub(crate) async fn committed(&mut self) {
-        if let Some(session) = self
-            .session
-            .as_deref_mut()
-            .filter(|session| session.must_announce)
+    /// Commits the open transaction. A change of the schema is announced in that transaction, so both take effect or neither.
+    pub(crate) async fn commit(&mut self, deadline: Instant) -> Result<(), Failure> {
+        if self.session.as_ref().is_some_and(|session| session.must_announce) {
+            self.run_in_transaction(ANNOUNCE_SCHEMA_CHANGE, deadline).await?;
+        }
+        let done = self.own("COMMIT", deadline).await;
+        match done {
+            Ok(()) => self.committed(),
+            Err(Failure::Reported(_)) => self.ended(),
+            Err(_) => {}
+        }
+        done
+    }
+
+    /// Reports that the user's statements are committed. This host follows a change of the schema without a notification.
+    fn committed(&mut self) {
+        if let Some(session) = self.session.as_deref_mut()
+            && std::mem::take(&mut session.must_announce)
         {
-            self.left = Cleanup::Statement;
-            if !session.announce_schema_change().await {
-                return;
-            }
+            session.canceller.count_schema_change();
         }
         self.ended();
     }
@@ -494,16 +527,21 @@ impl Lease {
             .await
             .map_err(Failure::Reported)?;
         let session = self.session.as_deref().ok_or(Failure::Lost)?;
-        let standalone = match session.statements.standalone(text) {
-            Some(known) => known,
+        // A statement that alters the schema is never kept.
+        let (standalone, alters) = match session.statements.standalone(text) {
+            Some(known) => (known, false),
             None => {
-                statement::check(text, false).map_err(Failure::Reported)?;
-                Standalone::classify(text, leaves_no_state(text))
+                let kind = statement::check(text, false).map_err(Failure::Reported)?;
+                (
+                    Standalone::classify(text, leaves_no_state(text)),
+                    kind == Kind::Alters,
+                )
             }
         };
         let is_pooled = session.is_pooled;
         let needs_transaction = is_pooled
             || standalone == Standalone::Calls
+            || alters && standalone != Standalone::CommitsInParts
             || standalone == Standalone::CommitsAfterResult && effect == Effect::Rows;
         let begin = needs_transaction.then(|| {
             if !session.needs_reset && leaves_no_state(text) {
@@ -541,7 +579,7 @@ impl Lease {
         }
         // A statement that succeeded as its deadline passed has left a cancel request, which needs a cleanup.
         if ran.is_ok() && self.left == Cleanup::Nothing {
-            self.committed().await;
+            self.committed();
         }
         ran
     }
@@ -578,8 +616,7 @@ impl Lease {
             }),
             known => known,
         })?;
-        self.own("COMMIT", deadline).await?;
-        self.ended();
+        self.commit(deadline).await?;
         Ok(output)
     }
 

@@ -38,6 +38,8 @@ const DENIED: &[&str] = &[
 ];
 /// Commands whose rows the server counts, although they change none.
 const READS: &[&str] = &["EXPLAIN", "SELECT", "SHOW", "TABLE", "VALUES"];
+/// Objects that belong to no schema. Some of the commands for them cannot run in a transaction.
+const OF_SERVER: &[&str] = &["DATABASE", "SUBSCRIPTION", "SYSTEM", "TABLESPACE"];
 /// The words after `CREATE` of a statement that replaces an object, or that stores [code](crate::indirect).
 const ANNOUNCED: &[&str] = &[
     "OR",
@@ -106,6 +108,9 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     }
     if READS.iter().any(is) || word == "(" {
         return Ok(Kind::Reads);
+    }
+    if (is(&"ALTER") || is(&"DROP")) && OF_SERVER.iter().any(|word| is_followed_by(word)) {
+        return Ok(Kind::MayWrite);
     }
     let mut stores_code = || {
         ANNOUNCED.iter().any(|word| is_followed_by(word))

@@ -122,17 +122,13 @@ impl Execute for Transaction {
     async fn commit(self) -> Result<(), SqlError> {
         let lease = self.lease.lock().await.take();
         let mut lease = lease.ok_or_else(|| self.ended.error())?;
-        match lease.own("COMMIT", self.deadline).await {
-            Ok(()) => {
-                lease.committed().await;
-                Ok(())
-            }
-            Err(Failure::Reported(error)) => {
-                lease.ended();
-                Err(error)
-            }
-            Err(Failure::ResultRefused(_) | Failure::Lost) => Err(SqlError::MayHaveCommitted),
-        }
+        lease
+            .commit(self.deadline)
+            .await
+            .map_err(|failure| match failure {
+                Failure::Reported(error) => error,
+                Failure::ResultRefused(_) | Failure::Lost => SqlError::MayHaveCommitted,
+            })
     }
 
     async fn rollback(self) -> Result<(), SqlError> {

@@ -1,4 +1,4 @@
-//! Keys with their own TTL. Redis expires their values, and later updates remove the keys from the bucket's index.
+//! Keys with their own TTL. Redis expires their values, and [`crate::sweep`] removes the keys from the bucket's index.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use weft_capabilities::{Bucket, KeyUpdate, KeyValueError, Updated};
 
 use crate::error::unexpected;
 use crate::key::Names;
-use crate::{RedisKeyValue, bytes_of, key_of, script, sum_of};
+use crate::{RedisKeyValue, bytes_of, script, sum_of};
 
 impl RedisKeyValue {
     pub(crate) async fn update(
@@ -30,18 +30,9 @@ impl RedisKeyValue {
         };
         let mut args: Vec<&[u8]> = vec![kind.as_bytes(), key.as_bytes(), ttl.as_bytes(), &value];
         args.extend(expected.as_deref());
-        let Value::Array(answer) = self.run(&script::UPDATE, &names, &args).await? else {
-            return Err(unexpected("an update"));
-        };
-        let mut answer = answer.into_iter();
-        let outcome = bytes_of(answer.next().unwrap_or(Value::Nil), "an update")?.unwrap_or_default();
-        let expired: Vec<_> = answer.filter_map(|key| key_of(key).ok()).collect();
-        // The update is done, so this failure must not fail it. The next listing removes the entries instead.
-        if !expired.is_empty()
-            && let Err(error) = self.there(bucket, &expired).await
-        {
-            tracing::debug!(%error, "failed to remove expired keys from the index");
-        }
+        let outcome = self.run(&script::UPDATE, &names, &args).await;
+        self.sweeper.add(bucket);
+        let outcome = bytes_of(outcome?, "an update")?.unwrap_or_default();
         match &*outcome {
             b"done" => Ok(Updated::Done),
             b"skipped" => Ok(Updated::Skipped),

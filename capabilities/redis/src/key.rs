@@ -46,7 +46,7 @@ impl Names {
         format!("{}k", self.bucket).into_bytes()
     }
 
-    /// The name of the sorted set of keys with their own TTL.
+    /// The name of the sorted set of keys that expire.
     pub(crate) fn expiring(&self) -> Vec<u8> {
         format!("{}e", self.bucket).into_bytes()
     }

@@ -15,7 +15,9 @@ mod link;
 mod pool;
 mod scan;
 mod script;
+mod sentinel;
 mod servers;
+mod sweep;
 mod watch;
 
 use std::fmt;
@@ -29,7 +31,7 @@ use futures::future::{BoxFuture, select_ok};
 use redis::{Cmd, ConnectionAddr, IntoConnectionInfo, Value};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::key_value::{
     BATCH_BYTES_MAX, BatchBytes, InFlight, Losses, PAGE_LEN_MAX, Scan, WatchSlots, check_value,
 };
@@ -44,6 +46,7 @@ use crate::key::Names;
 use crate::pool::ConnectionPool;
 use crate::script::Script;
 use crate::servers::Servers;
+use crate::sweep::Sweeper;
 
 /// The default timeout of an operation: a thousand times its usual duration.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
@@ -154,6 +157,8 @@ pub struct RedisKeyValue {
     watches: TaskTracker,
     /// Cancelled when the store is closed.
     watching: CancellationToken,
+    sweeper: Arc<Sweeper>,
+    sweeping: AbortOnDropHandle<()>,
 }
 
 impl RedisKeyValue {
@@ -164,8 +169,14 @@ impl RedisKeyValue {
     /// # Errors
     /// [`OpenError`]: an address or the certificates can't be read.
     pub fn open(options: &RedisOptions) -> Result<Self, OpenError> {
+        let (servers, sweeper) = (Arc::new(Servers::start(options)?), Arc::<Sweeper>::default());
         Ok(Self {
-            servers: Arc::new(Servers::start(options)?),
+            sweeping: AbortOnDropHandle::new(
+                tokio::runtime::Handle::current()
+                    .spawn(sweeper.clone().run(servers.clone(), options.timeout)),
+            ),
+            sweeper,
+            servers,
             in_flight: InFlight::default(),
             timeout: options.timeout,
             ttl: options.ttl,
@@ -195,14 +206,23 @@ impl RedisKeyValue {
         let bytes =
             keys.iter().map(Vec::len).sum::<usize>() + args.iter().map(|arg| arg.len()).sum::<usize>();
         let _permit = self.in_flight.admit(bytes, until).await?;
-        let key = keys.first().map_or(&[][..], Vec::as_slice);
-        match self.servers.send(key, &script.by_hash(keys, args), until).await {
-            Err(SendError::Failed(error)) if error::is_unknown_script(&error) => {
-                self.servers.send(key, &script.by_text(keys, args), until).await
-            }
-            sent => sent,
+        let ran = self.servers.run(script, keys, args, until).await;
+        ran.map_err(|failure| error::of_sent(failure, self.timeout))
+    }
+
+    /// Runs a script that gives the store's TTL to keys of `bucket`.
+    async fn write(
+        &self,
+        bucket: &Bucket,
+        script: &Script,
+        keys: &[Vec<u8>],
+        args: &[&[u8]],
+    ) -> Result<Value, KeyValueError> {
+        let written = self.run(script, keys, args).await;
+        if self.ttl.is_some() {
+            self.sweeper.add(bucket);
         }
-        .map_err(|failure| error::of_sent(failure, self.timeout))
+        written
     }
 }
 
@@ -275,7 +295,13 @@ impl RedisKeyValue {
             }
         }
         let args: [&[u8]; 3] = [self.ttl_ms.as_bytes(), key.as_bytes(), &value];
-        self.run(&script::SET, &[names.index(), stored], &args).await?;
+        self.write(
+            bucket,
+            &script::SET,
+            &[names.index(), names.expiring(), stored],
+            &args,
+        )
+        .await?;
         Ok(())
     }
 
@@ -340,7 +366,8 @@ impl RedisKeyValue {
         let keys = Names::of(bucket)?.with_sets(bucket, &[key])?;
         let delta = delta.to_string();
         let answer = self
-            .run(
+            .write(
+                bucket,
                 &script::INCREMENT,
                 &keys,
                 &[self.ttl_ms.as_bytes(), key.as_bytes(), delta.as_bytes()],
@@ -357,11 +384,10 @@ impl RedisKeyValue {
         new: Bytes,
     ) -> Result<Swap, KeyValueError> {
         check_value(&new)?;
-        let names = Names::of(bucket)?;
-        let keys = [names.index(), names.value(bucket, key)?];
+        let keys = Names::of(bucket)?.with_sets(bucket, &[key])?;
         let mut args: Vec<&[u8]> = vec![self.ttl_ms.as_bytes(), key.as_bytes(), &new];
         args.extend(expected.as_deref());
-        match self.run(&script::SWAP, &keys, &args).await? {
+        match self.write(bucket, &script::SWAP, &keys, &args).await? {
             Value::Int(1) => Ok(Swap::Done),
             Value::Array(now) => {
                 let now = now.into_iter().next().map(|now| bytes_of(now, "a swap"));
@@ -398,7 +424,7 @@ impl RedisKeyValue {
     async fn set_many(&self, bucket: &Bucket, entries: Vec<(String, Bytes)>) -> Result<(), KeyValueError> {
         let mut bytes = BatchBytes::of_keys(entries.len())?;
         let names = Names::of(bucket)?;
-        let mut stored = vec![names.index()];
+        let mut stored = vec![names.index(), names.expiring()];
         let mut args: Vec<&[u8]> = Vec::with_capacity(entries.len() * 2 + 1);
         args.push(self.ttl_ms.as_bytes());
         for (key, value) in &entries {
@@ -408,7 +434,7 @@ impl RedisKeyValue {
             args.push(key.as_bytes());
             args.push(value);
         }
-        self.run(&script::SET, &stored, &args).await?;
+        self.write(bucket, &script::SET, &stored, &args).await?;
         Ok(())
     }
 }
@@ -586,6 +612,7 @@ impl KeyValue for RedisKeyValue {
 
     fn close(&self) -> BoxFuture<'_, ()> {
         async move {
+            self.sweeping.abort();
             self.watching.cancel();
             self.watches.close();
             self.watches.wait().await;

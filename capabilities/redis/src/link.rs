@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redis::aio::{ConnectionLike, MultiplexedConnection, PubSub};
-use redis::sentinel::{SentinelClient, SentinelClientBuilder, SentinelServerType};
 use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ConnectionInfo, IntoConnectionInfo,
-    RedisError, RedisResult, TlsCertificates, TlsMode, Value,
+    RedisConnectionInfo, RedisError, RedisResult, TlsCertificates, Value,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use weft_capabilities::supervised::{Connect, Connected, NoConnection, Supervised};
 use weft_capabilities::{KeyValueError, error_chain};
 
 use crate::error::{self, ConnectionImpact, OpenError};
+use crate::sentinel::{Address, Sentinels};
 use crate::{Deployment, RedisOptions};
 
 /// The longest wait for a connection.
@@ -95,7 +95,9 @@ struct CheckSignal {
 }
 
 struct Connector {
-    source: Source,
+    settings: Settings,
+    /// Whether this link follows the sentinels for all links of its pool.
+    is_first: bool,
     signal: Arc<CheckSignal>,
 }
 
@@ -106,27 +108,43 @@ impl Connect for Connector {
     const SERVER: &'static str = "Redis";
 
     async fn run(&mut self, mut connected: Connected<'_, Connection, Reason>) -> Reason {
-        match self.source.connect().await {
-            Ok(connection) => {
-                self.signal.replace.store(false, Ordering::Release);
-                connected.publish(connection.clone());
-                watch_over(connection, &self.signal).await
+        let mut moves = self.settings.primary.subscribe();
+        // The other links follow the first one, because a sentinel that is behind would send them to the former primary.
+        let announced = moves.borrow_and_update().clone().filter(|_| !self.is_first);
+        let (connection, address) = match self.settings.connect_to_primary(announced).await {
+            Ok(connected) => connected,
+            Err(reason) => return reason,
+        };
+        self.signal.replace.store(false, Ordering::Release);
+        connected.publish(connection.clone());
+        let moved = async {
+            match (&self.settings.sentinels, address) {
+                (Some(sentinels), Some(address)) if self.is_first => {
+                    self.settings.announce(&address);
+                    self.settings.announce(&sentinels.next_primary(&address).await);
+                }
+                (_, address) => while moves.changed().await.is_ok() && *moves.borrow() == address {},
             }
-            Err(reason) => reason,
+        };
+        tokio::select! {
+            reason = watch_over(connection, &self.signal) => reason,
+            () = moved => Reason::Away("the sentinels have named another primary".into()),
         }
     }
 }
 
 impl Link {
-    /// Starts to connect. The connection lives on the runtime of this call. `logs` enables log lines about its state.
-    pub(crate) fn start(settings: &Settings, logs: bool) -> Result<Self, OpenError> {
+    /// Starts to connect. The connection lives on the runtime of this call. Only the first link of a pool logs its state.
+    pub(crate) fn start(settings: &Settings, is_first: bool) -> Result<Self, OpenError> {
+        settings.client()?;
         let signal = Arc::new(CheckSignal::default());
         let connector = Connector {
-            source: settings.source()?,
+            settings: settings.clone(),
+            is_first,
             signal: signal.clone(),
         };
         Ok(Self {
-            supervised: Supervised::start(connector, logs),
+            supervised: Supervised::start(connector, is_first),
             signal,
         })
     }
@@ -185,9 +203,7 @@ async fn watch_over(mut connection: Connection, signal: &CheckSignal) -> Reason 
         match timeout(CHECK_WAIT, connection.send(&ping)).await {
             Ok(Err(error)) if error::judge(&error) != ConnectionImpact::Fine => return Reason::of(error),
             Ok(_) => {}
-            Err(_) => {
-                return Reason::Away(format!("the Redis server did not answer within {CHECK_WAIT:?}").into());
-            }
+            Err(_) => return late(CHECK_WAIT),
         }
     }
 }
@@ -199,9 +215,9 @@ pub(crate) struct Settings {
     first: ConnectionInfo,
     tls: bool,
     certificates: TlsCertificates,
-    deployment: Deployment,
-    sentinel_user: Option<String>,
-    sentinel_password: Option<String>,
+    sentinels: Option<Arc<Sentinels>>,
+    /// The primary that the sentinels have named last.
+    primary: watch::Sender<Option<Address>>,
 }
 
 impl Settings {
@@ -238,7 +254,7 @@ impl Settings {
             // The client uses the process-wide TLS provider. One that is already installed stays.
             rustls::crypto::ring::default_provider().install_default().ok();
         }
-        Ok(Self {
+        let mut settings = Self {
             infos,
             first,
             tls,
@@ -249,10 +265,25 @@ impl Settings {
                 }),
                 root_cert,
             },
-            deployment: options.deployment.clone(),
-            sentinel_user: options.sentinel_user.clone(),
-            sentinel_password: options.sentinel_password.clone(),
-        })
+            sentinels: None,
+            primary: watch::Sender::new(None),
+        };
+        if let Deployment::Sentinel { service } = &options.deployment {
+            let mut login = RedisConnectionInfo::default();
+            if let Some(user) = &options.sentinel_user {
+                login = login.set_username(user);
+            }
+            if let Some(password) = &options.sentinel_password {
+                login = login.set_password(password);
+            }
+            let sentinel = |info: &ConnectionInfo| Self {
+                first: info.clone().set_redis_settings(login.clone()),
+                ..settings.clone()
+            };
+            let (service, all) = (service.clone(), settings.infos.iter().map(sentinel).collect());
+            settings.sentinels = Some(Arc::new(Sentinels::new(service, all)));
+        }
+        Ok(settings)
     }
 
     /// The hosts and ports of the addresses.
@@ -265,7 +296,7 @@ impl Settings {
         })
     }
 
-    /// Returns a copy of these settings that addresses one node of a cluster.
+    /// Returns a copy of these settings that addresses one server.
     pub(crate) fn of_node(&self, (host, port): (String, u16)) -> Self {
         let address = match self.first.addr().clone() {
             ConnectionAddr::TcpTls {
@@ -284,12 +315,52 @@ impl Settings {
         }
     }
 
-    /// A connection that is not kept up.
+    /// A connection that is not kept up, to the server that accepts writes.
     pub(crate) async fn connect(&self) -> Result<Connection, Reason> {
-        let mut source = self
-            .source()
+        Ok(self.connect_to_primary(None).await?.0)
+    }
+
+    /// Connects to the server that accepts writes. Also returns its address if sentinels have named it.
+    async fn connect_to_primary(
+        &self,
+        announced: Option<Address>,
+    ) -> Result<(Connection, Option<Address>), Reason> {
+        let Some(sentinels) = &self.sentinels else {
+            return Ok((self.connect_to_first().await?, None));
+        };
+        let address = match announced {
+            Some(address) => address,
+            None => sentinels.primary().await?,
+        };
+        let mut connection = self.of_node(address.clone()).connect_to_first().await?;
+        let role = timeout(CHECK_WAIT, connection.send(&redis::cmd("ROLE"))).await;
+        // The user may lack the permission for that command.
+        match role.map_err(|_| late(CHECK_WAIT))? {
+            Ok(Value::Array(role)) if role.first() != Some(&Value::BulkString("master".into())) => Err(
+                Reason::Away("the server that the sentinels name is not a primary".into()),
+            ),
+            _ => Ok((connection, Some(address))),
+        }
+    }
+
+    /// Connects to the first address, whichever kind of server it is.
+    pub(crate) async fn connect_to_first(&self) -> Result<Connection, Reason> {
+        let client = self
+            .client()
             .map_err(|error| Reason::Away(error_chain(&error).into()))?;
-        source.connect().await
+        // Callers have their own timeouts.
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(CONNECT_WAIT))
+            .set_response_timeout(None);
+        let connected = timeout(
+            CONNECT_WAIT,
+            client.get_multiplexed_async_connection_with_config(&config),
+        )
+        .await;
+        connected
+            .map_err(|_| late(CONNECT_WAIT))?
+            .map(Connection)
+            .map_err(Reason::of)
     }
 
     pub(crate) fn database(&self) -> i64 {
@@ -298,85 +369,42 @@ impl Settings {
 
     /// A separate connection for notifications, to the server that accepts writes.
     pub(crate) async fn listen(&self) -> RedisResult<PubSub> {
-        let source = self.source().map_err(|error| match error {
-            OpenError::Client(error) => error,
-            other => std::io::Error::other(other).into(),
-        })?;
-        match source {
-            Source::Server(client) => client.get_async_pubsub().await,
-            Source::Sentinel(mut client) => client.async_get_client().await?.get_async_pubsub().await,
-        }
+        let Some(sentinels) = &self.sentinels else {
+            return self.listen_to_first().await;
+        };
+        let primary = sentinels.primary().await;
+        let primary = primary.map_err(|reason| std::io::Error::other(reason.to_string()))?;
+        self.of_node(primary).listen_to_first().await
     }
 
-    fn source(&self) -> Result<Source, OpenError> {
-        let Self {
-            infos, first, tls, ..
-        } = self;
-        let certificates = self.certificates.clone();
-        let settings = first.redis_settings().clone();
-        match &self.deployment {
-            Deployment::Server | Deployment::Cluster if *tls => {
-                Client::build_with_tls(first.clone(), certificates)
-                    .map(|client| Source::Server(Box::new(client)))
-            }
-            Deployment::Server | Deployment::Cluster => {
-                Client::open(first.clone()).map(|client| Source::Server(Box::new(client)))
-            }
-            Deployment::Sentinel { service } => {
-                let addresses = infos.iter().map(|info| info.addr().clone());
-                let mut builder =
-                    SentinelClientBuilder::new(addresses, service.as_str(), SentinelServerType::Master)
-                        .map_err(OpenError::Client)?
-                        .set_client_to_redis_db(settings.db());
-                if let Some(username) = settings.username() {
-                    builder = builder.set_client_to_redis_username(username);
-                }
-                if let Some(password) = settings.password() {
-                    builder = builder.set_client_to_redis_password(password);
-                }
-                if let Some(user) = &self.sentinel_user {
-                    builder = builder.set_client_to_sentinel_username(user);
-                }
-                if let Some(password) = &self.sentinel_password {
-                    builder = builder.set_client_to_sentinel_password(password);
-                }
-                if *tls {
-                    builder = builder
-                        .set_client_to_redis_tls_mode(TlsMode::Secure)
-                        .set_client_to_redis_certificates(certificates.clone())
-                        .set_client_to_sentinel_tls_mode(TlsMode::Secure)
-                        .set_client_to_sentinel_certificates(certificates);
-                }
-                builder.build().map(|client| Source::Sentinel(Box::new(client)))
-            }
+    /// A separate connection for notifications, to the first address.
+    pub(crate) async fn listen_to_first(&self) -> RedisResult<PubSub> {
+        self.client()
+            .map_err(std::io::Error::other)?
+            .get_async_pubsub()
+            .await
+    }
+
+    /// Returns a receiver that changes when the sentinels name another primary.
+    pub(crate) fn moves(&self) -> watch::Receiver<Option<Address>> {
+        self.primary.subscribe()
+    }
+
+    fn announce(&self, primary: &Address) {
+        self.primary
+            .send_if_modified(|known| known.replace(primary.clone()).as_ref() != Some(primary));
+    }
+
+    fn client(&self) -> Result<Client, OpenError> {
+        if self.tls {
+            Client::build_with_tls(self.first.clone(), self.certificates.clone())
+        } else {
+            Client::open(self.first.clone())
         }
         .map_err(OpenError::Client)
     }
 }
 
-/// The client that makes connections.
-enum Source {
-    Server(Box<Client>),
-    Sentinel(Box<SentinelClient>),
-}
-
-impl Source {
-    async fn connect(&mut self) -> Result<Connection, Reason> {
-        // Callers have their own timeouts.
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(CONNECT_WAIT))
-            .set_response_timeout(None);
-        let connected = async {
-            match self {
-                Self::Server(client) => client.get_multiplexed_async_connection_with_config(&config).await,
-                Self::Sentinel(client) => client.get_async_connection_with_config(&config).await,
-            }
-        };
-        match timeout(CONNECT_WAIT, connected).await {
-            Ok(connected) => connected.map(Connection).map_err(Reason::of),
-            Err(_) => Err(Reason::Away(
-                format!("the Redis server did not answer within {CONNECT_WAIT:?}").into(),
-            )),
-        }
-    }
+fn late(limit: Duration) -> Reason {
+    Reason::Away(format!("the Redis server did not answer within {limit:?}").into())
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use redis::aio::PubSub;
 use redis::{Cmd, RedisResult, Value};
@@ -57,6 +58,12 @@ impl ConnectionPool {
     /// A separate connection for notifications.
     pub(crate) async fn listening(&self) -> RedisResult<PubSub> {
         self.settings.listen().await
+    }
+
+    /// Returns a future that ends when the sentinels have named another primary since this call.
+    pub(crate) fn moved(&self) -> BoxFuture<'static, ()> {
+        let mut moves = self.settings.moves();
+        Box::pin(async move { drop(moves.changed().await) })
     }
 
     /// Sends a command on the caller's connection. With `is_asking`, for a slot that the server is importing.
@@ -159,10 +166,10 @@ impl ConnectionPool {
 }
 
 impl PooledConnection {
-    fn start(settings: &Settings, logs: bool) -> Result<Self, OpenError> {
+    fn start(settings: &Settings, is_first: bool) -> Result<Self, OpenError> {
         Ok(Self {
             runtime: Handle::current().id(),
-            link: Arc::new(Link::start(settings, logs)?),
+            link: Arc::new(Link::start(settings, is_first)?),
         })
     }
 

@@ -24,7 +24,7 @@ macro_rules! script {
 /// The start of scripts whose second key is the bucket's set of expiring keys.
 ///
 /// A plain `SET` does not update that set. A key therefore has its own TTL only if the set and the key agree on the time,
-/// within the time that a script may take.
+/// within the time that a script may take. A key with the store's TTL is listed a second early, so that the two never agree.
 macro_rules! own_ttl {
     () => {
         "local function now_ms()
@@ -35,6 +35,9 @@ local function own_ttl(key, entry)
   local left = redis.call('PTTL', key)
   local due = left >= 0 and redis.call('ZSCORE', KEYS[2], entry)
   return due and math.abs(due - now_ms() - left) < 100 and left
+end
+local function list_as_expiring(entry, left)
+  redis.call('ZADD', KEYS[2], string.format('%.0f', now_ms() + left - 1000), entry)
 end
 "
     };
@@ -70,10 +73,15 @@ macro_rules! add {
   end
   local sum = redis.pcall('INCRBY', KEYS[3], delta)
   if type(sum) == 'table' and sum.err then
-    if before then
-      rewrite(before)
+    local is_overflow = string.find(sum.err, 'overflow')
+    if is_overflow or string.find(sum.err, 'not an integer') then
+      if before then
+        rewrite(before)
+      end
+      return is_overflow and 'range' or 'nan'
     end
-    return string.find(sum.err, 'overflow') and 'range' or 'nan'
+    -- The server is full or refuses writes. This call raises the same error.
+    redis.call('INCRBY', KEYS[3], delta)
   end
   if not before then
     redis.call('ZADD', KEYS[1], 0, entry)
@@ -108,17 +116,53 @@ fn call(command: &str, script: &[u8], keys: &[Vec<u8>], args: &[&[u8]]) -> Cmd {
     command
 }
 
-/// Keys: the index, then the keys to set. Arguments: the TTL in milliseconds (0: none), then for each key its entry in
-/// the index and its value.
-pub(crate) static SET: Script = script!(
-    "for i = 2, #KEYS do
-  redis.call('SET', KEYS[i], ARGV[2 * i - 1])
+/// Keys: the index, the set of expiring keys, then the keys to set. Arguments: the TTL in milliseconds (0: none), then for
+/// each key its entry in the index and its value.
+pub(crate) static SET: Script = script!(concat!(
+    own_ttl!(),
+    "for i = 3, #KEYS do
+  local entry = ARGV[2 * i - 4]
+  redis.call('SET', KEYS[i], ARGV[2 * i - 3])
   if ARGV[1] ~= '0' then
     redis.call('PEXPIRE', KEYS[i], ARGV[1])
+    list_as_expiring(entry, ARGV[1])
   end
-  redis.call('ZADD', KEYS[1], 0, ARGV[2 * i - 2])
+  redis.call('ZADD', KEYS[1], 0, entry)
 end"
-);
+));
+
+/// Keys: the index, the set of expiring keys. Returns the entries whose keys have probably expired. If there are none, it
+/// returns the milliseconds until there will be one, or nil if the set is empty.
+pub(crate) static DUE: Script = script!(concat!(
+    own_ttl!(),
+    "local before = now_ms() - 1000
+local due = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', string.format('(%.0f', before), 'LIMIT', 0, 1000)
+if #due > 0 then
+  return due
+end
+local first = redis.call('ZRANGE', KEYS[2], 0, 0, 'WITHSCORES')[2]
+return first and first - before"
+));
+
+/// Keys: the set of buckets that have expiring keys. Arguments: `SADD`, `SREM` or `SRANDMEMBER`, and its argument.
+pub(crate) static BUCKETS: Script = script!("return redis.call(ARGV[1], KEYS[1], ARGV[2])");
+
+/// Keys: the index, the set of expiring keys, then keys. Arguments: their entries in the index. Removes the entries of
+/// expired keys, and corrects the times of the others. A full server allows that, because the first write frees memory.
+pub(crate) static PRUNE: Script = script!(concat!(
+    own_ttl!(),
+    "for i = 3, #KEYS do
+  local entry, left = ARGV[i - 2], redis.call('PTTL', KEYS[i])
+  if not own_ttl(KEYS[i], entry) then
+    redis.call('ZREM', KEYS[2], entry)
+    if left == -2 then
+      redis.call('ZREM', KEYS[1], entry)
+    elseif left >= 0 then
+      list_as_expiring(entry, left)
+    end
+  end
+end"
+));
 
 /// Keys: the index, the set of expiring keys, then keys. Arguments: their entries in the index. Returns the entries of the
 /// keys that exist, and removes the others from both sets.
@@ -165,6 +209,7 @@ pub(crate) static INCREMENT: Script = script!(concat!(
     "local sum, is_added = add(ARGV[2], ARGV[3])
 if is_added and ARGV[1] ~= '0' and not own_ttl(KEYS[3], ARGV[2]) then
   redis.call('PEXPIRE', KEYS[3], ARGV[1])
+  list_as_expiring(ARGV[2], ARGV[1])
 end
 return sum"
 ));
@@ -172,9 +217,7 @@ return sum"
 /// Keys: the index, the set of expiring keys, the key. Arguments: the kind of update, the key's entry in the index, the
 /// TTL in milliseconds, the new value or the delta, and the expected value if there is one.
 ///
-/// Returns the outcome, which is `done`, `skipped` or the result of an increment. It is followed by entries of the index
-/// whose keys have probably expired, which the caller removes with [`THERE`]. Those entries are collected for a second, so
-/// that most updates take one round trip.
+/// Returns the outcome, which is `done`, `skipped` or the result of an increment.
 pub(crate) static UPDATE: Script = script!(concat!(
     own_ttl!(),
     add!(),
@@ -186,32 +229,25 @@ if kind == 'increment' then
   sets_ttl = sets_ttl and not has_ttl
 elseif kind == 'expire' then
   if redis.call('EXISTS', KEYS[3]) == 0 then
-    return {'skipped'}
+    return 'skipped'
   end
 elseif kind ~= 'set' and redis.call('GET', KEYS[3]) ~= (ARGV[5] or false) then
-  return {'skipped'}
+  return 'skipped'
 elseif kind == 'delete' then
   redis.call('DEL', KEYS[3])
   redis.call('ZREM', KEYS[1], entry)
   redis.call('ZREM', KEYS[2], entry)
-  return {'done'}
+  return 'done'
 else
   redis.call('SET', KEYS[3], ARGV[4])
   redis.call('ZADD', KEYS[1], 0, entry)
 end
-local now = now_ms()
 if sets_ttl then
-  local due = string.format('%.0f', now + ARGV[3])
+  local due = string.format('%.0f', now_ms() + ARGV[3])
   redis.call('PEXPIREAT', KEYS[3], due)
   redis.call('ZADD', KEYS[2], due, entry)
 end
-local first = redis.call('ZRANGE', KEYS[2], 0, 0, 'WITHSCORES')[2]
-if not first or first + 1000 > now then
-  return {outcome}
-end
-local expired = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', string.format('(%.0f', now), 'LIMIT', 0, 1000)
-redis.call('ZREM', KEYS[2], unpack(expired))
-return {outcome, unpack(expired)}"
+return outcome"
 ));
 
 /// Keys: the index, the set of expiring keys, then keys. Arguments: the store's TTL in milliseconds (0: none), then
@@ -226,23 +262,25 @@ end
 return left"
 ));
 
-/// Keys: the index, the key. Arguments: the TTL in milliseconds (0: none), the key's entry in the index, the new value,
+/// Keys: the index, the set of expiring keys, the key. Arguments: the TTL in milliseconds (0: none), the key's entry in the index, the new value,
 /// and the expected one unless the key must not exist. Returns 1, or a list of the current value, which is empty if
 /// there is none.
-pub(crate) static SWAP: Script = script!(
-    "local now = redis.call('GET', KEYS[2])
+pub(crate) static SWAP: Script = script!(concat!(
+    own_ttl!(),
+    "local now = redis.call('GET', KEYS[3])
 if now ~= (ARGV[4] or false) then
   if now then
     return {now}
   end
   return {}
 end
-redis.call('SET', KEYS[2], ARGV[3])
+redis.call('SET', KEYS[3], ARGV[3])
 if ARGV[1] ~= '0' then
-  redis.call('PEXPIRE', KEYS[2], ARGV[1])
+  redis.call('PEXPIRE', KEYS[3], ARGV[1])
+  list_as_expiring(ARGV[2], ARGV[1])
 end
 if not now then
   redis.call('ZADD', KEYS[1], 0, ARGV[2])
 end
 return 1"
-);
+));

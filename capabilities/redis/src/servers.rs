@@ -7,8 +7,10 @@ use tokio::time::Instant;
 use weft_capabilities::KeyValueError;
 
 use crate::cluster::Cluster;
+use crate::error::is_unknown_script;
 use crate::link::Settings;
 use crate::pool::ConnectionPool;
+use crate::script::Script;
 use crate::{Deployment, OpenError, RedisOptions, SendError};
 
 pub(crate) enum Servers {
@@ -32,6 +34,23 @@ impl Servers {
         match self {
             Self::One(pool) => pool.send(command, false, until).await,
             Self::Cluster(cluster) => Box::pin(cluster.send(key, command, until)).await,
+        }
+    }
+
+    /// Runs a script on the server of its keys.
+    pub(crate) async fn run(
+        &self,
+        script: &Script,
+        keys: &[Vec<u8>],
+        args: &[&[u8]],
+        until: Instant,
+    ) -> Result<Value, SendError> {
+        let key = keys.first().map_or(&[][..], Vec::as_slice);
+        match self.send(key, &script.by_hash(keys, args), until).await {
+            Err(SendError::Failed(error)) if is_unknown_script(&error) => {
+                self.send(key, &script.by_text(keys, args), until).await
+            }
+            sent => sent,
         }
     }
 

@@ -57,6 +57,7 @@ impl RedisKeyValue {
         self.enable_notifications(&server, &names).await?;
         let channel = channel_of(&server, &names.values());
         let pattern = format!("{}{}*", escaped(&channel), escaped(&watch.prefix));
+        let moved = server.moved();
         let (sink, stream) = listen(&server, &pattern).await?;
         let (watcher, changes) = changes();
         let stop = self.watching.child_token();
@@ -70,9 +71,9 @@ impl RedisKeyValue {
             watch,
             watcher,
         };
-        let task = running.forward(sink, stream, stop.clone());
+        let task = futures::future::select(running.forward(sink, stream, stop.clone()).boxed(), moved);
         self.watches.spawn(async move {
-            task.await;
+            drop(task.await);
             drop(slot);
         });
         Ok(changes.until(stop.drop_guard()))

@@ -22,7 +22,7 @@ use weft_capabilities::{
 use weft_lattice::envelope::FailureKind;
 
 use crate::cbor::{Read, Write, encode};
-use crate::remote::{Function, NoAnswer, Remote, Run};
+use crate::remote::{Function, KEEP_INTERVAL, NoAnswer, Remote, Run};
 use crate::shape::ReadStart;
 use crate::{BLOB_STORE, MIGRATION};
 
@@ -36,9 +36,8 @@ const WHOLE_MAX: Duration = Duration::from_secs(60);
 /// A blob store provider in another process.
 ///
 /// Without an answer, an operation fails with [`BlobError::Unavailable`], or with `Overloaded` or `AccessDenied` if it
-/// certainly did not start. A read or a write ends with `Unavailable` if the caller pauses for longer than
-/// [`IDLE_MAX`](crate::IDLE_MAX), or if the run of the provider that started it ends. Closing this does not close the
-/// provider.
+/// certainly did not start. A read or a write ends with `Unavailable` if the run of the provider that started it ends,
+/// or is out of reach for [`IDLE_MAX`](crate::IDLE_MAX). Closing this does not close the provider.
 pub struct RemoteBlobStore {
     remote: Remote,
     is_closed: AtomicBool,
@@ -190,6 +189,7 @@ impl BlobStore for RemoteBlobStore {
                 to: to.cloned(),
                 pending: BytesMut::new(),
                 sent: 0,
+                sent_at: Instant::now(),
                 has_ended: false,
             });
             Ok(writer)
@@ -248,10 +248,11 @@ impl RemoteSession {
         }
     }
 
-    /// Sends further calls to the run `name`.
+    /// Sends further calls to the run `name`, and renews the session there.
     fn pin_to(&mut self, name: &str) -> Result<(), BlobError> {
         let run = self.remote.pinned(&self.run, name);
         self.run = run.map_err(|failure| no_answer(failure.into()))?;
+        self.remote.keep(self.run.clone(), self.id.clone());
         Ok(())
     }
 
@@ -267,6 +268,7 @@ impl RemoteSession {
 
 impl Drop for RemoteSession {
     fn drop(&mut self) {
+        self.remote.forget(&self.id);
         if self.is_there {
             self.remote
                 .end(self.run.clone(), BLOB_STORE, "let-go", self.id.clone());
@@ -318,6 +320,7 @@ struct RemoteWriter {
     to: Option<Object>,
     pending: BytesMut,
     sent: u64,
+    sent_at: Instant,
     /// Set after an error and during a write, so that it stays set if a write's future is dropped.
     has_ended: bool,
 }
@@ -343,6 +346,7 @@ impl RemoteWriter {
             }
         }
         self.sent += len as u64;
+        self.sent_at = Instant::now();
         Ok(())
     }
 
@@ -366,6 +370,10 @@ impl BlobWriter for RemoteWriter {
             let len = self.remote.chunk_len_max();
             while self.pending.len() > len {
                 self.send(len).await?;
+            }
+            // Hosts up to 0.3 and some external providers renew a session only when they receive a chunk.
+            if self.session.is_some() && self.sent_at.elapsed() > KEEP_INTERVAL {
+                self.send(self.pending.len()).await?;
             }
             self.has_ended = false;
             Ok(())

@@ -54,6 +54,8 @@ pub const MIGRATION: &str = "weft:host/migration@1.0.0";
 /// The function by which a host wraps a statement for another host's SQLite database. It takes the name of a function of
 /// [`SQL`], the caller's last inserted row and the function's arguments. It returns the results and the new last row.
 const WITH_LAST_ROW: &str = "with-last-row";
+/// The function of [`BLOB_STORE`] by which a host keeps an idle read or write from ending. It takes the session's id.
+const KEEP: &str = "keep";
 /// The interfaces that [`Provided`] serves.
 pub const INTERFACES: [&str; 4] = [KEY_VALUE, SQL, BLOB_STORE, PARTS];
 
@@ -64,7 +66,7 @@ pub(crate) const PARTS_LEN_MAX: usize = 20 << 20;
 const ENVELOPE_LEN_MAX: usize = 9 << 10;
 
 /// How long a provider keeps an idle transaction, object or transfer, whose caller may have disappeared. It is shorter
-/// than the time limit of a request, and longer than any pause of an active caller.
+/// than the time limit of a request. A caller that reads or writes an object renews its session meanwhile.
 pub const IDLE_MAX: Duration = Duration::from_secs(15);
 
 /// How long a request for changes waits for them: less than [`IDLE_MAX`], so that an active watch never becomes idle.

@@ -88,6 +88,8 @@ struct Called<'c> {
     args: &'c Bytes,
     owner: &'c Owner,
     deadline: Instant,
+    /// The longest results that reach the caller in one message.
+    body_len_max: usize,
 }
 
 impl Called<'_> {
@@ -148,12 +150,15 @@ impl Provided {
                 args: &invocation.body,
                 owner: &owner,
                 deadline: invocation.deadline,
+                body_len_max: shared
+                    .body_len_max
+                    .min(invocation.reply_len_max.saturating_sub(ENVELOPE_LEN_MAX)),
             };
             let results = match invocation.interface.as_str() {
                 PARTS => parts::run(&shared, &called).await?,
                 interface => {
                     let results = shared.run(interface, &called).await?;
-                    shared.or_in_parts(results, shared.body_len_max, &owner)?
+                    shared.or_in_parts(results, called.body_len_max, &owner)?
                 }
             };
             Ok(results.into())

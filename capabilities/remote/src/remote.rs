@@ -4,6 +4,7 @@
 //! ordinary call goes to the provider's current location, and a call within a session goes to the run that holds the
 //! session.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -23,7 +24,7 @@ use weft_lattice::subject::{Address, SubjectError, Subjects};
 
 use crate::cbor::{Read, Reader, Unreadable, Write, decode, encode};
 use crate::shape::{Handle, InParts, LongAnswer, PartsError};
-use crate::{ENVELOPE_LEN_MAX, PARTS, PARTS_LEN_MAX, WATCH, chunk_len_max};
+use crate::{BLOB_STORE, ENVELOPE_LEN_MAX, KEEP, PARTS, PARTS_LEN_MAX, WATCH, chunk_len_max};
 
 /// How long the background task tries to end a session. After that, the provider's idle timeout ends the session.
 const END_WAIT: Duration = Duration::from_secs(5);
@@ -33,6 +34,9 @@ const ENDS_MAX: usize = 1_024;
 
 /// The maximum number of requests to end a session that are in flight at once.
 const ENDS_AT_ONCE: usize = 64;
+
+/// How often the sessions of open objects are renewed: three times within [`IDLE_MAX`](crate::IDLE_MAX).
+pub(crate) const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
     static CALLER: Arc<str>;
@@ -57,6 +61,8 @@ struct Inner {
 
 struct Shared {
     client: Client,
+    /// The sessions of open objects, by their ids.
+    kept: Mutex<HashMap<Bytes, Run>>,
     name: [String; 3],
     target: String,
     caller: Arc<str>,
@@ -147,6 +153,7 @@ impl Remote {
     ) -> Self {
         let shared = Arc::new(Shared {
             client,
+            kept: Mutex::default(),
             name: [namespace, app, name].map(str::to_owned),
             target: format!("{namespace}/{app}/{name}"),
             caller: caller.into(),
@@ -158,6 +165,7 @@ impl Remote {
         let (ends, queue) = mpsc::channel(ENDS_MAX);
         let mut task = JoinSet::new();
         task.spawn(send_ends(shared.clone(), queue));
+        task.spawn(renew_sessions(shared.clone()));
         let nowhere = Location::Unknown("no host is known to run the provider yet".to_owned());
         Self(Arc::new(Inner {
             shared,
@@ -255,7 +263,21 @@ impl Remote {
 
     /// The largest chunk of an object that fits in a message.
     pub(crate) fn chunk_len_max(&self) -> usize {
-        chunk_len_max(self.0.shared.body_len_max())
+        let shared = &self.0.shared;
+        chunk_len_max(match &**self.0.at.load() {
+            Location::Known(run) => shared.body_len_max(run),
+            Location::Unknown(_) => shared.client.payload_len_max().saturating_sub(ENVELOPE_LEN_MAX),
+        })
+    }
+
+    /// Renews the session of an object until [`Remote::forget`] is called.
+    pub(crate) fn keep(&self, run: Run, id: Bytes) {
+        self.0.shared.kept.lock().insert(id, run);
+    }
+
+    /// Stops renewing the session of an object.
+    pub(crate) fn forget(&self, id: &Bytes) {
+        self.0.shared.kept.lock().remove(id);
     }
 
     /// Ends a session in the background, by the function `name`.
@@ -273,31 +295,42 @@ impl Remote {
 
 async fn send_ends(shared: Arc<Shared>, queue: mpsc::Receiver<End>) {
     let queue = stream::unfold(queue, async |mut queue| Some((queue.recv().await?, queue)));
-    let sent = queue.for_each_concurrent(ENDS_AT_ONCE, async |end| {
-        let function = Function {
-            interface: end.interface,
-            name: end.name,
-            deadline: Instant::now() + END_WAIT,
-            reads: true,
-            args: encode(&(end.id,)).into(),
-        };
-        // If this fails, the provider ends the session as idle.
-        let _ = shared
-            .send(
-                &end.run,
-                &function,
-                function.interface,
-                function.name,
-                function.args.clone(),
-            )
-            .await;
+    let sent = queue.for_each_concurrent(ENDS_AT_ONCE, |end| {
+        shared.tell(end.run, end.interface, end.name, end.id)
     });
     sent.await;
 }
 
+async fn renew_sessions(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(KEEP_INTERVAL).await;
+        let kept = shared.kept.lock().clone();
+        let renewed = stream::iter(kept)
+            .for_each_concurrent(ENDS_AT_ONCE, |(id, run)| shared.tell(run, BLOB_STORE, KEEP, id));
+        renewed.await;
+    }
+}
+
 impl Shared {
-    fn body_len_max(&self) -> usize {
-        self.client.payload_len_max().saturating_sub(ENVELOPE_LEN_MAX)
+    /// Calls a function about the session `id`. If that fails, the provider ends the session when it is idle.
+    async fn tell(&self, run: Run, interface: &'static str, name: &'static str, id: Bytes) {
+        let function = Function {
+            interface,
+            name,
+            deadline: Instant::now() + END_WAIT,
+            reads: true,
+            args: encode(&(id,)).into(),
+        };
+        let _ = self
+            .send(&run, &function, interface, name, function.args.clone())
+            .await;
+    }
+
+    fn body_len_max(&self, run: &Run) -> usize {
+        self.client
+            .payload_len_max()
+            .min(run.targets.payload_len_max())
+            .saturating_sub(ENVELOPE_LEN_MAX)
     }
 
     fn pinned(&self, run: &Run, name: &str) -> Result<Run, Failure> {
@@ -316,7 +349,7 @@ impl Shared {
 
     async fn call<T: Read>(&self, run: &Run, function: Function) -> Result<T, NoAnswer> {
         let (interface, name) = (function.interface, function.name);
-        let (run, results) = if function.args.len() <= self.body_len_max() {
+        let (run, results) = if function.args.len() <= self.body_len_max(run) {
             let body = function.args.clone();
             let results = self.send(run, &function, interface, name, body).await?;
             (run.clone(), results)
@@ -333,7 +366,7 @@ impl Shared {
     /// Sends arguments in parts. Returns the run that received them, and the results.
     async fn send_in_parts(&self, run: &Run, function: &Function) -> Result<(Run, Bytes), NoAnswer> {
         self.in_parts.fetch_add(1, Relaxed);
-        let (len, len_max) = (function.args.len(), self.body_len_max());
+        let (len, len_max) = (function.args.len(), self.body_len_max(run));
         if len > PARTS_LEN_MAX {
             let len_max = PARTS_LEN_MAX;
             return Err(NoAnswer::TooLong { len, len_max });
@@ -378,7 +411,7 @@ impl Shared {
         let len = usize::try_from(long.len).ok().filter(|len| *len <= PARTS_LEN_MAX);
         let len = len.ok_or_else(|| unreadable(function.name, &"the response exceeds the transfer limit"))?;
         let run = self.pinned(run, &long.run)?;
-        let part_len = self.body_len_max().saturating_sub(PART_OVERHEAD) as u64;
+        let part_len = self.body_len_max(&run).saturating_sub(PART_OVERHEAD) as u64;
         let mut whole = BytesMut::new();
         while whole.len() < len {
             let args = (&long.id, whole.len() as u64, part_len);

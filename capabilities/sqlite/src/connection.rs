@@ -14,6 +14,7 @@ use rusqlite::{OpenFlags, Result};
 use weft_capabilities::sql::{PARAMS_BYTES_MAX, PARAMS_LEN_MAX, STATEMENT_LEN_MAX};
 
 use crate::SqliteOptions;
+use crate::counters::Counters;
 use crate::error::{self, OpenError};
 use crate::job::JobState;
 
@@ -70,6 +71,7 @@ pub(crate) struct Connection {
     pub(crate) sqlite: rusqlite::Connection,
     watch: Arc<Mutex<Watch>>,
     rules: Arc<Rules>,
+    counters: Counters,
     /// The last result of [`Self::schema_may_use_fail`], unless a change of the schema may have made it true.
     may_use_fail: Cell<Option<bool>>,
 }
@@ -149,6 +151,7 @@ impl Connection {
         let rules = Arc::new(Rules::default());
         set_up(&mut sqlite, options, &watch, &rules).map_err(failed)?;
         Ok(Self {
+            counters: Counters::define(&sqlite).map_err(failed)?,
             sqlite,
             watch,
             rules,
@@ -216,6 +219,12 @@ impl Connection {
         let done = work(&self.sqlite);
         self.rules.own.store(false, Ordering::Relaxed);
         done
+    }
+
+    /// Forgets the last row and the numbers of changes that the previous caller has left.
+    pub(crate) fn begin_caller(&self) {
+        self.set_last_row(0);
+        self.unrestricted(|sqlite| self.counters.restart(sqlite));
     }
 
     /// Sets the value of `last_insert_rowid()`, which is 0 on a new connection.

@@ -16,6 +16,7 @@
 
 mod connection;
 mod copy;
+mod counters;
 mod error;
 mod identity;
 mod job;
@@ -38,7 +39,9 @@ use futures::future::BoxFuture;
 use weft_capabilities::sql::execution::{Effect, deadline_of};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::lexer::first_word;
+use weft_capabilities::sql::lexer::pieces;
 use weft_capabilities::sql::schema::Script;
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue, check_statement};
 
@@ -141,13 +144,13 @@ impl Connections {
     }
 }
 
-/// Refuses a statement outside a transaction that would read the counters of other callers from a shared connection.
+/// Refuses a statement outside a transaction that would read counters which its caller's earlier statements have not set.
 fn check_counters(statement: &str) -> Result<(), SqlError> {
     // Reads use other connections than writes, and these have no last row.
     let lacks_last_row = || LastRow::current().is_none() || matches!(&*verb(statement), "SELECT" | "VALUES");
     let what = if calls(statement, "last_insert_rowid") && lacks_last_row() {
         "`last_insert_rowid()` outside of the transaction of its INSERT (use `INSERT ... RETURNING`)"
-    } else if calls(statement, "changes") || calls(statement, "total_changes") {
+    } else if (calls(statement, "changes") || calls(statement, "total_changes")) && !stores_code(statement) {
         "`changes()` or `total_changes()` outside of a transaction (use the number of rows that `execute` returns)"
     } else {
         return Ok(());
@@ -155,6 +158,15 @@ fn check_counters(statement: &str) -> Result<(), SqlError> {
     Err(SqlError::Denied {
         what: what.to_owned(),
     })
+}
+
+/// Whether a statement only stores code that runs later, such as a trigger or a default.
+fn stores_code(statement: &str) -> bool {
+    let code = || pieces(statement, Dialect::Sqlite).filter(|piece| piece.is_code());
+    let mut start = code().take(3);
+    let is_query =
+        start.any(|piece| piece.is("TABLE")) && code().any(|piece| piece.is("SELECT") || piece.is("VALUES"));
+    verb(statement) == "CREATE" && !is_query
 }
 
 impl Sql for Connections {

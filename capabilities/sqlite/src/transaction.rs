@@ -91,7 +91,7 @@ pub(crate) fn serve(
         drop(reply.send(Err(statement::Failed::Sqlite(failed).explain(stop))));
         return;
     }
-    connection.set_last_row(0);
+    connection.begin_caller();
     let (steps, receiver) = sync_channel(STEPS_MAX);
     let ended = EndReason::default();
     let handle = Transaction {

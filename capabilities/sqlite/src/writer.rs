@@ -78,7 +78,7 @@ fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema
                 let answer = if Instant::now() >= call.deadline {
                     Err(SqlError::DeadlineExceeded)
                 } else {
-                    connection.set_last_row(0);
+                    connection.begin_caller();
                     run(
                         connection,
                         &call,

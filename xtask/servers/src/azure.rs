@@ -50,6 +50,16 @@ impl Azure {
         format!("{}/{}", self.root(), Self::ACCOUNT)
     }
 
+    /// Stops the server without closing its connections.
+    pub fn freeze(&self) {
+        self.process.freeze();
+    }
+
+    /// Continues after [`Azure::freeze`].
+    pub fn thaw(&self) {
+        self.process.signal(Signal::CONT);
+    }
+
     /// Stops the server. Its data remains.
     pub fn stop(&mut self) {
         // The server saves its data before it exits.

@@ -35,9 +35,20 @@ impl Nats {
     /// # Panics
     /// Same as [`Nats::start`].
     pub fn start_with_jetstream(config: &str) -> Self {
+        Self::start_with_jetstream_options("", config)
+    }
+
+    /// Like [`Nats::start_with_jetstream`], with further `options` of JetStream.
+    ///
+    /// # Panics
+    /// Same as [`Nats::start`].
+    pub fn start_with_jetstream_options(options: &str, config: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = folder.path().join("jetstream");
-        let jetstream = format!("jetstream {{ store_dir: \"{}\" }}\n{config}", store.display());
+        let jetstream = format!(
+            "jetstream {{ store_dir: \"{}\"\n{options} }}\n{config}",
+            store.display()
+        );
         Self::start_in(folder, &jetstream)
     }
 
@@ -64,6 +75,27 @@ impl Nats {
             });
         }
         servers
+    }
+
+    /// Starts a cluster of three servers with JetStream. It accepts streams only once it has elected a leader.
+    ///
+    /// # Panics
+    /// Same as [`Nats::start`].
+    pub fn start_cluster_with_jetstream(options: &str, config: impl Fn(usize) -> String) -> [Self; 3] {
+        let ports = [(); 3].map(|()| free_port());
+        let routes = ports
+            .map(|port| format!("\"nats://127.0.0.1:{port}\""))
+            .join(", ");
+        std::array::from_fn(|n| {
+            let cluster = format!(
+                "name: one, listen: \"127.0.0.1:{}\", routes: [{routes}]",
+                ports[n]
+            );
+            Self::start_with_jetstream_options(
+                options,
+                &format!("server_name: n{n}\ncluster {{ {cluster} }}\n{}", config(n)),
+            )
+        })
     }
 
     /// Starts a server in a folder whose `nats.conf` makes it listen at `address`.
@@ -157,6 +189,16 @@ impl Nats {
             assert!(!process.is_over(), "nats-server ended: {}", log_of(folder));
             TcpStream::connect(address).is_ok()
         });
+    }
+
+    /// Restarts a server of [`Nats::start`] with these lines in place of its configuration.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn restart_with(&mut self, config: &str) {
+        let text = format!("listen: \"127.0.0.1:{}\"\n{config}\n", self.port);
+        fs::write(self.config.join("nats.conf"), text).unwrap();
+        self.restart();
     }
 
     /// Kills the server.

@@ -18,6 +18,11 @@ pub struct PgBouncer {
 impl PgBouncer {
     /// Starts PgBouncer for the database of `server`, with these additional `settings`.
     pub fn start(server: &Postgres, settings: &str) -> Self {
+        Self::start_with(server, "", settings)
+    }
+
+    /// Like [`Self::start`], with additional options of the database's entry.
+    pub fn start_with(server: &Postgres, options: &str, settings: &str) -> Self {
         let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
         let (users, config) = (folder.path().join("users"), folder.path().join("pgbouncer.ini"));
         fs::write(
@@ -26,7 +31,7 @@ impl PgBouncer {
         )
         .unwrap();
         let text = format!(
-            "[databases]\nweft = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+            "[databases]\nweft = host=127.0.0.1 port={} {options}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
              unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\n{settings}\n",
             server.port(),
             users.display()

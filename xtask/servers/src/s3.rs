@@ -13,7 +13,7 @@ const VERSION: &str = "0.14.1";
 
 /// A running server with one bucket and one access key.
 pub struct S3 {
-    _process: Process,
+    process: Process,
     folder: TempDir,
     port: u16,
 }
@@ -37,10 +37,20 @@ impl S3 {
         fs::create_dir_all(folder.path().join("data").join(Self::BUCKET)).unwrap();
         let port = free_port();
         Self {
-            _process: serve(folder.path(), port, true),
+            process: serve(folder.path(), port, true),
             folder,
             port,
         }
+    }
+
+    /// Stops the server without closing its connections.
+    pub fn freeze(&self) {
+        self.process.freeze();
+    }
+
+    /// Continues after [`S3::freeze`].
+    pub fn thaw(&self) {
+        self.process.signal(rustix::process::Signal::CONT);
     }
 
     /// Serves the same data on another port.

@@ -2,8 +2,11 @@
 //!
 //! A small object is one request. A large one is uploaded in parts as it arrives if its target is known, and is staged
 //! in a file otherwise. At most two parts are in memory.
+//!
+//! Azure discards the parts of an upload when another write of that object commits. There, the parts are also staged, so
+//! that they can be uploaded again.
 
-use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{Read as _, Seek as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +26,8 @@ use crate::staging::Staged;
 const PART_LEN: usize = 5 << 20;
 /// How long a new writer waits for another one to finish.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often a staged object is uploaded. An attempt fails only if another write of the object has succeeded.
+const UPLOADS_MAX: usize = 8;
 
 pub(super) struct Writer {
     inner: Arc<Inner>,
@@ -34,14 +39,11 @@ pub(super) struct Writer {
     _permit: OwnedSemaphorePermit,
 }
 
-/// Where the previous parts are.
-enum PreviousParts {
-    /// There are none.
-    Nothing,
-    /// On the server.
-    Parts(Upload),
-    /// In a staged file.
-    File(Staged),
+/// Where the previous parts are. If there are any, they are in at least one of these places.
+#[derive(Default)]
+struct PreviousParts {
+    upload: Option<Upload>,
+    file: Option<Staged>,
 }
 
 /// A multipart upload. It is aborted when it is dropped before its completion.
@@ -68,9 +70,16 @@ impl Upload {
         Ok(self)
     }
 
-    async fn complete(mut self) -> Result<(), BlobError> {
+    async fn complete(mut self, to: &Object) -> Result<(), BlobError> {
+        self.inner.container(to.container()).await?;
         if let Some(parts) = &mut self.parts {
-            parts.complete().await.map_err(error::of)?;
+            parts.complete().await.map_err(|error| match error::of(error) {
+                // A retry finds no upload if the first attempt has succeeded and its reply was lost.
+                BlobError::NoSuchObject => BlobError::Unavailable(
+                    "the server does not know the upload, which was either completed or aborted".to_owned(),
+                ),
+                error => error,
+            })?;
         }
         self.parts = None;
         Ok(())
@@ -105,72 +114,96 @@ impl Writer {
             to,
             pending: BytesMut::new(),
             size: 0,
-            sent: Some(PreviousParts::Nothing),
+            sent: Some(PreviousParts::default()),
             _permit: permit,
         }))
     }
 }
 
-/// Uploads or stages one part.
+/// Uploads or stages one part, or both.
 async fn store_part(
     inner: Arc<Inner>,
     to: Option<Object>,
-    sent: PreviousParts,
+    PreviousParts { upload, file }: PreviousParts,
     part: Bytes,
 ) -> Result<PreviousParts, BlobError> {
-    match (sent, to) {
-        (PreviousParts::Parts(upload), _) => upload.part(part).await.map(PreviousParts::Parts),
-        (PreviousParts::Nothing, Some(to)) => Upload::start(&inner, &to)
-            .await?
-            .part(part)
-            .await
-            .map(PreviousParts::Parts),
-        (sent, _) => {
-            blocking(move || {
-                let mut staged = match sent {
-                    PreviousParts::File(staged) => staged,
-                    _ => inner.staging.file()?,
-                };
-                staged.file.write_all(&part)?;
-                Ok(PreviousParts::File(staged))
-            })
-            .await
-        }
+    let upload = match (upload, &to) {
+        (None, Some(to)) => Some(Upload::start(&inner, to).await?),
+        (upload, _) => upload,
+    };
+    let mut stored = PreviousParts::default();
+    if upload.is_none() || inner.discards_parts {
+        let part = part.clone();
+        let stage = move || {
+            let mut staged = file.map_or_else(|| inner.staging.file(), Ok)?;
+            staged.file.write_all(&part)?;
+            Ok(staged)
+        };
+        stored.file = Some(blocking(stage).await?);
     }
+    if let Some(upload) = upload {
+        stored.upload = Some(upload.part(part).await?);
+    }
+    Ok(stored)
 }
 
 /// Creates the object from the previous parts and the last one.
-async fn commit(inner: Arc<Inner>, to: Object, sent: PreviousParts, last: Bytes) -> Result<(), BlobError> {
-    match sent {
-        PreviousParts::Nothing => {
-            inner.container(to.container()).await?;
-            let put = inner.cloud.put(&inner.layout.key(&to)?, last.into()).await;
-            put.map(drop).map_err(error::of)
-        }
-        PreviousParts::Parts(upload) if last.is_empty() => upload.complete().await,
-        PreviousParts::Parts(upload) => upload.part(last).await?.complete().await,
-        PreviousParts::File(mut staged) => {
-            let mut upload = Upload::start(&inner, &to).await?;
-            let mut staged = blocking(move || {
-                staged.file.write_all(&last)?;
-                staged.file.seek(SeekFrom::Start(0))?;
-                Ok(staged)
-            })
-            .await?;
-            loop {
-                let mut part = Vec::with_capacity(PART_LEN);
-                (staged, part) = blocking(move || {
-                    let file = std::io::Read::by_ref(&mut staged.file);
-                    file.take(PART_LEN as u64).read_to_end(&mut part)?;
-                    Ok((staged, part))
-                })
-                .await?;
-                if part.is_empty() {
-                    return upload.complete().await;
-                }
-                upload = upload.part(part.into()).await?;
+async fn commit(
+    inner: Arc<Inner>,
+    to: Object,
+    mut sent: PreviousParts,
+    last: Bytes,
+) -> Result<(), BlobError> {
+    if sent.upload.is_none() && sent.file.is_none() {
+        inner.container(to.container()).await?;
+        let put = inner.cloud.put(&inner.layout.key(&to)?, last.into()).await;
+        return put.map(drop).map_err(error::of);
+    }
+    if !last.is_empty() {
+        sent = store_part(inner.clone(), None, sent, last).await?;
+    }
+    for _ in 0..UPLOADS_MAX {
+        let upload = match (sent.upload.take(), sent.file.take()) {
+            (None, Some(staged)) => {
+                let (upload, staged) = upload_file(&inner, &to, staged).await?;
+                sent.file = Some(staged);
+                upload
             }
+            (Some(upload), file) => {
+                sent.file = file;
+                upload
+            }
+            (None, None) => break,
+        };
+        match upload.complete(&to).await {
+            // Another write has discarded the parts.
+            Err(BlobError::Overloaded) => {}
+            completed => return completed,
         }
+    }
+    Err(BlobError::Overloaded)
+}
+
+/// Uploads all parts of a staged file.
+async fn upload_file(
+    inner: &Arc<Inner>,
+    to: &Object,
+    mut staged: Staged,
+) -> Result<(Upload, Staged), BlobError> {
+    let mut upload = Upload::start(inner, to).await?;
+    staged = blocking(move || staged.file.rewind().map(|()| staged)).await?;
+    loop {
+        let mut part = Vec::with_capacity(PART_LEN);
+        (staged, part) = blocking(move || {
+            let file = std::io::Read::by_ref(&mut staged.file);
+            file.take(PART_LEN as u64).read_to_end(&mut part)?;
+            Ok((staged, part))
+        })
+        .await?;
+        if part.is_empty() {
+            return Ok((upload, staged));
+        }
+        upload = upload.part(part.into()).await?;
     }
 }
 

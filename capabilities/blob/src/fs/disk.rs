@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use parking_lot::RwLock;
 use weft_capabilities::blob_store::{PAGE_LEN_MAX, check_containers};
 use weft_capabilities::{
     BlobError, Container, ContainerInfo, Listing, Object, ObjectInfo, ObjectPage, error_chain,
@@ -17,6 +18,8 @@ pub(crate) struct Disk {
     /// The folder of all containers.
     objects: PathBuf,
     pub(crate) staging: Staging,
+    /// Read while an entry is added below the folders of a long name, and written while empty ones are removed.
+    parts: RwLock<()>,
 }
 
 impl Disk {
@@ -24,7 +27,11 @@ impl Disk {
         let objects = folder.join("objects");
         create_folders(&objects)?;
         let staging = Staging::open(&folder.join("staging"))?;
-        Ok(Self { objects, staging })
+        Ok(Self {
+            objects,
+            staging,
+            parts: RwLock::default(),
+        })
     }
 
     fn folder(&self, container: &Container) -> PathBuf {
@@ -43,6 +50,7 @@ impl Disk {
 
     pub(crate) fn create_container(&self, container: &Container) -> Result<(), BlobError> {
         let folder = self.folder(container);
+        let _parts = self.parts.read();
         if let Some(parent) = folder.parent() {
             create_folders(parent).map_err(failed)?;
         }
@@ -56,7 +64,7 @@ impl Disk {
         let folder = self.folder(container);
         let away = self.staging.path();
         fs::rename(&folder, &away).map_err(or_no_container)?;
-        sync_folder_of(&folder).map_err(failed)?;
+        self.sync_and_prune(folder.parent())?;
         // Already deleted. Remaining files are removed when the store is opened again.
         if let Err(error) = fs::remove_dir_all(&away) {
             let error = error_chain(&error);
@@ -100,7 +108,21 @@ impl Disk {
             folders.extend(file.parent().map(Path::to_owned));
             remove(file)
         })?;
-        folders.iter().try_for_each(|folder| sync_within(folder))
+        self.sync_and_prune(folders.iter().map(PathBuf::as_path))
+    }
+
+    /// Makes the removal of entries from `folders` durable, and removes the folders of long names that are now empty.
+    fn sync_and_prune<'f>(&self, folders: impl IntoIterator<Item = &'f Path>) -> Result<(), BlobError> {
+        for folder in folders {
+            sync_within(folder)?;
+            for part in folder.ancestors().take_while(|folder| is_part(folder)) {
+                let _parts = self.parts.write();
+                if fs::remove_dir(part).is_err() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Calls `seen` for each object of a container, with its name and file.
@@ -154,6 +176,8 @@ impl Disk {
 
     /// Makes a staged file the object `to`.
     pub(crate) fn put(&self, staged: Staged, to: &Object) -> Result<(), BlobError> {
+        staged.file.sync_all().map_err(failed)?;
+        let _parts = self.parts.read();
         let file = self.create_parents(to)?;
         staged.put(&file).map_err(or_no_container)
     }
@@ -185,7 +209,7 @@ impl Disk {
             remove(&file)?;
             folders.extend(file.parent().map(Path::to_owned));
         }
-        folders.iter().try_for_each(|folder| sync_within(folder))
+        self.sync_and_prune(folders.iter().map(PathBuf::as_path))
     }
 
     pub(crate) fn copy(&self, from: &Object, to: &Object) -> Result<(), BlobError> {
@@ -199,13 +223,15 @@ impl Disk {
 
     pub(crate) fn rename(&self, from: &Object, to: &Object) -> Result<(), BlobError> {
         self.object_info(from)?;
+        let parts = self.parts.read();
         let (source, target) = (self.file(from), self.create_parents(to)?);
         fs::rename(&source, &target).map_err(|error| match self.container_info(to.container()) {
             Ok(_) => self.or_no_object(from, error),
             Err(error) => error,
         })?;
         sync_folder_of(&target).map_err(failed)?;
-        sync_folder_of(&source).map_err(failed)
+        drop(parts);
+        self.sync_and_prune(source.parent())
     }
 
     /// The error for an object's file. If that is missing, the container may be, too.
@@ -239,7 +265,11 @@ fn walk(
             .and_then(|step| step.to_str())
             .unwrap_or_default();
         if let Some(part) = step.strip_prefix(Step::Part.prefix()) {
-            walk(&path, kind, &format!("{before}{part}"), seen)?;
+            match walk(&path, kind, &format!("{before}{part}"), seen) {
+                // Its last object was deleted meanwhile.
+                Err(WalkError::Folder(error)) if error.kind() == ErrorKind::NotFound => {}
+                walked => walked?,
+            }
         } else if let Some(part) = step.strip_prefix(kind.prefix())
             // Other files were created by somebody else.
             && let Some(name) = name::decode(&format!("{before}{part}"))
@@ -248,6 +278,12 @@ fn walk(
         }
     }
     Ok(())
+}
+
+/// Whether `folder` stands for a part of a long name.
+fn is_part(folder: &Path) -> bool {
+    let name = folder.file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| name.starts_with(Step::Part.prefix()))
 }
 
 /// Creates a folder and its parents, durably.

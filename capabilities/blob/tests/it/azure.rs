@@ -12,7 +12,7 @@ use weft_servers::Azure;
 
 use super::cloud_keeps_the_contract;
 
-fn options(server: &Azure) -> CloudOptions {
+pub(crate) fn options(server: &Azure) -> CloudOptions {
     options_with(server, Azure::KEY)
 }
 

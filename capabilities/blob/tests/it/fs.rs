@@ -213,3 +213,38 @@ proptest! {
         prop_assert_eq!(files, [(around.path().join("outside"), Some(b"untouched".to_vec()))]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_names_leave_no_folders_and_do_not_disturb_their_neighbours() {
+    let folder = TempDir::new().unwrap();
+    let store = open(folder.path());
+    let kept = Container::shared("kept").unwrap();
+    store.create_container(&kept).await.unwrap();
+    let before = tree(&folder.path().join("objects"));
+    let long = |end: &str| format!("{}{end}", "あ".repeat(60));
+    // The objects share their folders, so each round removes folders that the other writer needs.
+    let churn = async |end: &str| {
+        let object = kept.object(&long(end)).unwrap();
+        for _ in 0..30 {
+            put(&store, &object, b"x").await.unwrap();
+            let page = store.list_objects(&kept, Listing::default()).await.unwrap();
+            assert!(page.names.contains(&long(end)));
+            store.delete_objects(std::slice::from_ref(&object)).await.unwrap();
+        }
+    };
+    tokio::join!(churn("a"), churn("b"));
+    let deleted = Container::shared(&"あ".repeat(40)).unwrap();
+    store.create_container(&deleted).await.unwrap();
+    let [moved, cleared] =
+        ["moved", "cleared"].map(|start| kept.object(&format!("{start}{}", long(""))).unwrap());
+    for object in [&moved, &cleared] {
+        put(&store, object, b"x").await.unwrap();
+    }
+    store
+        .move_object(&moved, &deleted.object("o").unwrap())
+        .await
+        .unwrap();
+    store.clear(&kept).await.unwrap();
+    store.delete_container(&deleted).await.unwrap();
+    assert_eq!(tree(&folder.path().join("objects")), before);
+}

@@ -27,6 +27,7 @@ async fn serve(listener: TcpListener, last: Arc<Mutex<String>>) {
             assert!(len > 0, "{request}");
             request += &String::from_utf8_lossy(&part[..len]);
         }
+        let is_listing = request.contains("list-type=") || request.contains("comp=list");
         let (status, body) = match request
             .split([' ', '?'])
             .nth(1)
@@ -35,9 +36,13 @@ async fn serve(listener: TcpListener, last: Arc<Mutex<String>>) {
             Some("/sts") => (200, STS),
             Some("/pod") => (200, POD_IDENTITY),
             Some("/tenant/oauth2/v2.0/token") => (200, ENTRA),
+            // The store checks by a listing that the bucket exists.
+            _ if is_listing => (200, "<ListBucketResult/>"),
             _ => (404, ""),
         };
-        *last.lock() = request;
+        if !is_listing {
+            *last.lock() = request;
+        }
         let answer = format!(
             "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()

@@ -4,6 +4,7 @@
 mod azure;
 mod fs;
 mod identity;
+mod promises;
 mod s3;
 
 use std::path::Path;

@@ -14,7 +14,7 @@ use super::cloud_keeps_the_contract;
 /// The longest name that the server accepts: it stores metadata in a file with the key in base64 as its name.
 const NAME_LEN_MAX: usize = 40;
 
-fn options(server: &S3) -> CloudOptions {
+pub(crate) fn options(server: &S3) -> CloudOptions {
     options_with(server, S3::KEY)
 }
 

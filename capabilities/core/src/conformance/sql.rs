@@ -406,7 +406,7 @@ async fn a_transaction_ends_at_its_deadline(database: &dyn Sql) {
         let deadline = Instant::now() + time;
         match begun_with_a_row(database, deadline).await {
             Ok(transaction) => break (transaction, deadline),
-            Err(SqlError::DeadlineExceeded) if time < LONG => time *= 2,
+            Err(SqlError::DeadlineExceeded | SqlError::RolledBack { .. }) if time < LONG => time *= 2,
             Err(error) => panic!("{error:?}"),
         }
     };

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod repeats;
+mod sharing;
 
 use std::convert::Infallible;
 use std::io;
@@ -31,7 +32,11 @@ use weft_http::{
 struct Fixed(Vec<IpAddr>, AtomicU32);
 
 impl Resolve for Fixed {
-    fn resolve(&self, _host: &str) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+    fn resolve(
+        &self,
+        _host: &str,
+        _: weft_util::budget::Turn,
+    ) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
         self.1.fetch_add(1, Ordering::Relaxed);
         let addresses = self.0.clone();
         async move { Ok(addresses) }.boxed()
@@ -260,7 +265,7 @@ async fn client_connects_only_to_the_address_that_was_checked() {
         fn allows(&self, _scheme: &str, _host: &str, _port: u16) -> Verdict {
             Verdict::Public
         }
-        fn allows_address(&self, address: IpAddr, _port: u16, _named: bool) -> bool {
+        fn allows_address(&self, _scheme: &str, address: IpAddr, _port: u16, _named: bool) -> bool {
             address == self.0
         }
     }
@@ -355,10 +360,64 @@ async fn dropping_a_response_body_early_closes_its_connection() {
 }
 
 #[tokio::test]
+async fn idle_connections_give_way_to_a_new_one_and_expire_without_a_request() {
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, {
+        let maximum = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+        rustix::process::Rlimit {
+            current: maximum.or(Some(8_192)),
+            maximum,
+        }
+    })
+    .unwrap();
+    let closed = Arc::new(AtomicU32::new(0));
+    let count = closed.clone();
+    let server = Server::start(move |mut stream| {
+        let count = count.clone();
+        async move {
+            while head(&mut stream).await {
+                stream.write_all(HELLO.as_bytes()).await.unwrap();
+            }
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    })
+    .await;
+    let (client, policy) = (client(), anywhere());
+    for host in 0..65 {
+        let mut responses = Vec::new();
+        for _ in 0..16 {
+            responses.push(
+                send(&client, &policy, &server.uri(&format!("{host}.test")))
+                    .await
+                    .unwrap(),
+            );
+        }
+        futures::future::join_all(responses.into_iter().map(text)).await;
+    }
+    let until_closed = async |count| {
+        while closed.load(Ordering::Relaxed) != count {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), until_closed(16))
+        .await
+        .unwrap();
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(40)).await;
+    tokio::time::resume();
+    tokio::time::timeout(Duration::from_secs(20), until_closed(65 * 16))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
 async fn every_wait_for_a_server_has_a_timeout() {
     struct Never;
     impl Resolve for Never {
-        fn resolve(&self, _host: &str) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+        fn resolve(
+            &self,
+            _host: &str,
+            _: weft_util::budget::Turn,
+        ) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
             futures::future::pending().boxed()
         }
     }

@@ -252,7 +252,7 @@ pub(super) fn created_at(info: &StreamInfo) -> Result<SystemTime, BlobError> {
     Ok(time(&info.created)?)
 }
 
-fn time(text: &str) -> Result<SystemTime, Failure> {
+pub(super) fn time(text: &str) -> Result<SystemTime, Failure> {
     let time: Result<jiff::Timestamp, _> = text.parse();
     time.and_then(SystemTime::try_from)
         .map_err(|error| Failure::Unreadable(Box::new(error)))

@@ -219,6 +219,8 @@ impl Upload {
                 self.store.collect_replaced(&self.bucket, before);
                 return Ok(());
             }
+            self.store.doubt(&self.bucket, &self.object, before);
+            self.store.waste.doubted(&self.bucket, &self.object, &self.nuid);
         } else {
             self.is_garbage = self.chunks > 0;
         }

@@ -28,6 +28,13 @@ pub(crate) fn gone(subject: &str) -> String {
     format!("{subject}{GONE}")
 }
 
+/// Whether `subject` has a token after the namespace, the app, the bucket and the key. `store` is the prefix of all subjects.
+pub(super) fn is_tombstone(store: &str, subject: &str) -> bool {
+    subject
+        .strip_prefix(store)
+        .is_some_and(|rest| rest.split('.').count() > 4)
+}
+
 /// The subjects of one bucket's keys.
 pub(crate) struct Names {
     /// `$KV.weft.NAMESPACE.APP.BUCKET.`
@@ -69,7 +76,10 @@ impl Names {
 
     /// Parses a subject. Returns `None` if the subject does not belong to this bucket.
     pub(crate) fn read(&self, subject: &str) -> Option<Named> {
-        match subject.strip_suffix(GONE) {
+        match subject
+            .strip_suffix(GONE)
+            .filter(|of| of.starts_with(&self.prefix))
+        {
             Some(of) => Some(Named::Tombstone(self.key(of)?, of.to_owned())),
             None => self.key(subject).map(Named::Key),
         }
@@ -249,5 +259,14 @@ mod tests {
             names.key(&format!("{STORE}{token}"));
             names.read(&format!("{STORE}{token}"));
         }
+    }
+
+    #[test]
+    fn key_that_is_named_like_the_last_token_of_a_tombstone_is_a_key() {
+        let bucket = Bucket::scoped("default", "shop", "carts");
+        let names = Names::of("$KV.weft.", &bucket).unwrap();
+        let subject = names.subject(&bucket, "gone").unwrap();
+        assert!(matches!(names.read(&subject), Some(Named::Key(key)) if key == "gone"));
+        assert!(!is_tombstone("$KV.weft.", &subject) && is_tombstone("$KV.weft.", &gone(&subject)));
     }
 }

@@ -8,7 +8,7 @@ use weft_capabilities::{Bucket, KeyValueError};
 
 use super::NatsKeyValue;
 use super::name::ScopeNames;
-use crate::listing::Listing;
+use crate::subjects::Subjects;
 
 impl NatsKeyValue {
     pub(super) async fn list_buckets(
@@ -16,34 +16,38 @@ impl NatsKeyValue {
         scope: Option<(&str, &str)>,
     ) -> Result<Vec<Bucket>, KeyValueError> {
         let (mut scan, mut buckets) = (self.scan_subjects(scope), HashSet::new());
-        while let Some(scanned) = scan.try_next().await? {
-            buckets.insert(scanned.bucket);
+        while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
+            // The scan also finds the markers of deleted keys.
+            for key in keys {
+                if buckets.contains(&bucket) || self.get(&bucket, &key).await?.is_some() {
+                    buckets.insert(bucket);
+                    break;
+                }
+            }
             check_buckets(buckets.len())?;
         }
         Ok(buckets.into_iter().collect())
     }
 
-    /// Reads the subjects section by section. The listing only chooses the offsets, and collects no page.
+    /// Reads the subjects section by section.
     pub(super) fn scan_subjects<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Scan<'a> {
-        let section = move |listing: Option<Listing>| async move {
-            let Some(mut listing) = listing else {
-                return Ok::<_, KeyValueError>(None);
-            };
+        let section = move |subjects: Option<Subjects>| async move {
             let (names, until) = (ScopeNames::of(&self.prefix, scope), self.link.deadline());
             let filter = names.filter();
             let _permit = self.in_flight.admit(filter.len(), until).await?;
             let asked = async {
                 let (connection, stream) = self.link.connection().await?;
-                stream.subjects(&connection, &filter, listing.offset()).await
+                let mut subjects = subjects.unwrap_or_else(|| Subjects::new(stream.name(), &filter));
+                Ok(subjects
+                    .next(&connection)
+                    .await?
+                    .map(|section| (section, subjects)))
             };
-            let (total, subjects) = self.link.within(until, asked).await?;
-            let new = subjects.keys().filter(|subject| !listing.has_passed(subject));
-            let keys = Scanned::group(new.filter_map(|subject| names.key(subject)));
-            let is_last = listing.take(total, subjects.into_keys(), |_| None);
-            Ok(Some((stream::iter(keys).map(Ok), (!is_last).then_some(listing))))
+            Ok::<_, KeyValueError>(self.link.within(until, asked).await?.map(|(section, subjects)| {
+                let keys = Scanned::group(section.iter().filter_map(|subject| names.key(subject)));
+                (stream::iter(keys).map(Ok), Some(subjects))
+            }))
         };
-        stream::try_unfold(Some(Listing::new(None, 0)), section)
-            .try_flatten()
-            .boxed()
+        stream::try_unfold(None, section).try_flatten().boxed()
     }
 }

@@ -1,12 +1,18 @@
 //! The stream of a JetStream bucket.
 //!
-//! Deleting a key purges its subject, and JetStream does not notify consumers of a purge. If keys are watched, a
-//! tombstone is therefore written first, to the subject `KEY.gone`. The server removes the tombstone after a while.
-//! Tombstones need the stream setting `allow_msg_ttl`, so that setting also tells all hosts that keys may be watched.
-//! Keys with their own TTL need the same setting.
+//! Deleting a key replaces its value with a marker, which expires. Unlike a purge, that is ordered with other writes, and
+//! it survives a crash of the server (nats-server#8505). When the marker or a value expires, the server must replace it
+//! with another marker. The setting `subject_delete_marker_ttl` makes the server do that.
+//!
+//! The server's marker replaces whatever the subject has at that moment. With replicas, that includes a write that was acknowledged
+//! while the marker was being replicated. A replicated stream therefore does not get that setting, and its delete
+//! markers never expire, because a replica that crashes afterwards would get the deleted values back.
+//!
+//! A key is purged instead if the stream cannot have that setting or is full, and while hosts up to 0.3 are present, because
+//! they list markers as keys. JetStream does not notify consumers of a purge. If keys may be watched, a tombstone is
+//! therefore written first, to the subject `KEY.gone`. Tombstones need the setting `allow_msg_ttl`, so that setting tells all
+//! hosts that keys may be watched.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use async_nats::HeaderMap;
@@ -17,23 +23,34 @@ use serde_json::json;
 use super::BucketOptions;
 use super::expiry::Due;
 use super::name::gone;
-use crate::error::Reason;
-use crate::jetstream::{self, API, EXPECTED, Failure, StreamInfo, code, nanos};
+use crate::connect::OlderHosts;
+use crate::error::{Reason, RequestError};
+use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Storage, StreamInfo, code, nanos};
 use crate::link::Connection;
+use crate::walk::is_unusable;
 
 /// The headers by which other clients mark a message that is not a value.
 const OPERATION: &str = "KV-Operation";
-const MARKER: &str = "Nats-Marker-Reason";
+pub(super) const MARKER: &str = "Nats-Marker-Reason";
 
 /// The header with a message's stream.
 const GIVEN_BY: &str = "Nats-Stream";
 
 /// How long a tombstone is stored for a group that does not take it.
 pub(super) const MARK_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// [`MARK_AGE_MAX`] as a header for the server.
-const MARK_TTL: (&str, &str) = ("Nats-TTL", "24h");
-/// How often a host that deletes keys checks whether keys are watched.
+/// How long a marker is stored if no watch needs it. The server's own marker then follows for the same time.
+pub(super) const MARKER_TTL: Duration = Duration::from_secs(20);
+/// How often a value is read from a replica that is behind, and the pause after each attempt.
+const REPLICA_READS_MAX: usize = 8;
+const REPLICA_PAUSE: Duration = Duration::from_millis(5);
+/// How often a host that deletes keys reads the settings of the stream again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The entry of a stream's metadata that names the app whose `ttlSeconds` the stream has got.
+const TTL_OF: &str = "weft.ttl-of";
+/// The entry of a stream's metadata that says that hosts write markers.
+const MARKED: &str = "weft.markers";
+/// The entry of a stream's metadata that a watch sets. Listings have consumers too, so their number alone says nothing.
+const WATCHED: &str = "weft.watched";
 
 /// The prefix of the subjects of a bucket's keys.
 pub(super) fn prefix(bucket: &str) -> String {
@@ -43,16 +60,79 @@ pub(super) fn prefix(bucket: &str) -> String {
 /// The stream of a bucket.
 pub(super) struct Stream {
     pub(super) name: String,
-    /// Whether reads may go to any replica. This is true only if the stream has a single replica, because a stale
-    /// replica would return old values.
-    is_alone: AtomicBool,
     bytes_max: usize,
     /// How long the stream stores any value.
     pub(super) ttl: Option<Duration>,
-    /// Whether keys are watched.
-    is_watched: AtomicBool,
-    /// When that was last checked.
-    looked: Mutex<Instant>,
+    older_hosts: OlderHosts,
+    known: Mutex<Known>,
+}
+
+/// The properties of a stream that can change.
+#[derive(Clone, Copy)]
+pub(super) struct Known {
+    /// Whether reads may go to any replica. This is true only if the stream has a single replica, because a stale
+    /// replica would return old values.
+    is_alone: bool,
+    is_replicated: bool,
+    allows_ttl: bool,
+    can_expire: bool,
+    markers: Markers,
+    has_watches: bool,
+    looked: Instant,
+}
+
+/// Whether a stream has the settings for markers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Markers {
+    On,
+    Off,
+    Impossible,
+}
+
+impl Known {
+    fn of(StreamInfo { config, state, .. }: &StreamInfo) -> Self {
+        Self {
+            is_alone: config.is_alone(),
+            is_replicated: config.num_replicas > 1,
+            allows_ttl: config.allow_msg_ttl,
+            can_expire: config.can_expire_messages(),
+            // In a stream with a history, an earlier value would return when the marker expires.
+            markers: if config.max_msgs_per_subject != 1 || !config.can_expire_messages() {
+                Markers::Impossible
+            } else if config.num_replicas <= 1 && config.subject_delete_marker_ttl > 0
+                || config.num_replicas > 1
+                    && config.metadata.contains_key(MARKED)
+                    && config.subject_delete_marker_ttl != nanos(MARKER_TTL)
+            {
+                Markers::On
+            } else {
+                Markers::Off
+            },
+            has_watches: state.consumer_count > 0 && config.metadata.contains_key(WATCHED),
+            looked: Instant::now(),
+        }
+    }
+}
+
+/// The settings of the bucket `name`, if it exists.
+pub(super) async fn settings(connection: &Connection, name: &str) -> Result<Option<BucketOptions>, Failure> {
+    let StreamInfo { mut config, .. } = match jetstream::info(connection, &format!("KV_{name}")).await {
+        Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => return Ok(None),
+        info => info?,
+    };
+    let is_in_memory = config.storage == Storage::Memory.name();
+    Ok(Some(BucketOptions {
+        name: name.to_owned(),
+        replicas: config.num_replicas,
+        storage: if is_in_memory {
+            Storage::Memory
+        } else {
+            Storage::File
+        },
+        ttl: (config.max_age > 0).then(|| Duration::from_nanos(config.max_age)),
+        bytes_max: u64::try_from(config.max_bytes).ok().filter(|bytes| *bytes > 0),
+        app: config.metadata.remove(TTL_OF),
+    }))
 }
 
 /// The last message of a subject.
@@ -70,14 +150,14 @@ impl Stream {
     pub(super) async fn find_or_create(
         connection: &Connection,
         bucket: &BucketOptions,
+        older_hosts: OlderHosts,
     ) -> Result<Self, Reason> {
         let name = format!("KV_{}", bucket.name);
         let subjects = format!("{}>", prefix(&bucket.name));
-        let info = jetstream::ask(connection, &format!("STREAM.INFO.{name}"), &json!({})).await;
-        let info: StreamInfo = match info {
+        let info: StreamInfo = match jetstream::info(connection, &name).await {
             Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => {
                 // The settings of all NATS clients.
-                let config = json!({
+                let mut config = json!({
                     "name": name,
                     "subjects": [subjects],
                     "max_msgs_per_subject": 1,
@@ -93,13 +173,16 @@ impl Stream {
                     "deny_delete": true,
                     "allow_direct": true,
                 });
+                if let Some(app) = bucket.app.as_ref().filter(|_| bucket.ttl.is_some()) {
+                    config["metadata"] = json!({ TTL_OF: app });
+                }
                 tracing::info!(bucket = bucket.name, "creating a JetStream bucket");
                 jetstream::create_stream(connection, &name, &config).await
             }
             info => info,
         }
         .map_err(jetstream::reason)?;
-        let config = info.config;
+        let config = &info.config;
         if config.max_msgs_per_subject < 1 || !config.subjects.contains(&subjects) {
             return Err(Reason::away(format!(
                 "the stream {name} exists, but is not a key-value bucket: use another bucket name"
@@ -118,81 +201,194 @@ impl Stream {
                 bucket.name
             )));
         }
-        Ok(Self {
+        if let (None, Some(app), Some(other)) = (bucket.ttl, &bucket.app, config.metadata.get(TTL_OF))
+            && config.max_age > 0
+            && other != app
+        {
+            return Err(Reason::away(format!(
+                "the bucket {} deletes values after {:?}, because {other} has asked for that: choose another `bucket`. \
+                 Existing values do not move to the new bucket",
+                bucket.name,
+                Duration::from_nanos(config.max_age)
+            )));
+        }
+        let stream = Self {
             name,
-            is_alone: AtomicBool::new(config.is_alone()),
             bytes_max: usize::try_from(config.max_bytes).unwrap_or_default(),
             ttl: (config.max_age > 0).then(|| Duration::from_nanos(config.max_age)),
-            is_watched: AtomicBool::new(config.allow_msg_ttl),
-            looked: Mutex::new(Instant::now()),
-        })
+            older_hosts,
+            known: Mutex::new(Known::of(&info)),
+        };
+        stream.enable_markers(connection).await;
+        Ok(stream)
     }
 
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Makes the stream accept tombstones and other messages with a TTL.
-    pub(super) async fn allow_message_ttl(&self, connection: &Connection) -> Result<(), Failure> {
-        /// An update needs the whole configuration.
-        #[derive(serde::Deserialize)]
-        struct Config {
-            config: serde_json::Map<String, serde_json::Value>,
+    /// Gives the stream the settings for markers, unless it has them or must not have them now.
+    async fn enable_markers(&self, connection: &Connection) {
+        if self.known.lock().markers != Markers::Off || self.older_hosts.are_present() {
+            return;
         }
-        if self.is_watched.load(Ordering::Relaxed) {
-            return Ok(());
+        match jetstream::update(connection, &self.name, |config| set_markers(config, true)).await {
+            Ok(info) => *self.known.lock() = Known::of(&info),
+            Err(
+                failure @ (Failure::Refused(Refusal { code: ..500, .. })
+                | Failure::RequestError(RequestError::Denied)),
+            ) => {
+                tracing::warn!(
+                    stream = self.name,
+                    error = %failure,
+                    "failed to enable delete markers, so a deleted key can return after a crash of the NATS server"
+                );
+                self.known.lock().markers = Markers::Impossible;
+            }
+            // The next check tries again.
+            Err(_) => {}
         }
-        let name = &self.name;
-        let told = jetstream::ask(connection, &format!("STREAM.INFO.{name}"), &json!({})).await?;
-        let Config { mut config } = told;
-        config.insert("allow_msg_ttl".to_owned(), true.into());
-        let changed: StreamInfo =
-            jetstream::ask(connection, &format!("STREAM.UPDATE.{name}"), &config).await?;
-        if !changed.config.allow_msg_ttl {
-            return Err(Failure::TooOld);
+    }
+
+    /// Whether the stream has markers although an older host has joined the lattice.
+    pub(super) fn must_drop_markers(&self) -> bool {
+        self.known.lock().markers == Markers::On && self.older_hosts.are_known()
+    }
+
+    /// Whether an older host is present, and the stream may have markers that never expire. The host that has turned the
+    /// markers off may have stopped before it purged them.
+    pub(super) fn may_mislead_older_hosts(&self) -> bool {
+        let known = *self.known.lock();
+        known.markers == Markers::Off && known.allows_ttl && self.older_hosts.are_known()
+    }
+
+    /// Takes the settings for markers away from the stream.
+    pub(super) async fn disable_markers(&self, connection: &Connection) -> Result<(), Failure> {
+        let info = jetstream::update(connection, &self.name, |config| set_markers(config, false)).await?;
+        let mut known = Known::of(&info);
+        if known.markers == Markers::On {
+            // An operator has made the setting.
+            known.markers = Markers::Off;
         }
-        self.is_watched.store(true, Ordering::Relaxed);
+        *self.known.lock() = known;
         Ok(())
     }
 
-    /// Whether keys are watched, as far as this host knows. Asks the server if the last check is too old.
-    async fn is_watched(&self, connection: &Connection) -> bool {
-        if self.is_watched.load(Ordering::Relaxed) {
-            return true;
+    /// Makes the stream accept tombstones and other messages with a TTL.
+    pub(super) async fn allow_message_ttl(&self, connection: &Connection) -> Result<(), Failure> {
+        self.enable_markers(connection).await;
+        if self.known.lock().allows_ttl {
+            return Ok(());
         }
-        {
-            let mut looked = self.looked.lock();
-            if looked.elapsed() < CHECK_INTERVAL {
-                return false;
+        let allow =
+            |config: &mut serde_json::Map<_, _>| drop(config.insert("allow_msg_ttl".to_owned(), true.into()));
+        let allows_ttl = jetstream::update(connection, &self.name, allow)
+            .await?
+            .config
+            .allow_msg_ttl;
+        self.known.lock().allows_ttl = allows_ttl;
+        allows_ttl.then_some(()).ok_or(Failure::TooOld)
+    }
+
+    /// Tells all hosts that a watch has started, so that their markers wait for it.
+    pub(super) async fn announce_watch(&self, connection: &Connection) -> Result<(), Failure> {
+        let known = *self.known.lock();
+        if known.has_watches || known.markers == Markers::Impossible {
+            return Ok(());
+        }
+        let announce = |config: &mut serde_json::Map<_, _>| {
+            if let Some(entries) = config
+                .get_mut("metadata")
+                .and_then(serde_json::Value::as_object_mut)
+            {
+                entries.insert(WATCHED.to_owned(), "true".into());
             }
-            *looked = Instant::now();
+        };
+        match jetstream::update(connection, &self.name, announce).await {
+            Err(Failure::RequestError(RequestError::Denied)) => {}
+            updated => drop(updated?),
         }
-        let info = jetstream::ask(connection, &format!("STREAM.INFO.{}", self.name), &json!({})).await;
-        let config = info.ok().map(|info: StreamInfo| info.config);
-        if let Some(config) = &config {
-            self.is_alone.store(config.is_alone(), Ordering::Relaxed);
+        self.known.lock().has_watches = true;
+        Ok(())
+    }
+
+    /// The properties of the stream. Asks the server if the last check is too old.
+    pub(super) async fn current(&self, connection: &Connection) -> Known {
+        let before = {
+            let mut known = self.known.lock();
+            if known.looked.elapsed() < CHECK_INTERVAL {
+                return *known;
+            }
+            known.looked = Instant::now();
+            known.markers
+        };
+        if let Ok(info) = jetstream::info(connection, &self.name).await {
+            let mut known = Known::of(&info);
+            if (before, known.markers) == (Markers::Impossible, Markers::Off) {
+                // The server would refuse the change again.
+                known.markers = Markers::Impossible;
+            }
+            *self.known.lock() = known;
+            self.enable_markers(connection).await;
         }
-        let is_watched = config.is_some_and(|config| config.allow_msg_ttl);
-        self.is_watched.store(is_watched, Ordering::Relaxed);
-        is_watched
+        *self.known.lock()
+    }
+
+    /// Whether the stream may contain markers that a host or the server has written.
+    pub(super) fn may_have_markers(&self) -> bool {
+        self.known.lock().can_expire
     }
 
     /// The last message of `subject`.
     pub(super) async fn last(&self, connection: &Connection, subject: &str) -> Result<Last, Failure> {
-        if !self.is_alone.load(Ordering::Relaxed) {
-            return self.last_at_leader(connection, subject).await;
+        if self.known.lock().is_alone {
+            match self.last_at_replica(connection, subject).await? {
+                Some((last, true)) => return Ok(last),
+                // A mirror of the bucket may answer, too. It still has deleted keys, and may lack new values.
+                Some((_, false)) => {}
+                None => return self.last_at_leader(connection, subject).await,
+            }
         }
+        if connection.may_cross_leaf_link() {
+            match self.last_confirmed(connection, subject).await {
+                Ok(Some(last)) => return Ok(last),
+                Err(failure) if !is_unusable(&failure) => return Err(failure),
+                _ => {}
+            }
+        }
+        self.last_at_leader(connection, subject).await
+    }
+
+    /// The message that any replica or mirror has, and whether it is from the stream itself.
+    async fn last_at_replica(
+        &self,
+        connection: &Connection,
+        subject: &str,
+    ) -> Result<Option<(Last, bool)>, Failure> {
         let question = format!("{API}.DIRECT.GET.{}.{subject}", self.name);
         let answer = connection.request(question, None, Bytes::new()).await?;
-        match jetstream::direct(answer)? {
-            Some((sequence, headers, payload)) if is_of(&headers, &self.name) => Ok(Last {
+        Ok(jetstream::direct(answer)?.map(|(sequence, headers, payload)| {
+            let last = Last {
                 sequence,
                 value: has_value(&headers).then_some(payload),
                 due: headers.get(Due::HEADER).and_then(|due| Due::parse(due.as_str())),
-            }),
-            // A mirror of the bucket may answer, too. It still has deleted keys, and may lack new values.
-            _ => self.last_at_leader(connection, subject).await,
+            };
+            (last, is_of(&headers, &self.name))
+        }))
+    }
+
+    /// Reads the message from any replica, and asks the leader at the same time whether it is the last one. The leader would
+    /// send a large value in a reply that a leaf node's link cannot carry. Returns `None` if the replicas stay behind.
+    async fn last_confirmed(&self, connection: &Connection, subject: &str) -> Result<Option<Last>, Failure> {
+        for _ in 0..REPLICA_READS_MAX {
+            let copy = self.last_at_replica(connection, subject);
+            match tokio::try_join!(copy, jetstream::last_sequence(connection, subject))? {
+                (_, Some(0)) => return Ok(Some(Last::default())),
+                (Some((copy, _)), Some(last)) if copy.sequence >= last => return Ok(Some(copy)),
+                _ => tokio::time::sleep(REPLICA_PAUSE).await,
+            }
         }
+        Ok(None)
     }
 
     async fn last_at_leader(&self, connection: &Connection, subject: &str) -> Result<Last, Failure> {
@@ -231,6 +427,9 @@ impl Stream {
                 .insert(EXPECTED, sequence.to_string());
         }
         if let Some(due) = due {
+            if !self.known.lock().can_expire {
+                return Err(Failure::TooOld);
+            }
             self.allow_message_ttl(connection).await?;
             due.add_to(headers.get_or_insert_with(HeaderMap::new));
         }
@@ -248,37 +447,58 @@ impl Stream {
         }
     }
 
-    /// Removes all messages of `subject`. If keys are watched, writes a tombstone before.
-    pub(super) async fn purge(&self, connection: &Connection, subject: &str) -> Result<(), Failure> {
-        let marked = if self.is_watched(connection).await {
-            Some(self.mark(connection, subject).await?)
+    /// Deletes the key of `subject`, if its last message has the sequence `expected`. Returns whether it did.
+    pub(super) async fn delete(
+        &self,
+        connection: &Connection,
+        subject: &str,
+        expected: Option<u64>,
+    ) -> Result<bool, Failure> {
+        let mut known = self.current(connection).await;
+        // A host that has just started does not know yet whether it may enable markers.
+        if known.markers == Markers::Off && !self.older_hosts.are_found().await {
+            self.enable_markers(connection).await;
+            known = *self.known.lock();
+        }
+        if known.markers == Markers::On && !self.older_hosts.are_known() {
+            let ttl = if known.has_watches {
+                MARK_AGE_MAX
+            } else {
+                MARKER_TTL
+            };
+            let mut headers = marker(Some(ttl).filter(|_| !known.is_replicated));
+            if let Some(sequence) = expected {
+                headers.insert(EXPECTED, sequence.to_string());
+            }
+            match jetstream::publish(connection, subject.to_owned(), Some(headers), Bytes::new()).await {
+                Err(Failure::Refused(refusal)) if code::is_conflict(refusal.err_code) => return Ok(false),
+                Err(Failure::Refused(refusal))
+                    if refusal.err_code == code::STORE_FAILED || code::is_full(refusal.err_code) => {}
+                marked => return marked.map(|_| true),
+            }
+        }
+        let tombstone = if known.allows_ttl {
+            self.write_tombstone(connection, subject).await?
         } else {
             None
         };
         // Values that were written after the tombstone stay, and are notified after it.
-        jetstream::purge(connection, &self.name, subject, marked.flatten()).await
-    }
-
-    /// Removes the message `sequence` of `subject`, unless it was replaced or removed. Returns whether it did.
-    pub(super) async fn purge_one(
-        &self,
-        connection: &Connection,
-        subject: &str,
-        sequence: u64,
-    ) -> Result<bool, Failure> {
-        if self.is_watched(connection).await {
-            self.mark(connection, subject).await?;
-        }
-        Ok(jetstream::purge_counted(connection, &self.name, subject, Some(sequence + 1)).await? > 0)
+        let before = expected.map(|sequence| sequence + 1).or(tombstone);
+        let purged = jetstream::purge_counted(connection, &self.name, subject, before).await?;
+        Ok(purged > 0 || expected.is_none())
     }
 
     /// Writes a tombstone for the key of `subject`, and returns its sequence. Returns `None` if the stream is full and
     /// rejects the tombstone.
-    async fn mark(&self, connection: &Connection, subject: &str) -> Result<Option<u64>, Failure> {
-        let mut headers = HeaderMap::new();
-        headers.insert(OPERATION, "DEL");
-        headers.insert(MARK_TTL.0, MARK_TTL.1);
-        match jetstream::publish(connection, gone(subject), Some(headers), Bytes::new()).await {
+    async fn write_tombstone(&self, connection: &Connection, subject: &str) -> Result<Option<u64>, Failure> {
+        match jetstream::publish(
+            connection,
+            gone(subject),
+            Some(marker(Some(MARK_AGE_MAX))),
+            Bytes::new(),
+        )
+        .await
+        {
             Ok(sequence) => Ok(Some(sequence)),
             Err(Failure::Refused(refusal)) => {
                 tracing::debug!(%refusal, "a key is deleted without a tombstone, so watches are not notified");
@@ -287,16 +507,47 @@ impl Stream {
             Err(failure) => Err(failure),
         }
     }
+}
 
-    /// Lists the subjects that match `filter`: their number, and those from index `offset` on that fit in a response.
-    pub(super) async fn subjects(
-        &self,
-        connection: &Connection,
-        filter: &str,
-        offset: usize,
-    ) -> Result<(usize, HashMap<String, u64>), Failure> {
-        jetstream::subjects(connection, &self.name, filter, offset).await
+/// Changes the settings of a stream for markers. A `subject_delete_marker_ttl` that an operator has chosen stays.
+fn set_markers(config: &mut serde_json::Map<String, serde_json::Value>, is_on: bool) {
+    const SETTING: &str = "subject_delete_marker_ttl";
+    let number = |key| {
+        config
+            .get(key)
+            .and_then(serde_json::Value::as_u64)
+            .unwrap_or_default()
+    };
+    let (ttl, is_replicated) = (number(SETTING), number("num_replicas") > 1);
+    if ttl == 0 || ttl == nanos(MARKER_TTL) {
+        let ttl = if is_on && !is_replicated {
+            nanos(MARKER_TTL)
+        } else {
+            0
+        };
+        config.insert(SETTING.to_owned(), ttl.into());
     }
+    config.insert("allow_msg_ttl".to_owned(), true.into());
+    if let Some(entries) = config
+        .get_mut("metadata")
+        .and_then(serde_json::Value::as_object_mut)
+    {
+        if is_on {
+            entries.insert(MARKED.to_owned(), "true".into());
+        } else {
+            entries.remove(MARKED);
+        }
+    }
+}
+
+/// The headers of a marker or a tombstone that expires after `ttl`, or never.
+fn marker(ttl: Option<Duration>) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    headers.insert(OPERATION, "DEL");
+    if let Some(ttl) = ttl {
+        headers.insert("Nats-TTL", format!("{}s", ttl.as_secs()));
+    }
+    headers
 }
 
 /// Whether a message is from the stream `name`, and not from a mirror.

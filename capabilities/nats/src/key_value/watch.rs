@@ -2,8 +2,8 @@
 //!
 //! Owns the consumer, which its group shares, and pulls from it on the current connection. If that is lost, the watch
 //! ends, and the caller may start a new one, which continues where this one stopped. The stream has only the last value
-//! of each key, so earlier ones may be skipped. A deleted key leaves a tombstone ([`super::stream`]), and its deletion
-//! is notified once the key is gone.
+//! of each key, so earlier ones may be skipped. A deleted key leaves a marker or a tombstone ([`super::stream`]).
+//! After a tombstone, the deletion is notified once the key is gone.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use weft_capabilities::{Bucket, Change, Changes, KeyValueError, Watch};
 
 use super::NatsKeyValue;
 use super::name::{Named, Names};
-use super::stream::{MARK_AGE_MAX, Stream, has_value};
+use super::stream::{MARK_AGE_MAX, MARKER, Stream, has_value};
 use crate::deliveries::{AckHandle, Delivered, UnsettledDeliveries};
 use crate::forward::{Event, Forwarder, Upkeep};
 use crate::jetstream::{Failure, hash, nanos};
@@ -104,6 +104,7 @@ impl WatchMember {
             "inactive_threshold": nanos(MARK_AGE_MAX),
         });
         let pull = Pull::begin(connection, stream.name(), &self.consumer, &config, AHEAD_MAX).await?;
+        stream.announce_watch(&pull.connection).await?;
         Ok(Member { stream, pull })
     }
 
@@ -134,7 +135,9 @@ impl WatchMember {
     /// The change of a message, if this watch covers it. Otherwise settles the message.
     async fn change(&self, stream: &Stream, connection: &Connection, message: Message) -> Option<Change> {
         let ack = AckHandle::of(&self.link, &message)?;
-        let Delivered { attempt, sequence } = ack.delivered;
+        let Delivered {
+            attempt, sequence, ..
+        } = ack.delivered;
         self.unsettled.add(&ack.subject);
         let mut delivery = PendingDelivery {
             ack,
@@ -143,7 +146,12 @@ impl WatchMember {
         };
         let named = self.names.read(&message.subject);
         let is_watched = |key: &str| key.starts_with(&self.watch.prefix);
-        let (key, value) = match named {
+        // The server also writes its marker when the marker of a delete expires, which is no change.
+        let is_expiry = message
+            .headers
+            .as_ref()
+            .is_some_and(|headers| headers.get(MARKER).is_some());
+        let (key, value) = match named.filter(|_| !is_expiry) {
             Some(Named::Key(key)) if is_watched(&key) => {
                 let headers = message.headers.unwrap_or_default();
                 (key, has_value(&headers).then_some(message.payload))

@@ -10,27 +10,30 @@
 mod dead;
 mod group;
 mod settle;
+mod stored;
+mod streams;
+mod users;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use serde_json::json;
 use tokio_util::sync::DropGuard;
-use weft_capabilities::messaging::{DeadLetters, Guarantee, INBOX, Listen, Subscription, subscription};
+use weft_capabilities::messaging::{
+    DeadLetters, Guarantee, INBOX, Listen, StoredGroups, Subscription, subscription,
+};
 use weft_capabilities::{Message, Messaging, MessagingError, Scope, Usage};
 
 use self::group::Group;
+use self::streams::Streams;
 use super::listen::SubscriptionTarget;
 use super::{Broker, wire};
 use crate::connect::NatsOptions;
-use crate::error::{OpenError, Reason, RequestError};
-use crate::jetstream::{self, Failure, Storage, StreamInfo, code, nanos};
+use crate::error::{OpenError, RequestError};
+use crate::jetstream::{self, Failure, Storage, code};
 use crate::link::Connection;
 
-/// Matches the subjects of all apps.
-const SCOPED: &str = "weft-app.>";
 /// The prefix of the subjects of requests, which no stream has.
 const REQUEST_PREFIX: &str = "weft-ask";
 /// The prefix of the subjects of dead letters.
@@ -44,7 +47,9 @@ const REPLY_TO: &str = "Weft-Reply-To";
 pub struct StreamOptions {
     /// Its name. The stream of dead letters has the suffix `-dead`.
     pub name: String,
-    /// The shared subjects that the stream stores in addition to the subjects of all apps.
+    /// The provider's own app, whose subjects the stream stores from the start. `None` stands for all apps.
+    pub app: Option<Scope>,
+    /// The shared subjects that the stream stores in addition to the subjects of apps.
     pub subjects: Vec<String>,
     /// The number of replicas.
     pub replicas: usize,
@@ -65,6 +70,7 @@ impl Default for StreamOptions {
     fn default() -> Self {
         Self {
             name: "weft".to_owned(),
+            app: None,
             subjects: Vec::new(),
             replicas: 1,
             storage: Storage::default(),
@@ -77,51 +83,6 @@ impl Default for StreamOptions {
 }
 
 impl StreamOptions {
-    /// Checks both streams, and creates them if they are missing.
-    async fn find_or_create(&self, connection: &Connection) -> Result<(), Reason> {
-        let mut subjects = vec![SCOPED.to_owned()];
-        subjects.extend(self.subjects.iter().cloned());
-        let kept = json!({ "retention": "interest", "discard": "new" });
-        self.make(connection, &self.name, subjects, kept).await?;
-        let dead = json!({ "retention": "limits", "discard": "old" });
-        self.make(connection, &self.dead(), vec![format!("{DEAD}.>")], dead)
-            .await
-    }
-
-    async fn make(
-        &self,
-        connection: &Connection,
-        name: &str,
-        subjects: Vec<String>,
-        mut config: serde_json::Value,
-    ) -> Result<(), Reason> {
-        let found = jetstream::ask(connection, &format!("STREAM.INFO.{name}"), &json!({})).await;
-        let found: StreamInfo = match found {
-            Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => {
-                config["name"] = name.into();
-                config["subjects"] = subjects.clone().into();
-                config["storage"] = self.storage.name().into();
-                config["num_replicas"] = self.replicas.into();
-                config["max_bytes"] = self.bytes_max.into();
-                config["max_age"] = nanos(self.age_max).into();
-                tracing::info!(stream = name, "creating a JetStream stream");
-                jetstream::create_stream(connection, name, &config).await
-            }
-            found => found,
-        }
-        .map_err(jetstream::reason)?;
-        let missing = subjects
-            .iter()
-            .find(|&subject| !found.config.subjects.contains(subject));
-        match missing {
-            None => Ok(()),
-            Some(subject) => Err(Reason::away(format!(
-                "the stream {name} exists, but lacks the subject `{subject}`: add the subject to the stream, or choose \
-                 another stream"
-            ))),
-        }
-    }
-
     fn dead(&self) -> String {
         format!("{}-dead", self.name)
     }
@@ -131,6 +92,7 @@ impl StreamOptions {
 pub struct JetStreamMessaging {
     broker: Arc<Broker>,
     options: Arc<StreamOptions>,
+    streams: Arc<Streams>,
     _ends: DropGuard,
 }
 
@@ -142,33 +104,70 @@ impl JetStreamMessaging {
     /// # Errors
     /// [`OpenError`]: an address, the certificates or the stream's name can't be used.
     pub fn open(options: &NatsOptions, stream: StreamOptions) -> Result<Self, OpenError> {
+        Self::start(options, stream, true)
+    }
+
+    /// Like [`JetStreamMessaging::open`], for a provider that is not deployed any more. A missing stream is not created.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub fn open_former(options: &NatsOptions, stream: StreamOptions) -> Result<Self, OpenError> {
+        Self::start(options, stream, false)
+    }
+
+    fn start(options: &NatsOptions, stream: StreamOptions, creates_streams: bool) -> Result<Self, OpenError> {
         jetstream::check_name(&stream.name)?;
-        let stream = Arc::new(stream);
+        let streams = Arc::new(Streams::new(stream.clone(), options.older_hosts.clone()));
         let set_up = {
-            let stream = stream.clone();
+            let streams = streams.clone();
             move |connection: Connection| {
-                let stream = stream.clone();
-                async move { stream.find_or_create(&connection).await }.boxed()
+                let streams = streams.clone();
+                async move {
+                    if creates_streams {
+                        streams.ensure(&connection).await
+                    } else {
+                        Ok(())
+                    }
+                }
+                .boxed()
             }
         };
         let broker = Broker::open(options, Box::new(set_up))?;
         Ok(Self {
             _ends: broker.closing.clone().drop_guard(),
             broker,
-            options: stream,
+            options: Arc::new(stream),
+            streams,
         })
     }
 
-    async fn keep(&self, scope: &Scope, message: Message) -> Result<(), MessagingError> {
+    /// Returns the connection once the stream stores the subjects of `scope`.
+    async fn connection_for(&self, scope: &Scope) -> Result<Connection, Failure> {
+        let (connection, ()) = self.broker.link.connection().await?;
+        self.streams
+            .claim(&connection, scope)
+            .await
+            .map_err(RequestError::Not)?;
+        Ok(connection)
+    }
+
+    /// Stores a message. `own` are headers of Weft, which a publisher cannot set.
+    async fn keep(
+        &self,
+        scope: &Scope,
+        message: Message,
+        own: &[(&'static str, String)],
+    ) -> Result<(), MessagingError> {
         let subject = scope.subject(&message.subject)?;
         let mut headers = wire::headers(&message).unwrap_or_default();
+        own.iter()
+            .for_each(|(name, value)| headers.insert(*name, value.as_str()));
         if let Some(reply) = wire::reply(scope, &message)? {
             headers.insert(REPLY_TO, reply);
         }
         let headers = (!headers.is_empty()).then_some(headers);
         let kept = async {
-            let (connection, ()) = self.broker.link.connection().await?;
-            jetstream::publish(&connection, subject, headers, message.body).await
+            jetstream::publish(&self.connection_for(scope).await?, subject, headers, message.body).await
         };
         let kept = self.broker.link.within(self.broker.link.deadline(), kept).await;
         kept.map(drop).map_err(|failure| match failure {
@@ -198,7 +197,7 @@ impl Messaging for JetStreamMessaging {
             if is_answer {
                 self.broker.send(scope, message).await
             } else {
-                self.keep(scope, message).await
+                self.keep(scope, message, &[]).await
             }
         }
         .boxed()
@@ -239,11 +238,11 @@ impl Messaging for JetStreamMessaging {
                 pattern,
                 &listen,
             );
-            let joined = self
-                .broker
-                .link
-                .within(self.broker.link.deadline(), group.join(&target))
-                .await;
+            let join = async {
+                self.connection_for(scope).await?;
+                group.join(&target).await
+            };
+            let joined = self.broker.link.within(self.broker.link.deadline(), join).await;
             let heard = joined.map_err(|failure| wire::error(failure, &listen.pattern))?;
             let task = group.forward(target, heard, subscriber, stop.clone());
             self.broker.tasks.spawn_on(task, &self.broker.runtime);
@@ -254,9 +253,9 @@ impl Messaging for JetStreamMessaging {
 
     fn check(&self) -> BoxFuture<'_, Result<(), MessagingError>> {
         // Recreate the stream if it was deleted. Each new connection does the same.
-        let options = self.options.clone();
-        let streams = move |connection| async move { options.find_or_create(&connection).await };
-        self.broker.check(streams).boxed()
+        self.broker
+            .check(move |connection| async move { self.streams.ensure(&connection).await })
+            .boxed()
     }
 
     fn usage(&self) -> BoxFuture<'_, Option<Usage>> {
@@ -266,6 +265,10 @@ impl Messaging for JetStreamMessaging {
     }
 
     fn dead_letters(&self) -> Option<&dyn DeadLetters> {
+        Some(self)
+    }
+
+    fn stored_groups(&self) -> Option<&dyn StoredGroups> {
         Some(self)
     }
 

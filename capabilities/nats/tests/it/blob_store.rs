@@ -768,3 +768,26 @@ async fn invalid_object_prefix_is_refused() {
         assert!(error.to_string().contains("bucket"), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_of_an_object_that_was_deleted_before_a_restart_are_purged_after_it() {
+    let server = Nats::start_with_jetstream("");
+    let (store, client) = (open(&server), bare(&server).await);
+    let container = with_container(&store).await;
+    let [deleted, kept] = ["deleted", "kept"].map(|name| container.object(name).unwrap());
+    put(&store, &deleted, &pattern(3 * CHUNK, 0)).await.unwrap();
+    let other_host = open(&server);
+    let read = other_host.read(&deleted, 0..u64::MAX).await.unwrap();
+    store.delete_objects(&[deleted]).await.unwrap();
+    store.close().await;
+    let chunks: Vec<Bytes> = read.chunks.try_collect().await.unwrap();
+    assert!(chunks.concat() == pattern(3 * CHUNK, 0));
+
+    let store = open_graceless(&server);
+    put(&store, &kept, b"kept").await.unwrap();
+    eventually("only the kept object has chunks", async || {
+        nuids(&client).await.len() == 1
+    })
+    .await;
+    assert_eq!(all(&store, &kept).await.unwrap(), b"kept");
+}

@@ -79,14 +79,19 @@ async fn key_watches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nats_watch_redelivers_changes_until_handled_even_after_a_pause() {
+    redelivers_changes(|server| NatsOptions::new(server.url()), 1).await;
+    redelivers_changes(crate::deletes::beside_older_hosts, 0).await;
+}
+
+/// `markers` is the number of messages that a delete leaves while no key is watched.
+async fn redelivers_changes(options: fn(&Nats) -> NatsOptions, markers: usize) {
     let server = Nats::start_with_jetstream("");
-    let store = open(&NatsOptions::new(server.url()));
+    let store = open(&options(&server));
     let watch = async || store.watch(&bucket(), Watch::new("", "g")).await.unwrap();
     let next = async |changes: &mut Changes| {
         let change = tokio::time::timeout(LONG, changes.next()).await;
         change.expect("no change was notified").expect("the watch ended")
     };
-    // As long as keys are not watched, a delete leaves nothing.
     store.set(&bucket(), "old", "v".into()).await.unwrap();
     store.delete(&bucket(), "old").await.unwrap();
     let client = bare(&server).await;
@@ -101,7 +106,7 @@ async fn nats_watch_redelivers_changes_until_handled_even_after_a_pause() {
             .as_object()
             .map_or(0, |subjects| subjects.len())
     };
-    assert_eq!(subjects().await, 0);
+    assert_eq!(subjects().await, markers);
     let mut changes = watch().await;
     store.set(&bucket(), "k", "1".into()).await.unwrap();
     let change = next(&mut changes).await;
@@ -124,9 +129,12 @@ async fn nats_watch_redelivers_changes_until_handled_even_after_a_pause() {
     // The first watch may have returned one of them.
     told.sort();
     assert_eq!(told, [("k".to_owned(), false), ("l".to_owned(), true)]);
-    assert_eq!(subjects().await, 2, "the key and the tombstone");
+    assert!(
+        (2..=2 + markers).contains(&subjects().await),
+        "the key and the marker or tombstone"
+    );
     // Another host finds out that keys are watched.
-    let other = open(&NatsOptions::new(server.url()));
+    let other = open(&options(&server));
     other.delete(&bucket(), "l").await.unwrap();
     let change = next(&mut changes).await;
     assert_eq!((change.key.as_str(), change.value.is_some()), ("l", false));
@@ -260,18 +268,6 @@ async fn keys_can_be_read_by_other_nats_clients() {
         .await;
     assert_eq!(swap.unwrap(), Swap::Done);
     assert_eq!(store.get(&bucket(), "item-1").await.unwrap().unwrap(), "another");
-}
-
-#[tokio::test]
-async fn deleted_key_leaves_no_message_in_the_stream() {
-    let server = Nats::start_with_jetstream("");
-    let store = open_at(server.url());
-    let entries: Vec<_> = (0..20).map(|n| (n.to_string(), "v".into())).collect();
-    let keys: Vec<_> = entries.iter().map(|(key, _)| key.clone()).collect();
-    store.set_many(&bucket(), entries).await.unwrap();
-    store.delete_many(&bucket(), &keys).await.unwrap();
-    let info = ask(&bare(&server).await, "STREAM.INFO.KV_weft", serde_json::json!({})).await;
-    assert_eq!(info["state"]["messages"], 0, "{info}");
 }
 
 /// JetStream lists 100,000 subjects at once, and more in sections.
@@ -550,7 +546,7 @@ async fn nats_increment_accepts_the_same_number_texts_as_other_backends() {
 async fn deleted_key_is_not_read_from_a_lagging_mirror() {
     const KEYS: usize = 20;
     let server = Nats::start_with_jetstream("");
-    let store = open(&NatsOptions::new(server.url()));
+    let store = open(&crate::deletes::beside_older_hosts(&server));
     for n in 0..KEYS {
         store.set(&bucket(), &n.to_string(), "v".into()).await.unwrap();
     }

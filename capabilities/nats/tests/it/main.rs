@@ -3,9 +3,12 @@
 
 mod accounts;
 mod blob_store;
+mod deletes;
 mod key_value;
+mod leaf;
 mod login;
 mod messaging;
+mod streams;
 
 use std::time::Duration;
 

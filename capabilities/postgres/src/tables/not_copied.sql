@@ -47,5 +47,29 @@ WHERE (t.typtype IN ('d', 'r') OR t.typtype = 'e' AND NOT s.is_current
         OR t.typrelid IN (SELECT oid FROM relations WHERE relkind = 'c'))
     AND ('pg_type'::regclass::oid, t.oid) NOT IN (SELECT * FROM of_extensions)
 UNION ALL
+SELECT 'the ' || pg_describe_object(d.classid, d.objid, 0), FALSE
+FROM pg_catalog.pg_depend d JOIN schemas s ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = s.oid
+WHERE d.classid <> ALL ('{pg_class, pg_default_acl, pg_extension, pg_proc, pg_statistic_ext, pg_type}'::regclass[])
+    AND (d.classid, d.objid) NOT IN (SELECT * FROM of_extensions)
+UNION ALL
+SELECT 'the publication ' || pubname, FALSE FROM pg_catalog.pg_publication p
+WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_publication_rel WHERE prpubid = p.oid)
+UNION ALL
+-- Casts and foreign servers belong to no schema.
+SELECT 'the ' || pg_describe_object(o.classid, o.oid, 0), FALSE
+FROM (SELECT tableoid AS classid, oid FROM pg_catalog.pg_cast
+    UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_foreign_server WHERE has_server_privilege(oid, 'USAGE')) o
+WHERE o.oid >= 16384 AND NOT EXISTS (
+    SELECT FROM pg_catalog.pg_depend d WHERE (d.classid, d.objid) = (o.classid, o.oid) AND d.deptype IN ('e', 'i'))
+UNION ALL
+SELECT 'the subscription that writes to ' || r.name, FALSE
+FROM relations r WHERE oid IN (SELECT srrelid FROM pg_catalog.pg_subscription_rel)
+UNION ALL
+-- A managed service has event triggers of its own, which belong to its administrator.
+SELECT 'the event trigger ' || evtname, FALSE
+FROM pg_catalog.pg_event_trigger e JOIN pg_catalog.pg_proc p ON p.oid = e.evtfoid
+WHERE (pg_has_role(evtowner, 'USAGE') OR p.pronamespace IN (SELECT oid FROM schemas))
+    AND ('pg_event_trigger'::regclass::oid, e.oid) NOT IN (SELECT * FROM of_extensions)
+UNION ALL
 SELECT 'the extension ' || extname, FALSE FROM pg_catalog.pg_extension WHERE extname <> 'plpgsql'
 ORDER BY 2 DESC, 1

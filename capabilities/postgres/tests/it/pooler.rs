@@ -263,3 +263,89 @@ async fn connection_of_a_cancel_request_is_left_open_for_the_server_to_close() {
     let read = tokio::select! { read = relay => read, never = late => never };
     assert!(read.is_err(), "{read:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resets_keep_the_role_and_the_settings_of_the_pool() {
+    let server = Postgres::start();
+    let admin = open(&server.url());
+    run(&admin, "CREATE ROLE limited").await;
+    run(&admin, "CREATE SCHEMA tenant AUTHORIZATION limited").await;
+    let options =
+        "pool_size=1 connect_query='SET search_path = tenant; SET work_mem = 1234; SET ROLE limited'";
+    let pooler = PgBouncer::start_with(&server, options, MODES[1]);
+    let database = open(&server.url_at(pooler.port()));
+    let state = "SELECT concat(current_user, ' ', current_schema, ' ', current_setting('work_mem'))";
+    for statement in ["SELECT 1", "SELECT setseed(0)::text", "SELECT 1 / 0"] {
+        drop(database.query(statement, Vec::new(), None).await);
+        assert_eq!(
+            text(&database, state).await,
+            "limited tenant 1234kB",
+            "{statement}"
+        );
+    }
+    let script = Script {
+        before: "SELECT 1".to_owned(),
+        body: "SET work_mem = 99; CREATE TABLE t ()".to_owned(),
+        after: "SELECT * FROM t".to_owned(),
+        is_atomic: true,
+    };
+    let deadline = Instant::now() + Duration::from_secs(30);
+    database.run_script(script, deadline).await.unwrap();
+    assert_eq!(text(&database, state).await, "limited tenant 1234kB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resets_keep_the_custom_variables_of_the_pool_that_stored_code_reads() {
+    let server = Postgres::start();
+    let admin = open(&server.url());
+    for statement in [
+        "CREATE ROLE limited",
+        "CREATE TABLE t (tenant text, region text DEFAULT current_setting('App.Region'), price numeric DEFAULT 46.46)",
+        "ALTER TABLE t ENABLE ROW LEVEL SECURITY",
+        "GRANT ALL ON t TO limited",
+        "CREATE POLICY own ON t USING (tenant = current_setting('app.tenant') AND tenant <> 'é.x')",
+        // Only a superuser may change this setting of an extension.
+        "CREATE VIEW settings AS SELECT current_setting('plpgsql.variable_conflict', true)",
+        "CREATE FUNCTION who() RETURNS text LANGUAGE plpgsql AS $$BEGIN RETURN \
+         concat(current_setting('app.login.name'), current_setting('app.unset', true)); END$$",
+    ] {
+        run(&admin, statement).await;
+    }
+    let options = "pool_size=1 connect_query='SET app.tenant = a; SET app.region = eu; SET app.login.name = ann; \
+                   DO $$BEGIN END$$; \
+                   SET ROLE limited'";
+    let pooler = PgBouncer::start_with(&server, options, MODES[1]);
+    let database = open(&server.url_at(pooler.port()));
+    run(&database, "INSERT INTO t (tenant) VALUES ('a')").await;
+    for statement in [
+        "SELECT set_config('app.tenant', 'b', false), set_config('app.unset', '!', false)",
+        "SELECT 1 / 0",
+    ] {
+        drop(database.query(statement, Vec::new(), None).await);
+        let state = "SELECT concat(tenant, ' ', region, ' ', who()) FROM t";
+        assert_eq!(text(&database, state).await, "a eu ann", "{statement}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deferred_trigger_of_a_plain_statement_may_rely_on_a_deferred_key() {
+    let server = Postgres::start();
+    let pooler = PgBouncer::start(&server, MODES[1]);
+    let database = open(&server.url_at(pooler.port()));
+    for statement in [
+        "CREATE TABLE parent (id int PRIMARY KEY)",
+        "CREATE TABLE child (parent int REFERENCES parent DEFERRABLE INITIALLY DEFERRED)",
+        "CREATE TABLE t (n int)",
+        "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS \
+         'BEGIN INSERT INTO child VALUES (1); INSERT INTO parent VALUES (1); RETURN NULL; END'",
+        "CREATE CONSTRAINT TRIGGER c AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION f()",
+        "INSERT INTO t VALUES (1)",
+    ] {
+        run(&database, statement).await;
+    }
+    let orphan = database
+        .execute("INSERT INTO child VALUES (2)", Vec::new(), None)
+        .await;
+    assert!(matches!(orphan, Err(SqlError::Constraint { .. })), "{orphan:?}");
+    assert_eq!(text(&database, "SELECT count(*)::text FROM child").await, "1");
+}

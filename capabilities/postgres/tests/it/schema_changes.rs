@@ -1,8 +1,11 @@
 //! Prepared statements follow a change of the schema, on the host that made it and on others.
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::sql::execution::deadline_of;
 use weft_capabilities::sql::schema::Script;
-use weft_capabilities::sql::{Sql, SqlValue};
+use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_servers::{Postgres, eventually};
 
 use crate::sessions::{ask, of_one_connection};
@@ -11,6 +14,8 @@ use crate::{open, run};
 const INSERT: &str = "INSERT INTO readings VALUES ($1) RETURNING value::text";
 const WIDEN: &str = "ALTER TABLE readings ALTER value TYPE double precision";
 const EXACT: &str = "1234567.891";
+/// This limit tells a notification from the expiry of a statement after 30 s.
+const FOLLOW_WAIT: std::time::Duration = std::time::Duration::from_secs(15);
 
 fn reading() -> Vec<SqlValue> {
     vec![SqlValue::Real(1_234_567.891)]
@@ -21,14 +26,45 @@ async fn stores_exactly(database: &dyn Sql) -> bool {
     stored.rows == [[SqlValue::Text(EXACT.to_owned())]]
 }
 
+/// Relays connections to `port`. A client's `COMMIT` still reaches the server, and then the client is disconnected.
+async fn disconnect_at_commits(relay: TcpListener, port: u16) {
+    let mut connections = tokio::task::JoinSet::new();
+    while let Ok((client, _)) = relay.accept().await {
+        connections.spawn(async move {
+            let (mut from_server, mut to_server) =
+                TcpStream::connect(("127.0.0.1", port)).await?.into_split();
+            let (mut from_client, mut to_client) = client.into_split();
+            let requests = async {
+                let mut buffer = [0; 8192];
+                loop {
+                    let len = from_client.read(&mut buffer).await?;
+                    to_server.write_all(&buffer[..len]).await?;
+                    if len == 0 || buffer[..len].ends_with(b"COMMIT\0") {
+                        return std::io::Result::Ok(0);
+                    }
+                }
+            };
+            tokio::select! {
+                ended = requests => ended,
+                ended = tokio::io::copy(&mut from_server, &mut to_client) => ended,
+            }
+        });
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn insert_is_not_rounded_to_the_former_type_of_its_column() {
     let server = Postgres::start();
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let interrupted = open(&server.url_at(relay.local_addr().unwrap().port()));
+    let _relay = AbortOnDropHandle::new(
+        tokio::runtime::Handle::current().spawn(disconnect_at_commits(relay, server.port())),
+    );
     let (changing, other) = (open(&server.url()), of_one_connection(&server));
     let prepared_at = "SELECT prepare_time::text FROM pg_prepared_statements WHERE statement LIKE 'INSERT%'";
     let listeners = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' \
                      AND pid <> pg_backend_pid()";
-    for way in ["statement", "transaction", "script"] {
+    for way in ["statement", "transaction", "script", "lost connection"] {
         run(&changing, "CREATE TABLE readings (value real)").await;
         assert!(!stores_exactly(&changing).await && !stores_exactly(&other).await);
         eventually("both hosts listen", async || {
@@ -45,6 +81,12 @@ async fn insert_is_not_rounded_to_the_former_type_of_its_column() {
         .await;
         match way {
             "statement" => drop(run(&changing, WIDEN).await),
+            "lost connection" => {
+                let changed = interrupted.execute(WIDEN, Vec::new(), None).await;
+                assert!(matches!(changed, Err(SqlError::MayHaveCommitted)), "{changed:?}");
+                let follows = eventually("the host follows", async || stores_exactly(&changing).await);
+                tokio::time::timeout(FOLLOW_WAIT, follows).await.expect(way);
+            }
             "transaction" => {
                 let mut transaction = changing.begin(None).await.unwrap();
                 transaction.query(INSERT, reading()).await.unwrap();
@@ -64,11 +106,8 @@ async fn insert_is_not_rounded_to_the_former_type_of_its_column() {
             }
         }
         assert!(stores_exactly(&changing).await, "{way}");
-        // The limit tells the notification from the expiry of the statement after 30 s.
         let follows = eventually("the other host follows", async || stores_exactly(&other).await);
-        tokio::time::timeout(std::time::Duration::from_secs(15), follows)
-            .await
-            .expect(way);
+        tokio::time::timeout(FOLLOW_WAIT, follows).await.expect(way);
         run(&changing, "DROP TABLE readings").await;
     }
 }

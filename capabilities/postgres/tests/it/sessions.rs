@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use weft_capabilities::sql::jobs::{Jobs, JobsTable, Release};
+use weft_capabilities::sql::jobs::{CHANNEL, Jobs, JobsTable, Release};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{Sql, SqlError, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
-use weft_servers::{PgBouncer, Postgres};
+use weft_servers::{PgBouncer, Postgres, eventually};
 
 use crate::{open, run};
 
@@ -209,7 +209,10 @@ async fn stored_code_leaves_nothing_for_the_next_user() {
 async fn plain_statement_is_followed_by_a_reset_only_if_stored_code_uses_the_session() {
     let server = Postgres::start();
     let (database, admin) = (of_one_connection(&server), open(&server.url()));
-    let harmless = "CREATE EXTENSION pg_trgm; CREATE TABLE t (id serial, n int CHECK (n > 0)); CREATE VIEW v AS SELECT now() FROM t;
+    let harmless =
+        "CREATE EXTENSION pg_trgm; CREATE EXTENSION insert_username; CREATE EXTENSION \"uuid-ossp\";
+        CREATE TABLE t (id serial, n int CHECK (n > 0), name text, tag uuid DEFAULT uuid_generate_v4());
+        CREATE VIEW v AS SELECT now() FROM t;
         CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN -- set the number
             UPDATE t SET n = 1; RETURN NEW; END $$;
         CREATE TYPE span AS RANGE (subtype = float8);
@@ -219,24 +222,64 @@ async fn plain_statement_is_followed_by_a_reset_only_if_stored_code_uses_the_ses
         panic!("the id of a process is a number");
     };
     // The pool lends its only connection after any reset, and a denied statement sends nothing.
-    let last_statement = async || {
+    let last_statement = async || loop {
         run(&database, "INSERT INTO t DEFAULT VALUES").await;
         database.execute("BEGIN", Vec::new(), None).await.unwrap_err();
-        ask(
+        let last = ask(
             &admin,
             &format!("SELECT query FROM pg_stat_activity WHERE pid = {process}"),
         )
-        .await
+        .await;
+        // A notification that arrives between the two statements makes the host search for stored code again.
+        if !matches!(&last, SqlValue::Text(text) if text.starts_with("-- Whether stored code")) {
+            break last;
+        }
     };
     assert_eq!(
         last_statement().await,
         SqlValue::Text("INSERT INTO t DEFAULT VALUES".to_owned())
     );
 
+    let compiled = "CREATE TRIGGER c BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION insert_username(name)";
+    run(&database, compiled).await;
+    assert!(matches!(last_statement().await, SqlValue::Text(text) if text.contains("RESET ALL")));
+    run(&database, "DROP TRIGGER c ON t").await;
+
     run(&database, "CREATE VIEW latest AS SELECT lastval()").await;
     assert!(matches!(last_statement().await, SqlValue::Text(text) if text.contains("RESET ALL")));
     let others = database.query("SELECT * FROM latest", Vec::new(), None).await;
     assert!(matches!(others, Err(SqlError::Syntax { .. })), "{others:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connection_that_has_run_unknown_code_is_reset_as_soon_as_that_code_is_found() {
+    let server = Postgres::start();
+    let database = of_one_connection(&server);
+    let config: tokio_postgres::Config = server.url().parse().unwrap();
+    let socket = tokio::net::TcpStream::connect(("127.0.0.1", config.get_ports()[0]))
+        .await
+        .unwrap();
+    let (outsider, connection) = config.connect_raw(socket, tokio_postgres::NoTls).await.unwrap();
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(connection);
+    let mut notifications = database.job_notifications().unwrap();
+    // Notifications arrive in order, so the host has received every earlier notification when it receives this one.
+    let mut catch_up = async |mark: &str| {
+        let notify = format!("NOTIFY {CHANNEL}, '{mark}'");
+        eventually("the host listens", async || {
+            outsider.batch_execute(&notify).await.unwrap();
+            std::iter::from_fn(|| notifications.try_recv().ok()).any(|received| received == mark)
+        })
+        .await;
+    };
+    catch_up("listening").await;
+    let before = ask(&database, "SHOW DateStyle").await;
+    let view = "CREATE VIEW v AS SELECT set_config('DateStyle', 'German', false)";
+    outsider.batch_execute(view).await.unwrap();
+    run(&database, "SELECT * FROM v").await;
+    outsider.batch_execute("NOTIFY weft_schema").await.unwrap();
+    catch_up("announced").await;
+    assert_eq!(ask(&database, "SHOW DateStyle").await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@
 mod buckets;
 mod cluster;
 mod managed;
+mod sentinels;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -79,12 +80,12 @@ async fn expired_keys_leave_the_index_without_a_listing() {
     for key in 0..1_100 {
         set(&key.to_string(), Duration::from_millis(500)).await;
     }
+    set("live", Duration::from_secs(3_600)).await;
     let mut bare = redis::Client::open(server.url())
         .unwrap()
         .get_connection()
         .unwrap();
     weft_servers::eventually("only the live key is left", async || {
-        set("live", Duration::from_secs(3_600)).await;
         ["k", "e"].iter().all(|set| {
             redis::cmd("ZCARD")
                 .arg(format!("weft:{{//b}}:{set}"))
@@ -94,6 +95,56 @@ async fn expired_keys_leave_the_index_without_a_listing() {
         })
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_with_the_ttl_of_the_store_leave_nothing_however_they_were_written() {
+    let server = Redis::start();
+    let options = RedisOptions {
+        ttl: Some(Duration::from_secs(1)),
+        ..RedisOptions::new(server.url())
+    };
+    let store = RedisKeyValue::open(&options).unwrap();
+    let [set, batch, counted, swapped] = ["set", "batch", "counted", "swapped"].map(Bucket::shared);
+    store
+        .set_many(&batch, vec![("k".to_owned(), "v".into())])
+        .await
+        .unwrap();
+    store.increment(&counted, "k", 1).await.unwrap();
+    store
+        .compare_and_swap(&swapped, "k", None, "v".into())
+        .await
+        .unwrap();
+    weft_servers::eventually(
+        "only the renewed key, its two sets and the set of swept buckets are left",
+        async || {
+            store.set(&set, "renewed", "v".into()).await.unwrap();
+            let left = store.time_left(&set, &["renewed".to_owned()]).await.unwrap();
+            assert_eq!(left, [None], "the TTL of the store is not the key's own");
+            server.cli(&["dbsize"]).trim() == "4"
+        },
+    )
+    .await;
+    weft_servers::eventually("nothing is left", async || server.cli(&["dbsize"]).trim() == "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn increment_fails_like_other_writes_if_the_server_refuses_it() {
+    let server = Redis::start();
+    let store = open(server.url());
+    store.increment(&bucket(), "old", 1).await.unwrap();
+    for (setting, code) in [("maxmemory", "OOM"), ("min-replicas-to-write", "NOREPLICAS")] {
+        server.cli(&["config", "set", setting, "1"]);
+        for key in ["old", "new"] {
+            let sum = store.increment(&bucket(), key, 1).await;
+            assert!(
+                matches!(&sum, Err(KeyValueError::Unavailable(why)) if why.contains(code)),
+                "{key}: {sum:?}"
+            );
+        }
+        server.cli(&["config", "set", setting, "0"]);
+    }
+    assert_eq!(store.increment(&bucket(), "old", 1).await.unwrap(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

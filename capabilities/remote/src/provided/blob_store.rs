@@ -14,7 +14,7 @@ use super::sessions::{BorrowError, BorrowGuard, Borrowed, Session, Writing};
 use super::{Called, Shared};
 use crate::cbor::encode;
 use crate::shape::ReadStart;
-use crate::{BLOB_STORE, chunk_len_max};
+use crate::{BLOB_STORE, KEEP, chunk_len_max};
 
 pub(super) async fn run(
     shared: &Shared,
@@ -88,6 +88,11 @@ pub(super) async fn run(
         "commit" => {
             let (id, to, at, chunk): (Bytes, Object, u64, Bytes) = called.args()?;
             encode(&(commit(shared, called, &id, &to, at, chunk).await,))
+        }
+        KEEP => {
+            let (id,): (Bytes,) = called.args()?;
+            shared.sessions.touch(&id, called.owner);
+            encode(&(Ok::<_, BlobError>(()),))
         }
         "let-go" => {
             let (id,): (Bytes,) = called.args()?;
@@ -176,7 +181,7 @@ async fn begin_to_read(
         at: 0,
         left: size,
     };
-    let chunk = reading.next(chunk_len_max(shared.body_len_max)).await?;
+    let chunk = reading.next(chunk_len_max(called.body_len_max)).await?;
     if reading.left > 0 {
         called.keep(shared, id, Session::Reading(Some(reading)))?;
     }
@@ -193,7 +198,7 @@ async fn read_on(shared: &Shared, called: &Called<'_>, id: &[u8], at: u64) -> Re
     if reading.at != at {
         return Err(misplaced());
     }
-    let chunk = reading.next(chunk_len_max(shared.body_len_max)).await?;
+    let chunk = reading.next(chunk_len_max(called.body_len_max)).await?;
     if reading.left > 0 {
         taken.give_back();
     }

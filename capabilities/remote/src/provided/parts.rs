@@ -36,14 +36,14 @@ pub(super) async fn run(shared: &Shared, called: &Called<'_>) -> Result<Vec<u8>,
                 ..*called
             };
             let results = shared.run(&interface, &inner).await?;
-            let len_max = shared.body_len_max.saturating_sub(WRAPPING_LEN);
+            let len_max = called.body_len_max.saturating_sub(WRAPPING_LEN);
             let results = Bytes::from(shared.or_in_parts(results, len_max, owner)?);
             encode(&(Ok::<_, PartsError>(results),))
         }
         "read" => {
             let (id, at, len): (Bytes, u64, u64) = called.args()?;
             let len = usize::try_from(len).unwrap_or(usize::MAX);
-            let len = len.min(shared.body_len_max.saturating_sub(WRAPPING_LEN));
+            let len = len.min(called.body_len_max.saturating_sub(WRAPPING_LEN));
             encode(&(sessions.read(&id, owner, at, len),))
         }
         _ => return Err(called.unknown(PARTS)),

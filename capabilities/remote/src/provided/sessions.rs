@@ -215,6 +215,11 @@ impl Sessions {
         })
     }
 
+    /// Restarts the idle time of the session `id`, if it exists.
+    pub(super) fn touch(&self, id: &[u8], owner: &Owner) {
+        self.table.lock().of(id, owner);
+    }
+
     /// Removes the session `id`. If a statement is running in it, the transaction ends with that statement.
     pub(super) fn take_away(&self, id: &[u8], owner: &Owner) -> Option<Session> {
         let mut table = self.table.lock();

@@ -1,7 +1,6 @@
 //! Blob stores: their functions as bytes, and the sessions between two chunks of an object.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -162,30 +161,39 @@ async fn remote_write_stays_with_the_host_run_that_began_it() {
     assert_eq!(whole(read).await.unwrap(), 4 * CHUNK_LEN_MAX);
 }
 
-#[tokio::test]
-async fn idle_remote_write_is_dropped() {
+#[tokio::test(start_paused = true)]
+async fn idle_transfer_is_dropped_only_if_its_caller_does_not_renew_it() {
     let pair = Pair::in_memory().await;
     let (way, provided) = pair.provide(memory());
     let remote = RemoteBlobStore::new(way);
     remote.create_container(&container()).await.unwrap();
+    put(&remote, &object("read"), 3).await;
+    let read = remote.read(&object("read"), 0..u64::MAX).await.unwrap();
     let mut writer = remote.write(None).await.unwrap();
     for _ in 0..2 {
         writer.write(vec![1; CHUNK_LEN_MAX].into()).await.unwrap();
     }
-    tokio::time::pause();
-    tokio::time::advance(IDLE_MAX).await;
-    while provided.stats().expired == 0 {
-        tokio::time::advance(Duration::from_secs(1)).await;
-        tokio::task::yield_now().await;
-    }
-    tokio::time::resume();
-    let committed = writer.commit(&object("o")).await;
-    assert!(is_gone(&committed), "{committed:?}");
+    let values = [
+        Value::Bytes(vec![7; 16]),
+        Value::Option(None),
+        Value::Bytes(vec![1]),
+    ];
+    let args = codec::encode_all("args", &Wit::read().function(BLOB_STORE, "write").0, &values).unwrap();
+    provided
+        .call(invocation(BLOB_STORE, "write", args.into()))
+        .await
+        .unwrap();
+    assert_eq!(provided.stats().objects, 3);
+
+    tokio::time::sleep(4 * IDLE_MAX).await;
+    assert_eq!((provided.stats().objects, provided.stats().expired), (2, 1));
+    assert_eq!(whole(read).await.unwrap(), 3 * CHUNK_LEN_MAX);
+    writer.commit(&object("written")).await.unwrap();
     let page = remote
         .list_objects(&container(), Listing::default())
         .await
         .unwrap();
-    assert!(page.names.is_empty());
+    assert_eq!(page.names, ["read", "written"]);
 }
 
 #[tokio::test]

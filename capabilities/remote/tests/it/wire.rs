@@ -474,6 +474,7 @@ pub(crate) fn invocation(interface: &str, function: &str, body: Bytes) -> Invoca
         caller: "default/test/user".to_owned(),
         from: None,
         stream: None,
+        reply_len_max: usize::MAX,
         origin: CallOrigin::Host,
     }
 }

@@ -359,6 +359,41 @@ async fn counters_of_one_caller_never_reach_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn numbers_of_changes_exclude_those_of_earlier_callers_also_in_triggers() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = open(&folder.path().join("db")).unwrap();
+    for statement in [
+        "CREATE TABLE t (n)",
+        "CREATE TABLE seen (last, total)",
+        "CREATE TRIGGER look BEFORE DELETE ON t BEGIN INSERT INTO seen VALUES (changes(), total_changes()); END",
+        "INSERT INTO t VALUES (1), (2), (3), (4)",
+        "DELETE FROM t WHERE n >= 3",
+    ] {
+        database.execute(statement, Vec::new(), None).await.unwrap();
+    }
+    let seen = database.query("SELECT * FROM seen", Vec::new(), None).await;
+    assert_eq!(
+        seen.unwrap().rows,
+        [[0, 0], [0, 1]].map(|row| row.map(SqlValue::Integer))
+    );
+    let stored = database
+        .execute("CREATE TABLE b AS SELECT changes()", Vec::new(), None)
+        .await;
+    assert!(matches!(stored, Err(SqlError::Denied { .. })), "{stored:?}");
+    let mut transaction = database.begin(None).await.unwrap();
+    for (write, counts) in [
+        ("UPDATE t SET n = n", [2, 2]),
+        ("INSERT INTO t VALUES (4)", [1, 3]),
+    ] {
+        transaction.execute(write, Vec::new()).await.unwrap();
+        let found = transaction
+            .query("SELECT changes(), total_changes()", Vec::new())
+            .await;
+        assert_eq!(found.unwrap().rows, [counts.map(SqlValue::Integer)]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn last_row_id_is_that_of_the_transaction_and_an_error_outside() {
     let folder = tempfile::tempdir().unwrap();
     let database = open(&folder.path().join("db")).unwrap();

@@ -13,22 +13,26 @@ use super::group::consumer;
 use super::{DEAD, JetStreamMessaging, REPLY_TO, wire};
 use crate::jetstream::{self, Failure, Stored};
 use crate::link::Connection;
+use crate::walk;
 
 /// The headers that are added to a message when it becomes a dead letter.
 pub(super) const REASON: &str = "Weft-Reason";
 pub(super) const ATTEMPTS: &str = "Weft-Attempts";
 /// A retried dead letter keeps this header, so that other groups skip the message.
 pub(super) const CONSUMER: &str = "Weft-Consumer";
+/// The header by which the stream drops duplicates, and its start in a retried dead letter.
+pub(super) const MESSAGE_ID: &str = "Nats-Msg-Id";
+pub(super) const RETRY: &str = "retry-";
 
 /// A successful response to a request for consumer information or to a deletion.
 #[derive(Deserialize)]
-struct Success {
+pub(super) struct Success {
     #[serde(rename = "success", alias = "config")]
     _field: IgnoredAny,
 }
 
 impl JetStreamMessaging {
-    async fn request_within<T>(
+    pub(super) async fn request_within<T>(
         &self,
         listen: &Listen,
         request: impl Future<Output = Result<T, Failure>>,
@@ -41,8 +45,18 @@ impl JetStreamMessaging {
         answer.map_err(|failure| wire::error(failure, &listen.pattern))
     }
 
-    async fn connection(&self) -> Result<Connection, Failure> {
+    pub(super) async fn connection(&self) -> Result<Connection, Failure> {
         Ok(self.broker.link.connection().await?.0)
+    }
+
+    pub(super) async fn delete_letter(&self, id: u64) -> Result<(), Failure> {
+        let (subject, question) = (
+            format!("STREAM.MSG.DELETE.{}", self.options.dead()),
+            json!({ "seq": id, "no_erase": true }),
+        );
+        jetstream::ask::<Success>(&self.connection().await?, &subject, &question)
+            .await
+            .map(drop)
     }
 
     /// Returns a subscription's first dead letter with an id from `from` to `to`, with the subject of the original
@@ -57,9 +71,10 @@ impl JetStreamMessaging {
         let pattern = scope.pattern(&listen.pattern)?;
         let own = consumer(listen.group.as_deref().unwrap_or_default(), &pattern);
         loop {
-            let question = json!({ "seq": from.max(1), "next_by_subj": format!("{DEAD}.{pattern}") });
-            let next =
-                async { jetstream::stored(&self.connection().await?, &self.options.dead(), &question).await };
+            let next = async {
+                let (connection, filter) = (self.connection().await?, format!("{DEAD}.{pattern}"));
+                walk::first(&connection, &self.options.dead(), &filter, from.max(1)).await
+            };
             match self
                 .request_within(listen, next)
                 .await?
@@ -94,6 +109,10 @@ impl DeadLetters for JetStreamMessaging {
                     headers: own
                         .map(|(name, value)| (name.to_owned(), value.to_owned()))
                         .collect(),
+                    reply_to: scope
+                        .strip(header(&stored, REPLY_TO))
+                        .filter(|to| !to.is_empty())
+                        .map(Into::into),
                     ..Message::new(scope.strip(&stored.subject).unwrap_or_default(), stored.payload)
                 },
                 at: stored.time,
@@ -121,7 +140,7 @@ impl DeadLetters for JetStreamMessaging {
                 }
             }
             // The stream ignores a second retry that comes before the letter is deleted.
-            again.insert("Nats-Msg-Id", format!("retry-{id}-{}", stored.time));
+            again.insert(MESSAGE_ID, format!("{RETRY}{id}-{}", stored.time));
             let moved = async {
                 let (connection, stream) = (self.connection().await?, &self.options.name);
                 // Check that the consumer exists, because the stream discards a message that has no consumer.
@@ -139,10 +158,9 @@ impl DeadLetters for JetStreamMessaging {
                     stored.payload.clone(),
                 )
                 .await?;
-                let delete = format!("STREAM.MSG.DELETE.{}", self.options.dead());
-                jetstream::ask::<Success>(&connection, &delete, &json!({ "seq": id, "no_erase": true })).await
+                self.delete_letter(id).await
             };
-            self.request_within(listen, moved).await.map(|_| true)
+            self.request_within(listen, moved).await.map(|()| true)
         }
         .boxed()
     }

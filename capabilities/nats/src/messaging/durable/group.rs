@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use async_nats::Message;
 use futures::FutureExt;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::messaging::{Delivery, Listen, Settle as _, Subscriber};
-use weft_capabilities::{Scope, error_chain};
+use weft_capabilities::{MessagingError, Scope, error_chain};
 
 use super::super::listen::{ActiveSubscription, SubscriptionTarget};
 use super::super::{Broker, wire};
 use super::settle::PendingDelivery;
+use super::users::ConsumerSettings;
 use super::{REPLY_TO, REQUEST_PREFIX, StreamOptions};
 use crate::deliveries::UnsettledDeliveries;
 use crate::forward::{Event, Forwarder, Upkeep};
 use crate::jetstream::{Failure, hash, nanos};
+use crate::link::Connection;
 use crate::pull::Pull;
 
 /// The maximum number of messages of a member besides those in its queue: enough to hide the latency of the server.
@@ -40,7 +42,7 @@ pub(super) struct Group {
     options: Arc<StreamOptions>,
     scope: Scope,
     pattern: String,
-    consumer: Arc<str>,
+    pub(super) consumer: Arc<str>,
     is_alone: bool,
     /// The maximum number of messages that it has besides those in its queue.
     ahead: usize,
@@ -55,9 +57,9 @@ pub(super) struct Member {
 }
 
 /// A message that waits for room in the subscriber's queue.
-struct Received {
+pub(super) struct Received {
     message: weft_capabilities::Message,
-    delivery: PendingDelivery,
+    pub(super) delivery: PendingDelivery,
 }
 
 impl From<Received> for Delivery {
@@ -93,7 +95,15 @@ impl Group {
     /// Creates the consumer if it is missing, and subscribes. Messages arrive from when this returns.
     pub(super) async fn join(&self, target: &SubscriptionTarget) -> Result<Member, Failure> {
         let (connection, ()) = self.broker.link.connection().await?;
-        let (stream, consumer) = (&self.options.name, &*self.consumer);
+        let (stream, config) = (&self.options.name, self.config(&connection).await);
+        let pull = Pull::begin(connection.clone(), stream, &self.consumer, &config, self.ahead).await?;
+        let requests = target.at(connection).await?;
+        Ok(Member { requests, pull })
+    }
+
+    /// The settings of the consumer, including the metadata that it already has.
+    pub(super) async fn config(&self, connection: &Connection) -> Value {
+        let consumer = &*self.consumer;
         let mut config = json!({
             "name": consumer,
             "filter_subject": self.pattern,
@@ -107,10 +117,13 @@ impl Group {
         });
         if !self.is_alone {
             config["durable_name"] = consumer.into();
+            // A user of NATS that may not read the settings can still join.
+            if let Ok(Some(settings)) = ConsumerSettings::read(connection, &self.options.name, consumer).await
+            {
+                config["metadata"] = settings.metadata().into();
+            }
         }
-        let pull = Pull::begin(connection.clone(), stream, consumer, &config, self.ahead).await?;
-        let requests = target.at(connection).await?;
-        Ok(Member { requests, pull })
+        config
     }
 
     /// Joins again, on the next connection. `None` if the link is closed.
@@ -201,13 +214,13 @@ impl Group {
         let buried = received
             .delivery
             .move_to_dead_letters("the message was never acknowledged");
-        if let Err(error) = buried.await {
-            tracing::warn!(error = error_chain(&error), "failed to store a dead letter");
-        }
-        None
+        let error = buried.await.err()?;
+        tracing::warn!(error = error_chain(&error), "failed to store a dead letter");
+        // A message that is too large for a dead letter can only leave the stream by being handled.
+        matches!(error, MessagingError::TooLarge { .. }).then_some(received)
     }
 
-    fn receive(&self, mut message: Message) -> Option<Received> {
+    pub(super) fn receive(&self, mut message: Message) -> Option<Received> {
         let delivery = PendingDelivery::of(
             &self.broker,
             &self.options,

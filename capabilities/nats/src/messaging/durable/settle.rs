@@ -3,20 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::Message;
+use async_nats::{HeaderMap, Message};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use weft_capabilities::MessagingError;
 use weft_capabilities::messaging::Settle;
+use weft_capabilities::{MessagingError, Usage};
 
 use super::super::{Broker, wire};
-use super::dead::{ATTEMPTS, CONSUMER, REASON};
-use super::{DEAD, StreamOptions};
+use super::dead::{ATTEMPTS, CONSUMER, MESSAGE_ID, REASON, RETRY};
+use super::{DEAD, REPLY_TO, StreamOptions};
 use crate::deliveries::{AckHandle, UnsettledDeliveries};
-use crate::jetstream;
+use crate::jetstream::{self, Failure};
 
 /// Bytes of the reason in a dead letter.
 const REASON_LEN_MAX: usize = 1_024;
+/// The most bytes of the headers that a dead letter adds to its message, apart from the reason.
+const ADDED_BYTES: usize = 160;
 
 /// A delivery that is not settled yet. If it is dropped, it is redelivered after its timeout.
 pub(super) struct PendingDelivery {
@@ -55,15 +57,21 @@ impl PendingDelivery {
         self.ack.delivered.attempt
     }
 
-    /// Whether the message is a dead letter that is being retried for another group. Every group on its subject
-    /// receives it.
+    /// The message's sequence in the stream.
+    pub(super) fn sequence(&self) -> u64 {
+        self.ack.delivered.sequence
+    }
+
+    /// Whether the message is meant only for another group. Every group on its subject receives it.
     pub(super) fn is_for_another_group(&self) -> bool {
-        let only = self
-            .message
-            .headers
-            .as_ref()
-            .and_then(|headers| headers.get(CONSUMER));
-        only.is_some_and(|only| only.as_str() != &*self.consumer)
+        self.only_consumer().is_some_and(|only| only != &*self.consumer)
+    }
+
+    /// The consumer for which the message was published again, as a retry or after the change of a subscription.
+    pub(super) fn only_consumer(&self) -> Option<&str> {
+        let header = |name| Some(self.message.headers.as_ref()?.get(name)?.as_str());
+        // Another publisher may have copied the name of a consumer from a dead letter.
+        header(CONSUMER).filter(|_| header(MESSAGE_ID).is_some_and(|id| id.starts_with(RETRY)))
     }
 
     /// Returns it to the server, for any member of the group.
@@ -74,12 +82,40 @@ impl PendingDelivery {
 
     /// Adds it to the dead letters, and then removes it from the stream.
     pub(super) async fn move_to_dead_letters(&self, reason: &str) -> Result<(), MessagingError> {
-        let mut headers = self.message.headers.clone().unwrap_or_default();
+        let mut headers = HeaderMap::new();
+        // The server would obey the publisher's instructions again, and for example drop the letter as a duplicate.
+        for (name, values) in self.message.headers.iter().flat_map(HeaderMap::iter) {
+            if !wire::is_reserved(name.as_ref()) || AsRef::<str>::as_ref(name) == REPLY_TO {
+                values
+                    .iter()
+                    .for_each(|value| headers.append(name.clone(), value.clone()));
+            }
+        }
         let reason: String = reason.chars().filter(|c| !c.is_control()).collect();
-        headers.insert(REASON, &reason[..reason.floor_char_boundary(REASON_LEN_MAX)]);
         headers.insert(ATTEMPTS, self.attempt().to_string());
         headers.insert(CONSUMER, &*self.consumer);
         let subject = format!("{DEAD}.{}", self.message.subject);
+        let buried = async {
+            let (connection, ()) = self.broker.link.connection().await?;
+            // Only the leftovers of a former group have no attempts. A whole backlog must not push other letters out.
+            if self.options.deliveries_max == 0 {
+                let Usage { bytes, bytes_max } = jetstream::usage(&connection, &self.options.dead()).await?;
+                let needed = (self.message.length + ADDED_BYTES + 2 * REASON_LEN_MAX) as u64;
+                if bytes_max.is_some_and(|max| bytes + needed > max) {
+                    return Err(Failure::Full { bytes_max: 0 });
+                }
+            }
+            let room = connection
+                .payload_max()
+                .saturating_sub(self.message.length + ADDED_BYTES);
+            headers.insert(
+                REASON,
+                &reason[..reason.floor_char_boundary(room.min(REASON_LEN_MAX))],
+            );
+            jetstream::publish(&connection, subject, Some(headers), self.message.payload.clone()).await
+        };
+        let buried = self.broker.link.within(self.broker.link.deadline(), buried).await;
+        buried.map_err(|failure| wire::error(failure, &self.message.subject))?;
         tracing::warn!(
             subject = %self.message.subject,
             consumer = %self.consumer,
@@ -87,12 +123,6 @@ impl PendingDelivery {
             returned = reason,
             "a message was moved to the dead letters"
         );
-        let buried = async {
-            let (connection, ()) = self.broker.link.connection().await?;
-            jetstream::publish(&connection, subject, Some(headers), self.message.payload.clone()).await
-        };
-        let buried = self.broker.link.within(self.broker.link.deadline(), buried).await;
-        buried.map_err(|failure| wire::error(failure, &self.message.subject))?;
         self.send_ack_confirmed("+TERM").await
     }
 

@@ -1,0 +1,270 @@
+//! Deleted keys stay deleted, and listings leave them out.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde_json::json;
+use weft_capabilities::{KeyUpdate, KeyValue, conformance};
+use weft_nats::OlderHosts;
+use weft_servers::eventually;
+
+use super::*;
+
+/// The configuration of a server with the user `narrow`, who may not create consumers.
+const NARROW_USER: &str = r#"no_auth_user: wide
+    authorization { users: [{ user: wide, password: p },
+        { user: narrow, password: p, permissions: { publish: { deny: "$JS.API.CONSUMER.>" } } }] }"#;
+
+pub(crate) fn beside_older_hosts(server: &Nats) -> NatsOptions {
+    NatsOptions {
+        older_hosts: OlderHosts::new(|| Some(true)),
+        ..NatsOptions::new(server.url())
+    }
+}
+
+async fn listed(store: &dyn KeyValue) -> Vec<String> {
+    retry_while_unavailable(async || store.list_keys(&bucket(), None, 1_000).await)
+        .await
+        .keys
+}
+
+async fn messages(server: &Nats) -> u64 {
+    let info = ask(&bare(server).await, "STREAM.INFO.KV_weft", json!({})).await;
+    info["state"]["messages"].as_u64().unwrap()
+}
+
+/// Regression test: a purged key had its first value again after a crash (nats-server#8505).
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_key_stays_gone_after_a_crash_also_once_its_marker_has_expired() {
+    let mut server = Nats::start_with_jetstream(NARROW_USER);
+    let (store, narrow) = (
+        open_at(server.url()),
+        open_at(server.url().replace("//", "//narrow:p@")),
+    );
+    let keys = ["first", "deleted", "compared", "expired", "last"];
+    for value in ["old", "new"] {
+        for key in keys {
+            store.set(&bucket(), key, value.into()).await.unwrap();
+        }
+    }
+    // The markers expire after a second, so that the test does not wait for them.
+    let client = bare(&server).await;
+    let mut config = ask(&client, "STREAM.INFO.KV_weft", json!({})).await["config"].take();
+    config["subject_delete_marker_ttl"] = 1_000_000_000.into();
+    assert!(ask(&client, "STREAM.UPDATE.KV_weft", config).await["error"].is_null());
+    store.delete(&bucket(), "deleted").await.unwrap();
+    let ttl = Duration::from_secs(1);
+    for (key, update) in [
+        (
+            "compared",
+            KeyUpdate::DeleteIf {
+                expected: "new".into(),
+            },
+        ),
+        ("expired", KeyUpdate::Expire { ttl }),
+    ] {
+        store.update(&bucket(), key, update).await.unwrap();
+    }
+    for left in [4, 2] {
+        eventually("the markers expire", async || messages(&server).await <= left).await;
+        server.kill();
+        server.restart();
+        // The server notices expired messages about half a second after its start.
+        eventually("the expired key is gone", async || {
+            store
+                .exists(&bucket(), "expired")
+                .await
+                .is_ok_and(|exists| !exists)
+        })
+        .await;
+        for store in [&store, &narrow] {
+            assert_eq!(listed(store).await, ["first", "last"]);
+            assert_eq!(store.get(&bucket(), "deleted").await.unwrap(), None);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_are_purged_while_older_hosts_are_present_and_in_a_bucket_with_a_history() {
+    let server = Nats::start_with_jetstream("");
+    let are_present = Arc::new(AtomicBool::new(true));
+    let asked = are_present.clone();
+    let store = open(&NatsOptions {
+        older_hosts: OlderHosts::new(move || Some(asked.load(Relaxed))),
+        ..NatsOptions::new(server.url())
+    });
+    let messages_after_delete = async |store: &NatsKeyValue| {
+        for value in ["old", "new"] {
+            store.set(&bucket(), "k", value.into()).await.unwrap();
+        }
+        store.delete(&bucket(), "k").await.unwrap();
+        assert!(listed(store).await.is_empty());
+        messages(&server).await
+    };
+    assert_eq!(messages_after_delete(&store).await, 0);
+    are_present.store(false, Relaxed);
+    eventually("a delete leaves a marker", async || {
+        messages_after_delete(&store).await == 1
+    })
+    .await;
+
+    let client = bare(&server).await;
+    ask(&client, "STREAM.DELETE.KV_weft", json!({})).await;
+    let config = json!({ "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": 5 });
+    ask(&client, "STREAM.CREATE.KV_weft", config).await;
+    assert_eq!(messages_after_delete(&open_at(server.url())).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicated_bucket_passes_the_conformance_suite() {
+    let servers = Nats::start_cluster_with_jetstream("", |_| "max_payload: 9MB".to_owned());
+    let options = NatsOptions {
+        timeout: LONG,
+        ..NatsOptions::new(servers[0].url())
+    };
+    let count = std::sync::atomic::AtomicU32::new(0);
+    let open = || {
+        let bucket = BucketOptions {
+            name: format!("b{}", count.fetch_add(1, Relaxed)),
+            replicas: 3,
+            ..BucketOptions::default()
+        };
+        Arc::new(NatsKeyValue::open(&options, bucket).unwrap()) as Arc<dyn KeyValue>
+    };
+    let first = open();
+    retry_while_unavailable(async || first.set(&bucket(), "k", "v".into()).await).await;
+    conformance::key_value(open).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listing_has_every_key_although_all_are_being_overwritten() {
+    let server = Nats::start_with_jetstream("");
+    let store = open(&NatsOptions {
+        timeout: LONG,
+        ..NatsOptions::new(server.url())
+    });
+    let keys: Vec<_> = (0..50).map(|n| format!("{n:02}")).collect();
+    let write = async || {
+        store
+            .set_many(
+                &bucket(),
+                keys.iter().map(|key| (key.clone(), "v".into())).collect(),
+            )
+            .await
+            .unwrap()
+    };
+    write().await;
+    let writes = async {
+        loop {
+            write().await;
+        }
+    };
+    let listings = async {
+        for _ in 0..30 {
+            assert_eq!(listed(&store).await, keys);
+        }
+    };
+    tokio::select! {
+        () = writes => {}
+        () = listings => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_writes_no_markers_into_a_replicated_bucket_because_they_could_erase_a_write() {
+    let servers = Nats::start_cluster_with_jetstream("", |_| String::new());
+    let client = bare(&servers[0]).await;
+    let config = json!({
+        "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": 1, "num_replicas": 3,
+        "allow_rollup_hdrs": true, "allow_msg_ttl": true, "subject_delete_marker_ttl": 20_000_000_000_u64,
+    });
+    let create = async || {
+        client
+            .request("$JS.API.STREAM.CREATE.KV_weft", config.to_string().into())
+            .await
+    };
+    eventually("the bucket exists", async || {
+        create()
+            .await
+            .is_ok_and(|reply| reply.payload.ends_with(b"true}"))
+    })
+    .await;
+    let store = open_at(servers[0].url());
+    retry_while_unavailable(async || store.set(&bucket(), "k", "v".into()).await).await;
+    store.delete(&bucket(), "k").await.unwrap();
+    let info = ask(&client, "STREAM.INFO.KV_weft", json!({})).await;
+    assert_eq!(info["config"].get("subject_delete_marker_ttl"), None);
+    let marker = json!({ "seq": info["state"]["last_seq"] });
+    let marker = ask(&client, "STREAM.MSG.GET.KV_weft", marker).await;
+    // These are the headers `KV-Operation: DEL`, without a TTL, in Base64.
+    assert_eq!(
+        marker["message"]["hdrs"],
+        "TkFUUy8xLjANCktWLU9wZXJhdGlvbjogREVMDQoNCg=="
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_stops_writing_markers_when_an_older_host_joins() {
+    let (server, are_present) = (Nats::start_with_jetstream(""), Arc::new(AtomicBool::new(false)));
+    let asked = are_present.clone();
+    let store = open(&NatsOptions {
+        older_hosts: OlderHosts::new(move || Some(asked.load(Relaxed))),
+        ..NatsOptions::new(server.url())
+    });
+    store.set(&bucket(), "k", "v".into()).await.unwrap();
+    let client = bare(&server).await;
+    let has_setting = async || {
+        let info = ask(&client, "STREAM.INFO.KV_weft", json!({})).await;
+        info["config"].get("subject_delete_marker_ttl").is_some()
+    };
+    assert!(has_setting().await);
+    are_present.store(true, Relaxed);
+    eventually("the setting is removed", async || !has_setting().await).await;
+}
+
+/// Regression test: a listing continued with a consumer that counted the messages of an abandoned pull as delivered.
+#[tokio::test(flavor = "multi_thread")]
+async fn listing_is_complete_although_the_connection_stalls() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let server = Nats::start_with_jetstream("");
+    let (relay, port) = (
+        tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        server.port(),
+    );
+    let url = format!("nats://{}", relay.local_addr().unwrap());
+    let forward = async {
+        let (mut from_client, mut to_client) = relay.accept().await?.0.into_split();
+        let (mut from_server, mut to_server) = tokio::net::TcpStream::connect(("127.0.0.1", port))
+            .await?
+            .into_split();
+        let replies = async {
+            let (mut buffer, mut parts_of_listing) = ([0; 4_096], 0);
+            while let len @ 1.. = from_server.read(&mut buffer).await? {
+                parts_of_listing +=
+                    usize::from(buffer[..len].windows(13).any(|text| text == b"Nats-Msg-Size"));
+                if parts_of_listing == 3 {
+                    parts_of_listing += 1;
+                    tokio::time::sleep(Duration::from_millis(1_500)).await;
+                }
+                to_client.write_all(&buffer[..len]).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(tokio::io::copy(&mut from_client, &mut to_server), replies)
+    };
+    let list = async {
+        let store = open(&NatsOptions {
+            timeout: LONG,
+            ..NatsOptions::new(url)
+        });
+        let keys: Vec<_> = (0..900).map(|n| format!("{n:03}")).collect();
+        let entries = keys.iter().map(|key| (key.clone(), "v".into())).collect();
+        store.set_many(&bucket(), entries).await.unwrap();
+        assert_eq!(listed(&store).await, keys);
+    };
+    tokio::select! {
+        () = list => {}
+        ended = forward => panic!("{ended:?}"),
+    }
+}
