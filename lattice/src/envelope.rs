@@ -24,7 +24,6 @@ pub use self::batch::Batch;
 pub use self::control::{Control, ControlReply};
 pub use self::frame::{Frame, FrameKind, Side};
 pub use self::http::{Header, HttpRequest, HttpResponse, INLINE_BODY_MAX, decode_trailers, encode_trailers};
-
 pub use self::map::FieldError;
 use self::map::{Reader, Writer};
 pub use self::membership::DETAILS_LEN_MAX;
@@ -101,6 +100,8 @@ pub struct Request {
     pub echo_ms: Option<u64>,
     /// The bidirectional stream that belongs to the call.
     pub stream: Option<StreamId>,
+    /// The longest message that the caller's server accepts, in bytes. Versions up to 0.3 do not send it.
+    pub reply_len_max: Option<u64>,
     /// Calls between the root call and this one.
     pub hops: u8,
     /// The trace context, if the call is traced.
@@ -244,6 +245,7 @@ impl Request {
             self.revision.is_some(),
             self.from.is_some(),
             self.echo_ms.is_some(),
+            self.reply_len_max.is_some(),
             self.stream.is_some(),
             parent.is_some(),
             root.is_some(),
@@ -259,6 +261,7 @@ impl Request {
         out.bytes("id", &self.id.0);
         out.text("if", &self.interface)?;
         out.text("to", &self.target)?;
+        self.reply_len_max.inspect(|len| out.number("max", *len));
         self.revision.inspect(|revision| out.number("rev", *revision));
         out.number("ttl", self.remaining_ms);
         out.bytes("args", &self.body);
@@ -310,6 +313,7 @@ impl Request {
             sent_ms: fields.required("sent", fields.number("sent")?)?,
             from: fields.address("from")?,
             echo_ms: fields.number("echo")?,
+            reply_len_max: fields.number("max")?,
             stream: fields.optional_id("stream")?.map(StreamId),
             hops: fields.required("hops", fields.number("hops")?)?,
             trace: is_traced.then_some(Trace {

@@ -85,6 +85,8 @@ pub struct Invocation {
     pub from: Option<Address>,
     /// The call's stream, to be accepted or ignored.
     pub stream: Option<Offer>,
+    /// The longest reply that reaches the caller, in bytes, with its envelope.
+    pub reply_len_max: usize,
     /// How the call arrived.
     pub origin: CallOrigin,
 }

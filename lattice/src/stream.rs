@@ -1,15 +1,19 @@
 //! Bidirectional byte streams between two hosts, for data that is too long for a call, or unknown when it is made.
 //!
-//! Owns the guarantee that a reader gets exactly the written bytes in order, or a reset. Also owns the limits: each
-//! stream has a window, all windows together are at most [`BUFFERED_MAX`], and a reader that stalls only stalls its own
-//! stream. Must not know what the bytes are. A stream belongs to a call: the caller prepares it ([`Streams::prepare`]),
-//! the client binds it to the host that it calls, and the callee finds it in the invocation.
+//! Owns the guarantee that a reader gets exactly the written bytes in order, or a prefix of them and a reset. Each direction
+//! ends by itself, and a reader that stalls only stalls its own direction. Must not know what the bytes are. A stream
+//! belongs to a call: the caller prepares it ([`Streams::prepare`]), the client binds it to the host that it calls, and the
+//! callee finds it in the invocation.
 //!
-//! `end.rs` is one end as a state machine, `handle.rs` has the handles for users, `pump.rs` the two tasks of a host.
+//! A stream is never refused. It holds at most its window, so the limits on connections and instances bound all of them.
+//!
+//! `end.rs` is one end as a state machine, `windows.rs` shares out the large windows, `handle.rs` has the handles for users,
+//! and `pump.rs` has the two tasks of a host.
 
 mod end;
 mod handle;
 mod pump;
+mod windows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,17 +28,20 @@ use tokio::task::JoinSet;
 
 use self::end::End;
 pub use self::handle::{Binder, Duplex, Offer, Reader, Writer};
+use self::windows::LargeWindows;
+pub(crate) use self::windows::Owner;
 use crate::envelope::{Side, StreamId};
 use crate::subject::{Address, Subject, Subjects};
+use crate::timer::Timer;
 use crate::transport::{Transport, TransportError};
 
-/// Unread bytes that all streams of a host may hold.
+/// Unread bytes that all streams of a host may hold beyond their small windows.
 pub(crate) const BUFFERED_MAX: u64 = 128 << 20;
 
-/// A stream's window: the bytes that may be in transit. With a round trip of 5 ms, it allows 50 MB/s.
+/// The window of a stream that transfers much: the bytes that may be in transit. With a round trip of 5 ms, it allows 50 MB/s.
 pub const WINDOW: u64 = 256 << 10;
 
-/// The window when half of [`BUFFERED_MAX`] is reserved, and what a callee may send before it gets any credit.
+/// The window with which every stream begins. A callee may send this much before it gets any credit.
 pub(crate) const WINDOW_MIN: u64 = 64 << 10;
 
 /// The most data in a frame, in bytes.
@@ -44,10 +51,10 @@ pub const FRAME_DATA_MAX: usize = 32 << 10;
 pub(crate) const FRAME_COST_MIN: u64 = 1 << 10;
 
 /// How often an end sends a keep-alive if it has sent nothing else.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Timer = Timer::from_secs(5);
 
 /// An end that received nothing for this long considers the other end gone. Membership usually notices sooner.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const SILENCE_MAX: Timer = Timer::from_secs(20);
 
 /// How long to wait for frames that a keep-alive reports as sent. A keep-alive can overtake data frames.
 const MISSING_FRAMES_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,9 +71,26 @@ pub enum StreamError {
     /// The stream was aborted, by either end or because a frame was lost. Written bytes may not have arrived.
     #[error("the stream was reset: {0}")]
     Reset(Arc<str>),
-    /// All memory for streams is reserved.
-    #[error("all {BUFFERED_MAX} bytes of this host's stream buffers are reserved: try again later")]
-    Full,
+    /// The other end reads nothing more. It may still write.
+    #[error("the other end has stopped reading")]
+    Stopped,
+}
+
+/// The facts of a call that concern its stream.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Terms {
+    pub(crate) owner: Owner,
+    /// The longest message that the other end receives.
+    pub(crate) message_len_max: usize,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Self {
+            owner: Owner::default(),
+            message_len_max: usize::MAX,
+        }
+    }
 }
 
 /// Counters since the start, for metrics.
@@ -74,7 +98,7 @@ pub enum StreamError {
 pub struct StreamStats {
     /// Streams that are open.
     pub open: u64,
-    /// The sum of their windows, in bytes.
+    /// The bytes by which their windows have grown.
     pub reserved: u64,
     /// Bytes of data that were received.
     pub received: u64,
@@ -90,15 +114,15 @@ pub struct Streams(Arc<Inner>);
 
 struct Inner {
     shared: Arc<Shared>,
-    _pump: Mutex<JoinSet<()>>,
+    /// The pump, and the tasks of [`Streams::spawn`].
+    tasks: Mutex<JoinSet<()>>,
 }
 
 struct Shared {
     transport: Arc<dyn Transport>,
     subjects: Subjects,
-    data_len_max: usize,
     table: Mutex<BTreeMap<(StreamId, Side), Arc<End>>>,
-    reserved: AtomicU64,
+    large_windows: Mutex<LargeWindows>,
     control_frames: mpsc::Sender<(Subject, Bytes)>,
     received: AtomicU64,
     resets: AtomicU64,
@@ -123,11 +147,10 @@ impl Streams {
         let frames = transport.subscribe(own, frames_max + CONTROL_FRAMES_MAX).await?;
         let (control_frames, queue) = mpsc::channel(CONTROL_FRAMES_MAX);
         let shared = Arc::new(Shared {
-            data_len_max: FRAME_DATA_MAX.min(transport.payload_len_max().saturating_sub(FRAME_OVERHEAD)),
             transport: transport.clone(),
             subjects,
             table: Mutex::default(),
-            reserved: AtomicU64::new(0),
+            large_windows: Mutex::default(),
             control_frames,
             received: AtomicU64::new(0),
             resets: AtomicU64::new(0),
@@ -137,32 +160,34 @@ impl Streams {
         let mut tasks = JoinSet::new();
         tasks.spawn(pump::receive(shared.clone(), frames));
         tasks.spawn(pump::send(transport, queue));
-        let _pump = Mutex::new(tasks);
-        Ok(Self(Arc::new(Inner { shared, _pump })))
+        let tasks = Mutex::new(tasks);
+        Ok(Self(Arc::new(Inner { shared, tasks })))
     }
 
     /// Prepares a stream for a call, and the [`Binder`] for the host that is called.
-    ///
-    /// # Errors
-    /// If no memory for streams is left.
-    pub fn prepare(&self) -> Result<(Duplex, Binder), StreamError> {
-        let window = self.0.shared.reserve()?;
-        let end = Arc::new(End::new(self.0.shared.clone(), Side::Caller, window));
-        Ok((Duplex::new(end.clone()), Binder::new(end)))
+    pub fn prepare(&self) -> (Duplex, Binder) {
+        let end = Arc::new(End::new(self.0.shared.clone(), Side::Caller));
+        (Duplex::new(end.clone()), Binder::new(end))
     }
 
     /// Opens the callee's end of the stream `id` of a call from `from`.
     ///
     /// # Errors
-    /// If no memory for streams is left, or the stream is open already.
+    /// If the stream is open already.
     pub fn accept(&self, id: StreamId, from: &Address) -> Result<Duplex, StreamError> {
-        let window = self.0.shared.reserve()?;
-        let end = Arc::new(End::new(self.0.shared.clone(), Side::Callee, window));
+        let end = Arc::new(End::new(self.0.shared.clone(), Side::Callee));
         if !end.route_to(id, from) {
             return Err(StreamError::Reset("a stream with this id is already open".into()));
         }
         end.grant();
         Ok(Duplex::new(end))
+    }
+
+    /// Runs a writer that outlasts its call. The task must end with its stream, and is aborted with the last clone of `self`.
+    pub fn spawn(&self, writing: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = self.0.tasks.lock();
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(writing);
     }
 
     /// Resets the streams to and from a host that has gone.
@@ -177,9 +202,10 @@ impl Streams {
     /// Counters since the start.
     pub fn stats(&self) -> StreamStats {
         let shared = &self.0.shared;
+        let open = shared.table().len() as u64;
         StreamStats {
-            open: shared.table().len() as u64,
-            reserved: shared.reserved.load(Relaxed),
+            open,
+            reserved: shared.large_windows.lock().reserved(),
             received: shared.received.load(Relaxed),
             resets: shared.resets.load(Relaxed),
             strays: shared.strays.load(Relaxed),
@@ -197,20 +223,5 @@ impl Shared {
         // By age: ids are random, and a simulation must be reproducible from its seed.
         ends.sort_unstable_by_key(|end| end.opened);
         ends
-    }
-
-    fn reserve(&self) -> Result<u64, StreamError> {
-        let window = |reserved: u64| {
-            if reserved + WINDOW <= BUFFERED_MAX / 2 {
-                WINDOW
-            } else {
-                WINDOW_MIN
-            }
-        };
-        let more = |reserved: u64| Some(reserved + window(reserved)).filter(|sum| *sum <= BUFFERED_MAX);
-        match self.reserved.fetch_update(Relaxed, Relaxed, more) {
-            Ok(before) => Ok(window(before)),
-            Err(_) => Err(StreamError::Full),
-        }
     }
 }

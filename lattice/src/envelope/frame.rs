@@ -47,7 +47,9 @@ pub enum FrameKind {
     Credit(u64),
     /// No bytes follow.
     End,
-    /// The stream is aborted in both directions, and bytes may be lost. The text is for people.
+    /// The sender reads nothing more, but may still write. Versions up to 0.3 ignore this frame.
+    Stop,
+    /// The stream is aborted in both directions, and bytes that have not arrived are lost. The text is for people.
     Reset(String),
     /// A kind that this version does not know.
     Other,
@@ -73,6 +75,7 @@ impl Frame {
             FrameKind::Data(bytes) => out.bytes("data", bytes),
             FrameKind::Reset(why) => out.truncated_text("reset", why),
             FrameKind::Credit(up_to) => out.number("credit", *up_to),
+            FrameKind::Stop => out.flag("stop", true),
             FrameKind::End | FrameKind::Other => {}
         }
         out.finish()
@@ -89,12 +92,13 @@ impl Frame {
             fields.number("credit")?.map(FrameKind::Credit),
             fields.text("reset")?.map(FrameKind::Reset),
             fields.flag("end")?.map(|_| FrameKind::End),
+            fields.flag("stop")?.map(|_| FrameKind::Stop),
         ]
         .into_iter()
         .flatten();
         let kind = kinds.next().unwrap_or(FrameKind::Other);
         if kinds.next().is_some() {
-            return Err(field("data", FieldError::Excluded("credit, reset or end")));
+            return Err(field("data", FieldError::Excluded("credit, reset, end or stop")));
         }
         let back = fields.required("back", fields.flag("back")?)?;
         Ok(Self {

@@ -10,8 +10,8 @@ use super::{EnvelopeError, VERSION};
 /// The longest body that is sent with the head.
 pub const INLINE_BODY_MAX: usize = 64 << 10;
 
-/// The most headers: as many as an ingress accepts, and some that it adds.
-const HEADERS_MAX: u64 = 256;
+/// The most headers that a receiver accepts, which is more than a client can send. Versions up to 0.3 accept 256.
+const HEADERS_MAX: u64 = 16_384;
 
 /// A header: its name, and its value, which need not be UTF-8.
 pub type Header = (String, Bytes);
@@ -122,8 +122,6 @@ pub fn decode_trailers(bytes: &Bytes) -> Result<Vec<Header>, EnvelopeError> {
 }
 
 fn headers(out: &mut Writer, headers: &[Header]) {
-    let count = usize::try_from(HEADERS_MAX).unwrap_or(usize::MAX);
-    let headers = &headers[..headers.len().min(count)];
     out.array("headers", headers, |cbor, (name, value)| {
         cbor.array(2)?.str(name)?.bytes(value).map(drop)
     });

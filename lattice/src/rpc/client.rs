@@ -20,7 +20,7 @@ use super::route::Row;
 use super::{Candidate, Locality, MonotonicClock, Ring, Targets, upkeep};
 use crate::envelope::{Failure, FailureKind, InvocationId, Reply, Request, Trace};
 use crate::membership::Standing;
-use crate::stream::Binder;
+use crate::stream::{Binder, Owner, Terms};
 use crate::subject::{Address, Subject, SubjectError, Subjects};
 use crate::transport::{Transport, TransportError};
 
@@ -50,6 +50,8 @@ pub(super) struct Shared {
     place: Locality,
     /// Ordered, so that a simulation is reproducible from its seed.
     peers: Mutex<BTreeMap<Address, Weak<Peer>>>,
+    /// The longest message that each host receives, for the hosts that announce it. It is locked after `peers`.
+    payload_limits: Mutex<BTreeMap<Address, usize>>,
     budget: RetryBudget,
     random: AtomicU64,
 }
@@ -140,6 +142,8 @@ enum Next {
     Same(u64),
     /// Try another host at no cost to the retry budget: this one is draining or gone.
     Other,
+    /// This host is full. Try one with room at no cost to the retry budget, or any other if the budget allows it.
+    OtherWithRoom,
     /// Try another host if the retry budget allows it.
     OtherForBudget,
     /// Give up and return the failure.
@@ -165,6 +169,7 @@ impl Client {
             address,
             place,
             peers: Mutex::default(),
+            payload_limits: Mutex::default(),
             budget: RetryBudget::new(),
             random: AtomicU64::new(seed),
         });
@@ -225,6 +230,18 @@ impl Client {
         self.0.shared.transport.payload_len_max()
     }
 
+    /// Applies the limits on messages that other hosts announce. A larger request is not sent to such a host, because its server
+    /// would close the link that carries the request.
+    pub fn set_payload_limits(&self, limits: BTreeMap<Address, usize>) {
+        let peers = self.0.shared.peers.lock();
+        for (address, len) in &limits {
+            if let Some(peer) = peers.get(address).and_then(Weak::upgrade) {
+                peer.set_payload_len_max(*len);
+            }
+        }
+        *self.0.shared.payload_limits.lock() = limits;
+    }
+
     /// Applies a host's status in the membership. Hosts that are not alive are chosen last.
     pub fn set_standing(&self, address: &Address, standing: Standing) {
         if let Some(peer) = self.0.shared.find_peer(address) {
@@ -275,7 +292,14 @@ impl Client {
         let (mut pending, stream) = PendingCall::new(call, id);
         let outcome = loop {
             let chosen = (tried.len() < ATTEMPTS_MAX)
-                .then(|| targets.choose(&tried, shared.clock.now_ms(), shared.random()))
+                .then(|| {
+                    targets.choose(
+                        &pending.request.target,
+                        &tried,
+                        shared.clock.now_ms(),
+                        shared.random(),
+                    )
+                })
                 .flatten();
             let Some(at) = chosen else {
                 let detail = format!("no reachable host runs `{}`", pending.request.target);
@@ -284,7 +308,11 @@ impl Client {
             let more = tried.len() + 1 < targets.rows.len();
             tried.push(at);
             let row = &targets.rows[at];
-            let (mut failure, next) = match self.try_at(row, &mut pending, stream.as_ref(), more).await {
+            let others = more.then_some(Others {
+                targets,
+                tried: &tried,
+            });
+            let (mut failure, next) = match self.try_at(row, &mut pending, stream.as_ref(), others).await {
                 Ok(Returned {
                     body,
                     reports_failure,
@@ -305,6 +333,11 @@ impl Client {
             let goes_on = again
                 && match next {
                     Next::Other => true,
+                    Next::OtherWithRoom => {
+                        let has_room =
+                            targets.has_room(&pending.request.target, &tried, shared.clock.now_ms());
+                        has_room || more && shared.may_retry()
+                    }
                     Next::OtherForBudget => more && shared.may_retry(),
                     Next::Same(_) | Next::Nothing => false,
                 };
@@ -326,16 +359,16 @@ impl Client {
         row: &Row,
         pending: &mut PendingCall,
         stream: Option<&Binder>,
-        more: bool,
+        others: Option<Others<'_>>,
     ) -> Result<Returned, (Failure, Next)> {
-        let first = self.send(row, pending, stream, more, None).await;
+        let first = self.send(row, pending, stream, others, None).await;
         let Err((_, Next::Same(stamp))) = first else {
             return first;
         };
         self.0.shared.counters.resent.fetch_add(1, Relaxed);
         // Pass the timestamp from this reply explicitly. Another call may have taken the timestamp stored in the peer,
         // and the callee would drop a resend without an echo as a duplicate.
-        match self.send(row, pending, stream, more, Some(stamp)).await {
+        match self.send(row, pending, stream, others, Some(stamp)).await {
             Err((failure, Next::Same(_))) => Err((failure, Next::OtherForBudget)),
             answered => answered,
         }
@@ -346,7 +379,7 @@ impl Client {
         row: &Row,
         pending: &mut PendingCall,
         stream: Option<&Binder>,
-        more: bool,
+        others: Option<Others<'_>>,
         echo_ms: Option<u64>,
     ) -> Result<Returned, (Failure, Next)> {
         let shared = &self.0.shared;
@@ -365,12 +398,9 @@ impl Client {
             let failure = Failure::not_started(FailureKind::Denied, "only hosts accept streams");
             return Err((failure, Next::Nothing));
         }
-        // An idempotent call need not wait for one host until its deadline.
-        let wait = if pending.idempotent && more {
-            left / 2
-        } else {
-            left
-        };
+        let others = others.filter(|_| pending.idempotent);
+        let may_move = others.is_some();
+        let (deadline, own_len_max) = (pending.deadline, shared.transport.payload_len_max());
         let long_poll = pending.long_poll;
         let request = &mut pending.request;
         request.remaining_ms = remaining_ms;
@@ -379,12 +409,32 @@ impl Client {
         request.revision = pending.revision.or((row.revision != 0).then_some(row.revision));
         // Several processes may share a subject that is not a host's, and each has its own clock.
         request.from = is_host.then(|| shared.address.clone());
-        request.echo_ms = echo_ms.or_else(|| is_host.then(|| row.peer.take_echo()).flatten());
-        request.stream = stream.map(|stream| stream.bind(&row.peer.address));
+        request.echo_ms = echo_ms.or_else(|| is_host.then(|| row.peer.take_echo(request.sent_ms)).flatten());
+        request.reply_len_max = Some(own_len_max as u64);
+        let message_len_max = row.peer.payload_len_max();
+        request.stream = stream.map(|stream| {
+            let owner = Owner::of(&request.target);
+            stream.set_terms(Terms {
+                owner,
+                message_len_max,
+            });
+            stream.bind(&row.peer.address)
+        });
         let message = request.encode().map_err(|error| {
             let failure = Failure::not_started(FailureKind::Denied, error.to_string());
             (failure, Next::Nothing)
         })?;
+        if message.len() > message_len_max && message.len() <= own_len_max {
+            let detail = format!(
+                "the request of {} bytes is longer than the limit of {message_len_max} bytes on the NATS server of the target host: \
+                 send less, or raise `max_payload` there",
+                message.len()
+            );
+            return Err((
+                Failure::not_started(FailureKind::Unavailable, detail),
+                Next::Other,
+            ));
+        }
         let _in_flight = row.peer.begin(request.sent_ms, long_poll);
         let mut cancel = Cancel {
             client: self,
@@ -398,13 +448,25 @@ impl Client {
             return Err((failure, Next::Other));
         }
         let replied = async {
-            if row.peer.should_batch() {
+            if row.peer.should_batch(own_len_max) {
                 shared
                     .transport
-                    .request_in_batch(&row.subject, message, wait)
+                    .request_in_batch(&row.subject, message, left)
                     .await
             } else {
-                shared.transport.request(&row.subject, message, wait).await
+                shared.transport.request(&row.subject, message, left).await
+            }
+        };
+        // If all hosts are silent, the cause is probably a pause of NATS, which the call can outlast.
+        let is_better_elsewhere = async {
+            loop {
+                upkeep::until_silent(shared, &row.peer, deadline).await;
+                let now_ms = shared.clock.now_ms();
+                if others.is_some_and(|others| others.targets.has_room(&request.target, others.tried, now_ms))
+                {
+                    return;
+                }
+                tokio::time::sleep(upkeep::PROBE_TIMEOUT).await;
             }
         };
         let replied = tokio::select! {
@@ -414,24 +476,33 @@ impl Client {
             () = gone => {
                 let failure = Failure::started(FailureKind::Unavailable, "the target host stopped responding, and is \
                     considered gone");
-                let next = if pending.idempotent { Next::OtherForBudget } else { Next::Nothing };
+                let next = if pending.idempotent { Next::Other } else { Next::Nothing };
                 return Err((failure, next));
             }
-            () = upkeep::until_lost(shared, &row.peer, request.id), if !long_poll => {
+            () = upkeep::until_lost(shared, &row.peer, request.id, may_move.then_some(left)), if !long_poll => {
                 let failure = Failure::started(FailureKind::Unavailable, "the request or its reply was lost on the way, \
                     probably because a NATS server failed");
                 let next = if pending.idempotent { Next::OtherForBudget } else { Next::Nothing };
                 return Err((failure, next));
             }
+            () = is_better_elsewhere, if may_move && !long_poll => {
+                let failure = Failure::started(FailureKind::Unavailable, "the target host stopped responding");
+                return Err((failure, Next::Other));
+            }
         };
-        if !matches!(replied, Err(TransportError::Timeout { .. })) || wait == left {
-            cancel.peer = None;
-        }
+        cancel.peer = None;
         match replied {
             Ok(reply) => shared.read_reply(row, pending, &reply),
             Err(error) => Err(shared.handle_error(row, pending, &error)),
         }
     }
+}
+
+/// The hosts that a call has not tried yet.
+#[derive(Clone, Copy)]
+struct Others<'a> {
+    targets: &'a Targets,
+    tried: &'a [usize],
 }
 
 /// A call that is sent to one host after another.
@@ -459,6 +530,7 @@ impl PendingCall {
             revision: None,
             from: None,
             echo_ms: None,
+            reply_len_max: None,
             stream: None,
             body: call.body,
         };
@@ -491,6 +563,9 @@ impl Shared {
         }
         let control: Subject = self.subjects.control(address.as_str())?;
         let peer = Arc::new(Peer::new(address.clone(), Some(control)));
+        if let Some(len) = self.payload_limits.lock().get(address) {
+            peer.set_payload_len_max(*len);
+        }
         peers.insert(address.clone(), Arc::downgrade(&peer));
         Ok(peer)
     }
@@ -531,9 +606,11 @@ impl Shared {
             );
             (failure, Next::Nothing)
         })?;
-        row.peer
-            .record_reply(reply.load, reply.leaving, self.clock.now_ms());
-        reply.clock_ms.inspect(|stamp| row.peer.set_echo(*stamp));
+        let (Request { target, sent_ms, .. }, now_ms) = (&pending.request, self.clock.now_ms());
+        row.peer.record_reply(reply.load, reply.leaving, now_ms);
+        reply
+            .clock_ms
+            .inspect(|stamp| row.peer.set_echo(*stamp, *sent_ms));
         if reply.batches {
             row.peer.set_batches();
         }
@@ -547,6 +624,7 @@ impl Shared {
         }
         let failure = match reply.outcome {
             Ok(body) => {
+                row.peer.record_room(target, now_ms);
                 return Ok(Returned {
                     body,
                     reports_failure: reply.reports_failure,
@@ -561,13 +639,13 @@ impl Shared {
             },
             (FailureKind::Deadline | FailureKind::Unavailable, Some(stamp)) => Next::Same(stamp),
             _ if reply.leaving => Next::Other,
-            (
-                FailureKind::Overloaded
-                | FailureKind::NotFound
-                | FailureKind::Unavailable
-                | FailureKind::Deadline,
-                _,
-            ) => Next::OtherForBudget,
+            (FailureKind::Overloaded, _) => {
+                row.peer.record_full(target, *sent_ms, now_ms);
+                Next::OtherWithRoom
+            }
+            (FailureKind::NotFound | FailureKind::Unavailable | FailureKind::Deadline, _) => {
+                Next::OtherForBudget
+            }
             _ => Next::Nothing,
         };
         Err((failure, next))
@@ -589,9 +667,6 @@ impl Shared {
         }
         match error {
             TransportError::NoResponders(_) => (failure(FailureKind::Unavailable), Next::Other),
-            TransportError::Timeout { .. } if pending.idempotent => {
-                (failure(FailureKind::Deadline), Next::OtherForBudget)
-            }
             TransportError::Timeout { .. } => (failure(FailureKind::Deadline), Next::Nothing),
             TransportError::ConnectionLost(_) if pending.idempotent => {
                 (failure(FailureKind::Unavailable), Next::OtherForBudget)

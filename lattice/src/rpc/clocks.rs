@@ -3,8 +3,8 @@
 //! A request carries a timestamp from its sender's clock. The difference to the receiver's clock is the transit time
 //! plus an offset, which is the same for all requests from that sender. An echo bounds the offset: the receiver sends
 //! its current time, the next request returns it, and that request can't have taken longer than the echo. So lateness
-//! is never underestimated while the clocks run at the same speed, and is overestimated by at most the duration of the
-//! echo.
+//! has an upper bound while the clocks run at the same speed, which is too high by at most the duration of the echo. The upper
+//! bound decides whether a call may start. Only the lower bound is deducted from the call's time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,12 +12,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::subject::Address;
+use crate::timer::Timer;
 
 /// The age at which an offset expires, before clocks drift apart by much: 100 ppm are 6 ms in this time.
-const AGE_MAX_MS: u64 = 60_000;
+const AGE_MAX: Timer = Timer::from_secs(60);
 
 /// From this age on, the next reply asks the sender for an echo, so that no call has to wait for one.
-const AGE_RENEW_MS: u64 = 20_000;
+const AGE_RENEW: Timer = Timer::from_secs(20);
+
+/// An echo that took at most this long renews an offset, even if the earlier echo was faster.
+const PROMPT_ECHO_MS: u64 = 50;
+
+/// The most that truncating the timestamps to whole milliseconds adds to the error of an offset.
+const TRUNCATION_MS: u64 = 3;
 
 /// Offsets to store: enough for a thousand hosts with three clocks each. Beyond, the one measured longest ago is
 /// dropped.
@@ -63,11 +70,15 @@ pub(super) struct Times {
     pub(super) sent: u64,
     pub(super) remaining: u64,
     pub(super) echo: Option<u64>,
+    /// Whether the request was sent again at once. Any other echo includes the time in which it waited for a request.
+    pub(super) is_repeated: bool,
 }
 
 struct Sender {
     /// A lower bound of the difference between the two clocks for a request with no transit time.
     base: i64,
+    /// The most by which `base` is too low.
+    error: u64,
     /// When it was measured.
     measured_ms: u64,
 }
@@ -87,49 +98,55 @@ impl Clocks {
     ) -> DeadlineCheck {
         let difference = now.wrapping_sub(times.sent).cast_signed();
         if let Some(echo) = times.echo {
-            self.update_offset(from, difference, now.wrapping_sub(echo), now);
+            self.update_offset(from, difference, (now.wrapping_sub(echo), times.is_repeated), now);
         }
         let Some(sender) = self.0.get(from) else {
             return DeadlineCheck::Unknown;
         };
-        let age = now.saturating_sub(sender.measured_ms);
+        let age = Duration::from_millis(now.saturating_sub(sender.measured_ms));
         // A negative transit time is impossible: one of the clocks stopped or jumped.
-        if age > AGE_MAX_MS || difference.wrapping_sub(sender.base) < 0 {
+        if age > AGE_MAX.get() || difference.wrapping_sub(sender.base) < 0 {
             return DeadlineCheck::Unknown;
         }
         // Plus one, since each of the two timestamps is truncated to a whole millisecond.
         let late = difference.wrapping_sub(sender.base).cast_unsigned() + 1;
-        match times.remaining.checked_sub(late) {
-            Some(left @ 1..) if late <= late_max => DeadlineCheck::Left {
-                left: Duration::from_millis(left),
-                wants_echo: age > AGE_RENEW_MS,
-            },
-            _ => DeadlineCheck::Late,
+        if late >= times.remaining || late > late_max {
+            return DeadlineCheck::Late;
+        }
+        DeadlineCheck::Left {
+            left: Duration::from_millis(times.remaining - late.saturating_sub(sender.error)),
+            wants_echo: age > AGE_RENEW.get(),
         }
     }
 
-    fn update_offset(&mut self, from: &Address, difference: i64, took: u64, now: u64) {
+    fn update_offset(&mut self, from: &Address, difference: i64, (took, is_repeated): (u64, bool), now: u64) {
         // The echo is not a timestamp from this clock: it comes from an earlier run, or is forged.
-        let Ok(took) = i64::try_from(took) else { return };
-        let base = difference.wrapping_sub(took).wrapping_sub(1);
+        let Ok(signed) = i64::try_from(took) else { return };
+        let measured = Sender {
+            base: difference.wrapping_sub(signed).wrapping_sub(1),
+            error: took + TRUNCATION_MS,
+            measured_ms: now,
+        };
+        let is_prompt = is_repeated || took <= PROMPT_ECHO_MS;
         match self.0.get_mut(from) {
             // Both are lower bounds, so the higher one is better. An old one does not count, since clocks drift.
             Some(sender) => {
-                let age = now.saturating_sub(sender.measured_ms);
-                let tighter = base.wrapping_sub(sender.base) >= 0;
-                if tighter || difference.wrapping_sub(sender.base) < 0 || age > AGE_MAX_MS {
-                    (sender.base, sender.measured_ms) = (base, now);
+                let is_old = Duration::from_millis(now.saturating_sub(sender.measured_ms)) > AGE_RENEW.get();
+                let is_tighter = measured.base.wrapping_sub(sender.base) >= 0;
+                let has_jumped = difference.wrapping_sub(sender.base) < 0;
+                if (is_prompt || measured.error <= sender.error) && (is_tighter || has_jumped || is_old) {
+                    *sender = measured;
                 }
             }
-            None => {
+            None if is_prompt => {
                 if self.0.len() >= SENDERS_MAX {
                     let oldest = self.0.iter().min_by_key(|(_, sender)| sender.measured_ms);
                     let oldest = oldest.map(|(address, _)| address.clone());
                     oldest.and_then(|address| self.0.remove(&address));
                 }
-                let measured_ms = now;
-                self.0.insert(from.clone(), Sender { base, measured_ms });
+                self.0.insert(from.clone(), measured);
             }
+            None => {}
         }
     }
 
@@ -155,6 +172,7 @@ mod tests {
             sent,
             remaining,
             echo,
+            is_repeated: echo.is_some(),
         }
     }
 
@@ -169,10 +187,10 @@ mod tests {
             left: Duration::from_millis(ms),
             wants_echo: false,
         };
-        assert_eq!(second, left(1_000 - 20 - 1 - 1));
+        assert_eq!(second, left(1_000));
         // This request arrives 400 ms later than its timestamp suggests.
         let third = clocks.check_deadline(&sender(), times(520, 1_000, None), 90_430, LATE_MAX);
-        assert_eq!(third, left(1_000 - 420 - 1 - 1));
+        assert_eq!(third, left(1_000 - 399));
         assert_eq!(
             clocks.check_deadline(&sender(), times(530, 1_000, None), 91_520, LATE_MAX),
             DeadlineCheck::Late
@@ -214,9 +232,28 @@ mod tests {
         );
     }
 
+    #[test]
+    fn echo_that_waited_for_a_request_does_not_replace_an_offset() {
+        let mut clocks = Clocks::default();
+        clocks.check_deadline(&sender(), times(0, 3_000, Some(0)), 1, LATE_MAX);
+        let mut after = |now: u64| {
+            let waited = Times {
+                is_repeated: false,
+                ..times(now, 3_000, Some(now - 2_000))
+            };
+            clocks.check_deadline(&sender(), waited, now, LATE_MAX)
+        };
+        let whole = DeadlineCheck::Left {
+            left: Duration::from_secs(3),
+            wants_echo: true,
+        };
+        assert_eq!(after(30_000), whole);
+        assert_eq!(after(61_000), DeadlineCheck::Unknown);
+    }
+
     proptest! {
-        /// For any delays, the time that a request has left is never overestimated, and a request is only rejected if
-        /// it is late by no less than the echo took.
+        /// For any delays, a late request never starts, an accepted request gets all of its time, and a request is only
+        /// rejected if it is late by no less than the echo took.
         #[test]
         fn a_late_request_is_never_accepted(
             offset in any::<u64>(),
@@ -233,7 +270,11 @@ mod tests {
                 let sent = arrived + 7;
                 let times = times(offset.wrapping_add(sent), remaining, None);
                 match clocks.check_deadline(&sender(), times, sent + delay, LATE_MAX) {
-                    DeadlineCheck::Left { left, .. } => prop_assert!(delay + u64::try_from(left.as_millis()).unwrap() < remaining),
+                    DeadlineCheck::Left { left, .. } => {
+                        let end = delay + u64::try_from(left.as_millis()).unwrap();
+                        prop_assert!(delay < remaining);
+                        prop_assert!((remaining..=remaining + delay.min(arrived + TRUNCATION_MS)).contains(&end));
+                    }
                     DeadlineCheck::Late => prop_assert!(delay + echo_delay + first + 2 >= remaining),
                     DeadlineCheck::Unknown => prop_assert!(false, "an echo was received"),
                 }

@@ -1,7 +1,9 @@
 //! A client's record of the load and health of one host that it calls.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -24,6 +26,21 @@ const LOAD_HALVED_MS: u64 = 100;
 /// The amount that each of this client's calls in flight adds to a host's load of 0 to 1,000. Other hosts call that
 /// host too.
 const IN_FLIGHT_WEIGHT: u32 = 8;
+
+/// A host that has rejected a call as overloaded counts as full for that target for at least this long.
+const FULL_MIN_MS: u64 = 1_000;
+
+/// A call that was rejected after a wait makes its host count as full for this many times that wait.
+const FULL_PER_WAIT: u64 = 10;
+
+/// The most targets for which a host counts as full.
+const FULL_TARGETS_MAX: usize = 1_024;
+
+/// An echo is dropped once the request that fetched it is this old. Hosts up to 0.3 deduct its age from later calls.
+const ECHO_AGE_MAX_MS: u64 = 250;
+
+/// A lower limit on messages than this may be too low for a batch.
+const BATCH_LEN_MAX: usize = 64 << 10;
 
 pub(super) struct Peer {
     pub(super) address: Address,
@@ -52,6 +69,16 @@ pub(super) struct Peer {
     suspect: AtomicBool,
     /// The timestamp to return as an echo, plus one; 0 is none.
     echo: AtomicU64,
+    /// When the request was sent whose reply had that timestamp.
+    echo_asked_ms: AtomicU64,
+    /// Wakes the calls in flight when the host is ejected.
+    became_ejected: Notify,
+    /// The longest message that its server accepts.
+    payload_len_max: AtomicUsize,
+    /// Until when the host counts as full, by target.
+    full_targets: Mutex<HashMap<String, u64>>,
+    /// The latest of those times, which spares other calls the lock.
+    full_until_ms: AtomicU64,
 }
 
 /// Whether to choose a host, from the best to the last resort.
@@ -88,6 +115,11 @@ impl Peer {
             batches: AtomicBool::new(false),
             suspect: AtomicBool::new(false),
             echo: AtomicU64::new(0),
+            echo_asked_ms: AtomicU64::new(0),
+            became_ejected: Notify::new(),
+            payload_len_max: AtomicUsize::new(usize::MAX),
+            full_targets: Mutex::default(),
+            full_until_ms: AtomicU64::new(0),
         }
     }
 
@@ -128,7 +160,59 @@ impl Peer {
 
     /// Ejects the peer until it replies. Returns whether that is new.
     pub(super) fn eject(&self) -> bool {
-        !self.ejected.swap(true, Relaxed)
+        let is_new = !self.ejected.swap(true, Relaxed);
+        self.became_ejected.notify_waiters();
+        is_new
+    }
+
+    /// Completes when the peer is ejected.
+    pub(super) async fn until_ejected(&self) {
+        let ejected = self.became_ejected.notified();
+        if !self.is_ejected() {
+            ejected.await;
+        }
+    }
+
+    /// Records that the peer has rejected a call of `target` as overloaded, which was sent at `sent_ms`.
+    pub(super) fn record_full(&self, target: &str, sent_ms: u64, now_ms: u64) {
+        let until = now_ms + FULL_MIN_MS.max(now_ms.saturating_sub(sent_ms) * FULL_PER_WAIT);
+        let mut targets = self.full_targets.lock();
+        if let Some(known) = targets.get_mut(target) {
+            *known = until;
+        } else {
+            targets.retain(|_, until| *until > now_ms);
+            if targets.len() < FULL_TARGETS_MAX {
+                targets.insert(target.to_owned(), until);
+            }
+        }
+        self.full_until_ms.fetch_max(until, Relaxed);
+    }
+
+    /// Records that the peer has run a call of `target`.
+    pub(super) fn record_room(&self, target: &str, now_ms: u64) {
+        if now_ms < self.full_until_ms.load(Relaxed) {
+            self.full_targets.lock().remove(target);
+        }
+    }
+
+    /// Until when the peer counts as full for `target`, if it does.
+    pub(super) fn full_until(&self, target: &str, now_ms: u64) -> Option<u64> {
+        if now_ms >= self.full_until_ms.load(Relaxed) {
+            return None;
+        }
+        self.full_targets
+            .lock()
+            .get(target)
+            .copied()
+            .filter(|until| *until > now_ms)
+    }
+
+    pub(super) fn payload_len_max(&self) -> usize {
+        self.payload_len_max.load(Relaxed)
+    }
+
+    pub(super) fn set_payload_len_max(&self, len: usize) {
+        self.payload_len_max.store(len, Relaxed);
     }
 
     pub(super) fn is_ejected(&self) -> bool {
@@ -160,9 +244,13 @@ impl Peer {
         self.batches.store(true, Relaxed);
     }
 
-    /// Whether to send a call that has begun in a batch.
-    pub(super) fn should_batch(&self) -> bool {
-        self.batches.load(Relaxed) && self.in_flight.load(Relaxed) >= BATCH_FROM
+    /// Whether to send a call that has begun in a batch. Each side sizes its batches by its own limit on messages.
+    pub(super) fn should_batch(&self, own_len_max: usize) -> bool {
+        let fits = || {
+            let other = self.payload_len_max();
+            other == own_len_max || other.min(own_len_max) >= BATCH_LEN_MAX
+        };
+        self.batches.load(Relaxed) && self.in_flight.load(Relaxed) >= BATCH_FROM && fits()
     }
 
     /// For how long calls in flight have waited without any reply from the peer. `None` if there are none but long
@@ -207,17 +295,19 @@ impl Peer {
     }
 
     /// Stores the timestamp that the peer wants back with the next request.
-    pub(super) fn set_echo(&self, stamp_ms: u64) {
+    pub(super) fn set_echo(&self, stamp_ms: u64, asked_ms: u64) {
+        self.echo_asked_ms.store(asked_ms, Relaxed);
         self.echo.store(stamp_ms.wrapping_add(1), Relaxed);
     }
 
     /// The timestamp to send as an echo, once.
-    pub(super) fn take_echo(&self) -> Option<u64> {
+    pub(super) fn take_echo(&self, now_ms: u64) -> Option<u64> {
         // Usually there is none, and a load is cheaper than a swap.
         if self.echo.load(Relaxed) == 0 {
             return None;
         }
-        self.echo.swap(0, Relaxed).checked_sub(1)
+        let is_fresh = now_ms.saturating_sub(self.echo_asked_ms.load(Relaxed)) <= ECHO_AGE_MAX_MS;
+        self.echo.swap(0, Relaxed).checked_sub(1).filter(|_| is_fresh)
     }
 }
 

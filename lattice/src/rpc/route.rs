@@ -1,12 +1,12 @@
 //! Chooses the host for a call.
 //!
 //! Owns the order: the revision by canary weight first, then the nearest ring with free capacity (this host, its zone,
-//! its region, anywhere), and there the less busy of two random hosts. A full host is skipped for the next ring; a
-//! silent or draining one is the last resort. A pure function of the known state and one random number.
+//! its region, anywhere), and there the less busy of two random hosts. A host that is full, or has just
+//! rejected the target as overloaded, is skipped for the next ring. A silent or draining one is the last resort. A pure function of the known state and one random number.
 
 use std::sync::Arc;
 
-use super::peer::Peer;
+use super::peer::{Health, Peer};
 use crate::subject::{Address, Subject};
 
 /// The location of a host.
@@ -93,24 +93,50 @@ impl Targets {
         self.rows.is_empty()
     }
 
-    /// Chooses the row to call, except those in `tried`.
-    pub(super) fn choose(&self, tried: &[usize], now_ms: u64, random: u64) -> Option<usize> {
+    /// The longest message that all of the hosts receive, as far as they have announced it.
+    pub fn payload_len_max(&self) -> usize {
+        let limits = self.rows.iter().map(|row| row.peer.payload_len_max());
+        limits.min().unwrap_or(usize::MAX)
+    }
+
+    /// Whether a row that is not in `tried` is likely to have room for a call of `target`.
+    pub(super) fn has_room(&self, target: &str, tried: &[usize], now_ms: u64) -> bool {
+        self.rows.iter().enumerate().any(|(at, row)| {
+            !tried.contains(&at)
+                && row.peer.health(now_ms) == Health::Ready
+                && row.peer.full_until(target, now_ms).is_none()
+        })
+    }
+
+    /// Chooses the row for a call of `target`, except those in `tried`.
+    pub(super) fn choose(&self, target: &str, tried: &[usize], now_ms: u64, random: u64) -> Option<usize> {
         let rank = |at: usize| {
             let row = &self.rows[at];
-            (!tried.contains(&at)).then(|| (row.peer.health(now_ms), row.ring))
+            // Among hosts that have rejected the target, the one that did so first is the most likely to have room again.
+            let full_until = row.peer.full_until(target, now_ms);
+            let health = row
+                .peer
+                .health(now_ms)
+                .max(full_until.map_or(Health::Ready, |_| Health::Full));
+            (!tried.contains(&at)).then_some((health, full_until, row.ring))
         };
         let revision = self.revision(tried, now_ms, random);
         let fits = |at: &usize| revision.is_none_or(|revision| self.rows[*at].revision == revision);
-        let best = (0..self.rows.len()).filter(fits).filter_map(rank).min()?;
+        let (best, best_at) = (0..self.rows.len())
+            .filter(fits)
+            .filter_map(|at| Some((rank(at)?, at)))
+            .min()?;
         let equals = || {
             (0..self.rows.len())
                 .filter(fits)
                 .filter(|at| rank(*at) == Some(best))
         };
-        let (first, second) = two_of(equals().count(), random)?;
-        let first = equals().nth(first)?;
-        let Some(second) = second else { return Some(first) };
-        let second = equals().nth(second)?;
+        // Other calls change the ranks meanwhile, so there may be fewer equals than before.
+        let (first, second) = two_of(equals().count(), random).unwrap_or((0, None));
+        let first = equals().nth(first).unwrap_or(best_at);
+        let Some(second) = second.and_then(|second| equals().nth(second)) else {
+            return Some(first);
+        };
         let score = |at: usize| self.rows[at].peer.score(now_ms);
         Some(if score(second) < score(first) {
             second
@@ -129,9 +155,7 @@ impl Targets {
         let reached = |revision: u64| {
             let mut rows = self.rows.iter().enumerate();
             rows.any(|(at, row)| {
-                row.revision == revision
-                    && !tried.contains(&at)
-                    && row.peer.health(now_ms) < super::peer::Health::Silent
+                row.revision == revision && !tried.contains(&at) && row.peer.health(now_ms) < Health::Silent
             })
         };
         let weights = || {

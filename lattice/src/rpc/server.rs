@@ -23,9 +23,9 @@ use super::clocks::{Clocks, DeadlineCheck, Times};
 use super::ids::{DedupResult, Ids, LATE_MAX_MS};
 use super::{CLIENT_CALLER, CallOrigin, DRAIN_LINGER, HOPS_MAX, Invocation, MonotonicClock, Service};
 use crate::envelope::{
-    Control, ControlReply, EnvelopeError, Failure, FailureKind, InvocationId, Reply, Request, StreamId,
+    Control, ControlReply, EnvelopeError, Failure, FailureKind, InvocationId, Reply, Request,
 };
-use crate::stream::{Offer, Streams};
+use crate::stream::{Offer, Owner, Streams, Terms};
 use crate::subject::{Address, Subject, SubjectError, Subjects};
 use crate::transport::{Handler, Served, Serving, Transport, TransportError};
 
@@ -285,6 +285,11 @@ impl Server {
         tokio::time::timeout_at(deadline, ended()).await.is_ok()
     }
 
+    /// Replaces the limit on replies, which changes if the transport connects to a server with another limit.
+    pub fn set_reply_len_max(&self, len: usize) {
+        self.0.reply_len_max.store(len, Relaxed);
+    }
+
     /// Whether this host has stopped accepting calls.
     pub(crate) fn is_draining(&self) -> bool {
         self.0.draining.load(Relaxed)
@@ -336,9 +341,9 @@ impl Server {
         id: InvocationId,
         outcome: Result<Bytes, Failure>,
         clock_ms: Option<u64>,
+        len_max: usize,
     ) -> Bytes {
         let reply = self.reply(id, outcome, clock_ms).encode();
-        let len_max = self.0.reply_len_max.load(Relaxed);
         if reply.len() <= len_max {
             return reply;
         }
@@ -390,6 +395,7 @@ impl Server {
                 sent: request.sent_ms,
                 remaining: request.remaining_ms,
                 echo: request.echo_ms,
+                is_repeated: dedup == DedupResult::RetryWithEcho,
             };
             let failure = match call_table.clocks.check_deadline(from, times, now, LATE_MAX_MS) {
                 DeadlineCheck::Left {
@@ -486,10 +492,14 @@ impl Server {
         self.refuse(InvocationId([0; 16]), FailureKind::Unavailable, error.to_string())
     }
 
-    fn offer(&self, id: Option<StreamId>, from: Option<&Address>) -> Result<Option<Offer>, Failure> {
-        let Some(id) = id else { return Ok(None) };
-        match (&self.0.streams, from) {
-            (Some(streams), Some(from)) => Ok(Some(Offer::new(streams.clone(), id, from.clone()))),
+    fn offer(&self, request: &Request, message_len_max: usize) -> Result<Option<Offer>, Failure> {
+        let Some(id) = request.stream else { return Ok(None) };
+        let terms = Terms {
+            owner: Owner::of(&request.target),
+            message_len_max,
+        };
+        match (&self.0.streams, &request.from) {
+            (Some(streams), Some(from)) => Ok(Some(Offer::new(streams.clone(), id, from.clone(), terms))),
             _ => Err(Failure::not_started(
                 FailureKind::Overloaded,
                 "this host accepts no streams",
@@ -505,7 +515,13 @@ impl Server {
         clock_ms: Option<u64>,
     ) -> BoxFuture<'static, Option<Bytes>> {
         let id = request.id;
-        let stream = match self.offer(request.stream, request.from.as_ref()) {
+        let of_caller = request.reply_len_max.and_then(|len| usize::try_from(len).ok());
+        let reply_len_max = self
+            .0
+            .reply_len_max
+            .load(Relaxed)
+            .min(of_caller.unwrap_or(usize::MAX));
+        let stream = match self.offer(&request, reply_len_max) {
             Ok(stream) => stream,
             Err(failure) => return future::ready(Some(self.reply(id, Err(failure), None).encode())).boxed(),
         };
@@ -534,6 +550,7 @@ impl Server {
             caller: request.caller,
             from: request.from,
             stream,
+            reply_len_max,
             origin,
         });
         let computes = self.0.service.computes();
@@ -565,7 +582,7 @@ impl Server {
             // A caller takes a timestamp on a call that did not start for a request to send the call again.
             let clock_ms =
                 clock_ms.filter(|_| !matches!(&outcome, Err(failure) if !failure.may_have_started));
-            Some(server.encode_reply(id, outcome, clock_ms))
+            Some(server.encode_reply(id, outcome, clock_ms, reply_len_max))
         };
         REPORTS_FAILURE.scope(Cell::new(false), answer).boxed()
     }
@@ -785,6 +802,7 @@ mod tests {
             sent_ms: 0,
             from: None,
             echo_ms: None,
+            reply_len_max: None,
             stream: None,
             hops: 0,
             trace: None,

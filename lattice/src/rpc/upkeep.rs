@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::client::Shared;
 use super::peer::Peer;
@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SILENCE_MAX_MS: u64 = 250;
 
 /// The timeout of a probe. It can be short, because the reply involves no guest code.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(350);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(350);
 
 /// How often an ejected host is probed.
 const EJECTED_PROBE_INTERVAL_MS: u64 = 1_000;
@@ -39,13 +39,15 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns when the host has said twice in a row that the call `id` is not running. A NATS server that fails takes the messages
 /// that it holds with it, and neither end learns of that. One answer is not enough, because the reply may be on its way.
-pub(super) async fn until_lost(shared: &Shared, peer: &Peer, id: InvocationId) {
+/// A call that can move to another host passes the time that it has `left`, to be asked about early enough.
+pub(super) async fn until_lost(shared: &Shared, peer: &Peer, id: InvocationId, left: Option<Duration>) {
     let Some(control) = &peer.control else {
         return std::future::pending().await;
     };
     let mut was_absent = false;
     loop {
-        tokio::time::sleep(ASK_INTERVAL).await;
+        tokio::time::sleep(left.map_or(ASK_INTERVAL, |left| (left / 4).clamp(PROBE_TIMEOUT, ASK_INTERVAL)))
+            .await;
         let question = Control {
             cancel: None,
             ask: Some(id),
@@ -61,6 +63,28 @@ pub(super) async fn until_lost(shared: &Shared, peer: &Peer, id: InvocationId) {
             Some(false) if was_absent => return,
             Some(running) => was_absent = !running,
             None => {}
+        }
+    }
+}
+
+/// Returns when the host is ejected and does not answer one more probe either. A busy or distant host can miss a short probe.
+pub(super) async fn until_silent(shared: &Shared, peer: &Peer, deadline: Instant) {
+    let Some(control) = &peer.control else {
+        return std::future::pending().await;
+    };
+    loop {
+        peer.until_ejected().await;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let wait = (left / 4).clamp(PROBE_TIMEOUT, ASK_TIMEOUT);
+        match shared
+            .transport
+            .request(control, Control::default().encode(), wait)
+            .await
+        {
+            Err(TransportError::Timeout { .. } | TransportError::NoResponders(_)) if peer.is_ejected() => {
+                return;
+            }
+            _ => tokio::time::sleep(PROBE_TIMEOUT).await,
         }
     }
 }

@@ -3,6 +3,10 @@
 //! Flow control uses cumulative credit. The receiver grants the bytes that were read plus its window, and the sender
 //! waits when it has used that credit. A lost grant is harmless, because the next keep-alive repeats it. Data frames
 //! are numbered and never resent: a duplicate is ignored, and a gap resets the stream.
+//!
+//! A reader that leaves early sends a stop, which ends only its direction. Hosts up to 0.3 ignore a stop, and discard their
+//! unread data at a reset. A callee therefore goes on granting credit for data that it discards, and never resets for that
+//! reason. A caller resets the stream as soon as it has nothing left to write.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +18,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{
-    FRAME_COST_MIN, KEEP_ALIVE_INTERVAL, MISSING_FRAMES_TIMEOUT, SILENCE_MAX, Shared, StreamError, WINDOW_MIN,
+    FRAME_COST_MIN, FRAME_DATA_MAX, FRAME_OVERHEAD, KEEP_ALIVE_INTERVAL, MISSING_FRAMES_TIMEOUT, SILENCE_MAX,
+    Shared, StreamError, Terms, WINDOW, WINDOW_MIN,
 };
 use crate::envelope::{Frame, FrameKind, Side, StreamId};
 use crate::subject::{Address, Subject};
@@ -24,7 +29,6 @@ pub(super) struct End {
     /// Orders the ends of this host by age.
     pub(super) opened: u64,
     side: Side,
-    window: u64,
     state: Mutex<State>,
     /// Something has arrived, or the stream is over.
     pub(super) readable: Notify,
@@ -42,6 +46,8 @@ struct Route {
 
 struct State {
     route: Option<Route>,
+    terms: Terms,
+    window: u64,
     /// How many halves a user still holds.
     open_halves: u8,
     reset: Option<Arc<str>>,
@@ -56,11 +62,15 @@ struct State {
     granted: u64,
     /// The other end has finished.
     ended: bool,
+    /// The user has dropped the reader.
+    is_abandoned: bool,
 
     next: u64,
     sent: u64,
     credit: u64,
     finished: bool,
+    /// The other end reads nothing more.
+    is_stopped: bool,
 
     /// Whether the other end has sent anything.
     used: bool,
@@ -89,14 +99,15 @@ pub(super) fn cost(len: usize) -> u64 {
 }
 
 impl End {
-    pub(super) fn new(shared: Arc<Shared>, side: Side, window: u64) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, side: Side) -> Self {
         Self {
             opened: shared.opened.fetch_add(1, Relaxed),
             shared,
             side,
-            window,
             state: Mutex::new(State {
                 route: None,
+                terms: Terms::default(),
+                window: WINDOW_MIN,
                 open_halves: 2,
                 reset: None,
                 unread: VecDeque::new(),
@@ -106,10 +117,12 @@ impl End {
                 // A callee assumes this much credit from the beginning.
                 granted: if side == Side::Caller { WINDOW_MIN } else { 0 },
                 ended: false,
+                is_abandoned: false,
                 next: 0,
                 sent: 0,
                 credit: if side == Side::Callee { WINDOW_MIN } else { 0 },
                 finished: false,
+                is_stopped: false,
                 used: false,
                 call_running: side == Side::Caller,
                 last_received: Instant::now(),
@@ -143,6 +156,23 @@ impl End {
         true
     }
 
+    /// Sets the terms. No data may have been transferred.
+    pub(super) fn set_terms(&self, terms: Terms) {
+        let mut state = self.state.lock();
+        if state.window == WINDOW_MIN {
+            state.terms = terms;
+        }
+    }
+
+    /// The most data in a frame that both ends' servers accept.
+    pub(super) fn data_len_max(&self) -> usize {
+        let other = self.state.lock().terms.message_len_max;
+        let message_len_max = self.shared.transport.payload_len_max().min(other);
+        message_len_max
+            .saturating_sub(FRAME_OVERHEAD)
+            .clamp(1, FRAME_DATA_MAX)
+    }
+
     pub(super) fn is_with(&self, peer: &Address) -> bool {
         self.state
             .lock()
@@ -159,17 +189,35 @@ impl End {
     /// Grants the other end as much credit as there is room for.
     pub(super) fn grant(&self) {
         let mut state = self.state.lock();
-        state.granted = state.granted.max(state.read + self.window);
-        self.send_control(&mut state, FrameKind::Credit, None);
+        state.granted = state.granted.max(state.read + state.window);
+        self.send_control(&mut state, FrameKind::Credit);
     }
 
-    /// Sends a frame that needs no order: a credit or a reset.
-    fn send_control(&self, state: &mut State, kind: impl FnOnce(u64) -> FrameKind, number: Option<u64>) {
+    /// Grants more credit once half a window is free, so that one credit covers several frames.
+    fn renew_credit(&self, state: &mut State) {
+        if !state.ended && state.read + state.window >= state.granted + state.window / 2 {
+            state.granted = state.read + state.window;
+            self.send_control(state, FrameKind::Credit);
+        }
+    }
+
+    /// Enlarges the window if the stream's app has not used up its share.
+    fn grow(&self, state: &mut State) {
+        let is_wanted =
+            state.window == WINDOW_MIN && !state.ended && !state.is_abandoned && state.reset.is_none();
+        if is_wanted && self.shared.large_windows.lock().take(state.terms.owner) {
+            state.window = WINDOW;
+            self.renew_credit(state);
+        }
+    }
+
+    /// Sends a frame that no later data frame can overtake, or that needs no order.
+    fn send_control(&self, state: &mut State, kind: impl FnOnce(u64) -> FrameKind) {
         let Some(route) = &state.route else { return };
         let frame = Frame {
             stream: route.id,
             side: self.side,
-            number: number.unwrap_or(state.next),
+            number: state.next,
             kind: kind(state.granted),
         };
         state.last_sent = Instant::now();
@@ -188,8 +236,7 @@ impl End {
         }
         state.last_received = Instant::now();
         if !std::mem::replace(&mut state.used, true) && self.side == Side::Caller {
-            state.granted = state.granted.max(state.read + self.window);
-            self.send_control(&mut state, FrameKind::Credit, None);
+            self.send_control(&mut state, FrameKind::Credit);
         }
         match kind {
             FrameKind::Credit(up_to) => {
@@ -198,6 +245,10 @@ impl End {
                 self.check_missing_frames(&mut state, number);
             }
             FrameKind::Reset(why) => self.close_with(&mut state, &why),
+            FrameKind::Stop => {
+                state.is_stopped = true;
+                self.writable.notify_one();
+            }
             FrameKind::Data(_) | FrameKind::End if number < state.expected || state.ended => {}
             FrameKind::Data(_) | FrameKind::End if number > state.expected => {
                 self.fail(&mut state, "a frame was lost in transit");
@@ -209,8 +260,16 @@ impl End {
                     return self.fail(&mut state, "the writer exceeded its flow-control credit");
                 }
                 self.shared.received.fetch_add(data.len() as u64, Relaxed);
-                state.unread.push_back(data);
-                self.readable.notify_one();
+                if !state.is_abandoned {
+                    state.unread.push_back(data);
+                    self.readable.notify_one();
+                    if state.received >= WINDOW_MIN / 2 {
+                        self.grow(&mut state);
+                    }
+                } else if self.side == Side::Callee {
+                    state.read = state.received;
+                    self.renew_credit(&mut state);
+                }
             }
             FrameKind::End => {
                 state.expected += 1;
@@ -225,7 +284,7 @@ impl End {
     fn check_missing_frames(&self, state: &mut State, number: u64) {
         let at = state.expected;
         match &state.missing {
-            _ if number <= at => state.missing = None,
+            _ if number <= at || state.ended => state.missing = None,
             Some(missing) if missing.at == at && missing.claimed <= number => {
                 if missing.since.elapsed() >= MISSING_FRAMES_TIMEOUT {
                     self.fail(state, "the last frame was lost in transit");
@@ -242,21 +301,20 @@ impl End {
     }
 
     fn fail(&self, state: &mut State, why: &str) {
-        self.send_control(state, |_| FrameKind::Reset(why.to_owned()), None);
+        self.send_control(state, |_| FrameKind::Reset(why.to_owned()));
         self.close_with(state, why);
     }
 
     fn close_with(&self, state: &mut State, why: &str) {
         if state.reset.is_none() {
             state.reset = Some(why.into());
-            state.unread.clear();
             self.shared.resets.fetch_add(1, Relaxed);
             self.readable.notify_one();
             self.writable.notify_one();
         }
     }
 
-    /// Aborts the stream in both directions, and notifies the other end.
+    /// Aborts the stream in both directions, and notifies the other end. Data that has arrived can still be read.
     pub(super) fn reset_here(&self, why: &str) {
         let mut state = self.state.lock();
         if state.reset.is_none() {
@@ -271,12 +329,30 @@ impl End {
         state.last_received = Instant::now();
     }
 
-    /// Ends the stream without a message, if the other end never used it.
-    pub(super) fn discard(&self) {
+    /// Declares that the other end writes nothing, so that the reader can be dropped without a message.
+    pub(super) fn expect_nothing(&self) {
+        self.state.lock().ended = true;
+    }
+
+    /// Whether nothing more will arrive.
+    pub(super) fn has_ended(&self) -> bool {
+        let state = self.state.lock();
+        state.ended || state.reset.is_some()
+    }
+
+    /// Ends this direction, in which nothing was written. The other end is only told if it has accepted the stream.
+    pub(super) fn finish_unused(&self, is_accepted: bool) {
         let mut state = self.state.lock();
-        if !state.used && state.reset.is_none() {
-            state.reset = Some("the called host did not accept the stream".into());
+        if is_accepted && state.reset.is_none() {
+            self.send_control(&mut state, |_| FrameKind::End);
+            state.next += 1;
         }
+        state.finished = true;
+    }
+
+    /// Why nothing more can be written, if that is so.
+    pub(super) fn write_error(&self) -> Option<StreamError> {
+        self.state.lock().write_error()
     }
 
     /// Called every second: sends keep-alives, and notices that the other end has gone.
@@ -288,27 +364,34 @@ impl End {
         if state.call_running && !state.used {
             return;
         }
-        if now.saturating_duration_since(state.last_received) > SILENCE_MAX {
+        // If both directions have ended, the other end may have left while this one still has unread data.
+        let is_complete = state.ended && (state.finished || state.is_stopped);
+        if !is_complete && now.saturating_duration_since(state.last_received) > SILENCE_MAX.get() {
             self.fail(&mut state, "nothing was received from the other end");
-        } else if now.saturating_duration_since(state.last_sent) >= KEEP_ALIVE_INTERVAL {
-            self.send_control(&mut state, FrameKind::Credit, None);
+        } else if now.saturating_duration_since(state.last_sent) >= KEEP_ALIVE_INTERVAL.get() {
+            self.send_control(&mut state, FrameKind::Credit);
+            if state.is_abandoned && !state.ended {
+                self.send_control(&mut state, |_| FrameKind::Stop);
+            }
         }
     }
 
-    /// The next data, if any; the inner `None` is the end.
+    /// The next data, if any; the inner `None` is the end. A reset is reported after the data that arrived before it.
     pub(super) fn next_data(&self) -> Option<Result<Option<Bytes>, StreamError>> {
         let mut state = self.state.lock();
-        if let Some(why) = &state.reset {
-            return Some(Err(StreamError::Reset(why.clone())));
+        // A callee reads only if its caller has more than fits into the call.
+        if self.side == Side::Callee && state.received == 0 {
+            self.grow(&mut state);
         }
         let Some(data) = state.unread.pop_front() else {
-            return state.ended.then_some(Ok(None));
+            if state.ended {
+                return Some(Ok(None));
+            }
+            return state.reset.clone().map(|why| Err(StreamError::Reset(why)));
         };
         state.read += cost(data.len());
-        // Half a window at a time, so that one credit covers several frames.
-        if !state.ended && state.read + self.window >= state.granted + self.window / 2 {
-            state.granted = state.read + self.window;
-            self.send_control(&mut state, FrameKind::Credit, None);
+        if state.reset.is_none() {
+            self.renew_credit(&mut state);
         }
         Some(Ok(Some(data)))
     }
@@ -316,8 +399,8 @@ impl End {
     /// The next frame with `data` as a message, once there is credit for it, and its subject.
     pub(super) fn data_frame(&self, data: &Bytes) -> Option<Result<(Subject, Bytes), StreamError>> {
         let mut state = self.state.lock();
-        if let Some(why) = &state.reset {
-            return Some(Err(StreamError::Reset(why.clone())));
+        if let Some(error) = state.write_error() {
+            return Some(Err(error));
         }
         let sent = state.sent + cost(data.len());
         if sent > state.credit {
@@ -331,8 +414,8 @@ impl End {
     /// stream.
     pub(super) fn end_frame(&self) -> Option<Result<(Subject, Bytes), StreamError>> {
         let mut state = self.state.lock();
-        if let Some(why) = &state.reset {
-            return Some(Err(StreamError::Reset(why.clone())));
+        if let Some(error) = state.write_error() {
+            return Some(Err(error));
         }
         if state.credit == 0 {
             return None;
@@ -355,19 +438,25 @@ impl End {
         Some(message)
     }
 
-    /// The reading half was dropped: a reset, unless everything was read.
+    /// The user dropped the reading half: the other end is told to stop, unless it has finished.
     pub(super) fn close_reader(&self) {
         let mut state = self.state.lock();
-        if state.reset.is_none() && !(state.ended && state.unread.is_empty()) {
-            self.fail(&mut state, "the reader closed the stream early");
+        state.is_abandoned = true;
+        state.unread.clear();
+        if state.reset.is_none() && !state.ended {
+            self.send_control(&mut state, |_| FrameKind::Stop);
+            if self.side == Side::Callee {
+                state.read = state.received;
+                self.renew_credit(&mut state);
+            }
         }
         self.release_half(state);
     }
 
-    /// The user dropped the writing half: the stream is reset unless it was finished.
+    /// The user dropped the writing half: the stream is reset, unless that direction has ended.
     pub(super) fn close_writer(&self) {
         let mut state = self.state.lock();
-        if state.reset.is_none() && !state.finished {
+        if state.reset.is_none() && !state.finished && !state.is_stopped {
             self.fail(&mut state, "the writer was dropped before it finished");
         }
         self.release_half(state);
@@ -377,6 +466,9 @@ impl End {
         state.open_halves -= 1;
         if state.open_halves > 0 {
             return;
+        }
+        if self.side == Side::Caller && state.reset.is_none() && !state.ended {
+            self.fail(&mut state, "the reader closed the stream early");
         }
         let route = state.route.take();
         drop(state);
@@ -389,6 +481,16 @@ impl End {
 
 impl Drop for End {
     fn drop(&mut self) {
-        self.shared.reserved.fetch_sub(self.window, Relaxed);
+        let state = self.state.get_mut();
+        if state.window > WINDOW_MIN {
+            self.shared.large_windows.lock().give_back(state.terms.owner);
+        }
+    }
+}
+
+impl State {
+    fn write_error(&self) -> Option<StreamError> {
+        let reset = self.reset.clone().map(StreamError::Reset);
+        reset.or(self.is_stopped.then_some(StreamError::Stopped))
     }
 }

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use super::end::End;
-use super::{StreamError, Streams};
+use super::{StreamError, Streams, Terms};
 use crate::envelope::StreamId;
 use crate::subject::{Address, Subject};
 
-/// Both halves of one end of a stream. Dropping it resets the stream, unless both directions have ended.
+/// Both halves of one end of a stream.
 #[derive(Debug)]
 pub struct Duplex {
     /// The half that receives.
@@ -24,19 +24,27 @@ pub struct Offer {
     streams: Streams,
     id: StreamId,
     from: Address,
+    terms: Terms,
 }
 
 impl Offer {
-    pub(crate) fn new(streams: Streams, id: StreamId, from: Address) -> Self {
-        Self { streams, id, from }
+    pub(crate) fn new(streams: Streams, id: StreamId, from: Address, terms: Terms) -> Self {
+        Self {
+            streams,
+            id,
+            from,
+            terms,
+        }
     }
 
-    /// Accepts it: the caller may send.
+    /// Accepts it: the caller may send, and cannot take the stream to another host any more.
     ///
     /// # Errors
-    /// If no memory for streams is left.
+    /// If the stream is open already.
     pub fn accept(self) -> Result<Duplex, StreamError> {
-        self.streams.accept(self.id, &self.from)
+        let accepted = self.streams.accept(self.id, &self.from)?;
+        accepted.reader.0.set_terms(self.terms);
+        Ok(accepted)
     }
 }
 
@@ -46,10 +54,10 @@ impl fmt::Debug for Offer {
     }
 }
 
-/// The half that reads. Dropping it before the end resets the stream.
+/// The half that reads. Dropping it before the end stops the other end's writer.
 pub struct Reader(Arc<End>);
 
-/// The half that writes. Dropping it before [`Writer::finish`] resets the stream.
+/// The half that writes. Dropping it before [`Writer::finish`] resets the stream, unless the other end has stopped reading.
 pub struct Writer(Arc<End>);
 
 /// Binds a prepared stream to the host that the call goes to.
@@ -65,7 +73,8 @@ impl Duplex {
 
     /// Drops a stream that the callee did not accept, without notifying the callee.
     pub fn discard(self) {
-        self.reader.0.discard();
+        self.writer.0.finish_unused(false);
+        self.reader.discard();
     }
 }
 
@@ -73,7 +82,7 @@ impl Reader {
     /// The next bytes; `None` at the end. Dropping the future loses none.
     ///
     /// # Errors
-    /// If the stream was reset.
+    /// If the stream was reset before this direction had arrived completely.
     pub async fn read(&mut self) -> Result<Option<Bytes>, StreamError> {
         loop {
             if let Some(taken) = self.0.next_data() {
@@ -82,6 +91,18 @@ impl Reader {
             self.0.readable.notified().await;
         }
     }
+
+    /// Keeps the stream open until the other end ends a direction that it does not use.
+    pub async fn wait_for_end(self) {
+        while !self.0.has_ended() {
+            self.0.readable.notified().await;
+        }
+    }
+
+    /// Drops the reader of a direction that the other end does not use.
+    pub fn discard(self) {
+        self.0.expect_nothing();
+    }
 }
 
 impl Writer {
@@ -89,24 +110,42 @@ impl Writer {
     /// the other end would otherwise mistake a partial write for a complete write.
     ///
     /// # Errors
-    /// If the stream was reset, or if there is no connection, which resets it.
+    /// If the other end has stopped reading, if the stream was reset, or if there is no connection, which resets it.
     pub async fn write(&mut self, mut data: Bytes) -> Result<(), StreamError> {
         let mut guard = WriteGuard {
             end: &self.0,
             is_complete: false,
         };
-        while !data.is_empty() {
-            let part = data.split_to(data.len().min(self.0.shared.data_len_max));
-            let (subject, frame) = loop {
-                if let Some(put) = self.0.data_frame(&part) {
-                    break put?;
-                }
-                self.0.writable.notified().await;
-            };
-            self.send(&subject, frame).await?;
-        }
+        let written = async {
+            while !data.is_empty() {
+                // The limit is read for each attempt, because the stream may be bound to another host meanwhile.
+                let (subject, frame) = loop {
+                    let len = data.len().min(self.0.data_len_max());
+                    if let Some(put) = self.0.data_frame(&data.slice(..len)) {
+                        data.advance(len);
+                        break put?;
+                    }
+                    self.0.writable.notified().await;
+                };
+                self.send(&subject, frame).await?;
+            }
+            Ok(())
+        };
+        let written = written.await;
         guard.is_complete = true;
-        Ok(())
+        written
+    }
+
+    /// Waits until nothing more can be written, because the other end has stopped reading or the stream was reset.
+    pub async fn closed(&mut self) {
+        while self.0.write_error().is_none() {
+            self.0.writable.notified().await;
+        }
+    }
+
+    /// Ends this direction, in which nothing was written. The other end must have accepted the stream.
+    pub fn finish_unused(self) {
+        self.0.finish_unused(true);
     }
 
     /// Ends this direction. The other one stays open.
@@ -123,11 +162,6 @@ impl Writer {
         self.send(&subject, frame).await
     }
 
-    /// Aborts the stream in both directions, and tells the other end why.
-    pub fn reset(self, why: &str) {
-        self.0.reset_here(why);
-    }
-
     async fn send(&self, subject: &Subject, frame: Bytes) -> Result<(), StreamError> {
         let sent = self.0.shared.transport.publish(subject, frame).await;
         sent.map_err(|error| {
@@ -137,7 +171,7 @@ impl Writer {
     }
 }
 
-/// Resets the stream if a write is dropped before it completes. After a write that failed, the stream is reset already.
+/// Resets the stream if a write is dropped before it completes.
 struct WriteGuard<'w> {
     end: &'w End,
     is_complete: bool,
@@ -162,6 +196,10 @@ impl Binder {
         let new = self.0.route_to(id, peer);
         debug_assert!(new, "a random name is new");
         id
+    }
+
+    pub(crate) fn set_terms(&self, terms: Terms) {
+        self.0.set_terms(terms);
     }
 
     /// Whether nothing was transferred, so that the stream can be bound to another host.

@@ -163,7 +163,13 @@ proptest! {
         for bytes in [bytes, spoilt] {
             if let Ok(value) = decode(&ty, &bytes, &Limits::default()) {
                 let canonical = encode(&ty, &value).unwrap();
-                prop_assert!(canonical.len() <= bytes.len(), "the shortest form is the canonical one");
+                let again = decode(&ty, &canonical, &Limits::default()).unwrap();
+                prop_assert_eq!(&encode(&ty, &again).unwrap(), &canonical);
+                // An integer is accepted in place of a float, whose own form can be longer.
+                prop_assert!(
+                    canonical.len() <= bytes.len() || has_float(&ty),
+                    "the shortest form is the canonical one"
+                );
             }
         }
     }
@@ -184,6 +190,19 @@ proptest! {
         let double = f64::from_bits(double | 0x7ff0_0000_0000_0001);
         prop_assert_eq!(encode(&Type::F32, &Value::F32(single)).unwrap(), from_hex("f97e00"));
         prop_assert_eq!(encode(&Type::F64, &Value::F64(double)).unwrap(), from_hex("f97e00"));
+    }
+}
+
+fn has_float(ty: &Type) -> bool {
+    match ty {
+        Type::F32 | Type::F64 => true,
+        Type::List(inner) | Type::Option(inner) => has_float(inner),
+        Type::Tuple(types) => types.iter().any(has_float),
+        Type::Record(fields) => fields.iter().any(|(_, ty)| has_float(ty)),
+        Type::Variant(cases) => cases.iter().any(|(_, ty)| ty.as_ref().is_some_and(has_float)),
+        Type::Result { ok, err } => ok.iter().chain(err).any(|ty| has_float(ty)),
+        Type::Map(key, value) => has_float(key) || has_float(value),
+        _ => false,
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) fn request() -> Request {
         sent_ms: 86_400_000,
         from: None,
         echo_ms: None,
+        reply_len_max: None,
         stream: None,
         hops: 1,
         trace: Some(Trace {
@@ -264,6 +265,7 @@ fn requests() -> impl Strategy<Value = Request> {
             sent_ms,
             from: traced.then(|| Address::new("h1", sent_ms).unwrap()),
             echo_ms: revision,
+            reply_len_max: revision,
             stream: traced.then_some(StreamId(id)),
             hops,
             trace: traced.then(|| Trace {

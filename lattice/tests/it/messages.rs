@@ -25,6 +25,7 @@ fn host_request() -> Request {
     Request {
         from: Some(address(0xc0ffee)),
         echo_ms: Some(90_000),
+        reply_len_max: None,
         stream: Some(stream()),
         ..envelope::smallest_request()
     }

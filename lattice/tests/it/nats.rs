@@ -354,9 +354,9 @@ async fn a_stream_carries_data_in_both_directions_beside_a_stalled_one() {
             mut writer,
         },
         binder,
-    ) = a.streams.prepare().unwrap();
+    ) = a.streams.prepare();
     // Another stream, whose reader never reads, must not block this one.
-    let (stalled, stalled_binder) = a.streams.prepare().unwrap();
+    let (stalled, stalled_binder) = a.streams.prepare();
     let stalls = a
         .client
         .call(&targets, call("copy", Bytes::new(), LONG, Some(stalled_binder)));

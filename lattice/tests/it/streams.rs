@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weft_lattice::stream::{Duplex, StreamError, Streams, WINDOW};
+use weft_lattice::stream::{Duplex, Reader, StreamError, Streams, WINDOW};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::memory::Hub;
 
@@ -18,7 +18,7 @@ async fn stream() -> (Duplex, Duplex, [Streams; 2]) {
             .unwrap()
     };
     let hosts = [start(&near).await, start(&far).await];
-    let (own, binder) = hosts[0].prepare().unwrap();
+    let (own, binder) = hosts[0].prepare();
     let id = binder.bind(&far);
     let other = hosts[1].accept(id, &near).unwrap();
     (own, other, hosts)
@@ -54,5 +54,65 @@ async fn a_write_that_is_dropped_resets_the_stream() {
             written + dropped
         );
         assert!(finished.is_err());
+    }
+}
+
+/// The number of bytes up to the end or the error.
+async fn read_all(mut reader: Reader) -> (usize, bool) {
+    let mut len = 0;
+    loop {
+        match reader.read().await {
+            Ok(Some(data)) => len += data.len(),
+            end => return (len, end.is_ok()),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reader_that_leaves_stops_only_its_own_direction() {
+    for is_caller in [true, false] {
+        let (caller, callee, _hosts) = stream().await;
+        let (mut leaving, mut other) = if is_caller {
+            (caller, callee)
+        } else {
+            (callee, caller)
+        };
+        drop(leaving.reader);
+        other.writer.closed().await;
+        assert_eq!(
+            other.writer.write(vec![1].into()).await,
+            Err(StreamError::Stopped)
+        );
+        drop(other.writer);
+        let written = async {
+            leaving.writer.write(vec![7; 1 << 20].into()).await?;
+            leaving.writer.finish().await
+        };
+        assert_eq!(
+            tokio::join!(written, read_all(other.reader)),
+            (Ok(()), (1 << 20, true))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_that_has_arrived_can_be_read_however_late_and_whatever_became_of_the_stream() {
+    for (finishes, answers) in [(true, true), (true, false), (false, false)] {
+        let (mut caller, callee, hosts) = stream().await;
+        caller.writer.write(vec![7; 50_000].into()).await.unwrap();
+        if finishes {
+            caller.writer.finish().await.unwrap();
+        } else {
+            drop(caller.writer);
+        }
+        if answers {
+            callee.writer.finish().await.unwrap();
+            assert_eq!(read_all(caller.reader).await, (0, true));
+        } else {
+            drop(caller.reader);
+        }
+        tokio::time::sleep(Duration::from_secs(3_600)).await;
+        assert_eq!(read_all(callee.reader).await, (50_000, finishes));
+        assert_eq!(hosts[1].stats().resets, u64::from(!answers));
     }
 }

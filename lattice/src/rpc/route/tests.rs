@@ -27,13 +27,15 @@ fn targets(rings: &[Ring]) -> Targets {
     }
 }
 
+const TARGET: &str = "default/shop/api";
+
 /// How often each row is chosen in 10,000 calls.
 fn chosen(targets: &Targets, tried: &[usize]) -> BTreeMap<usize, u32> {
     let mut random = 7_u64;
     let mut counts = BTreeMap::new();
     for _ in 0..10_000 {
         random = super::super::client::mix(random);
-        if let Some(at) = targets.choose(tried, NOW, random) {
+        if let Some(at) = targets.choose(TARGET, tried, NOW, random) {
             *counts.entry(at).or_default() += 1;
         }
     }
@@ -138,11 +140,32 @@ proptest! {
         }
         let mut tried = Vec::new();
         for random in randoms {
-            match targets.choose(&tried, NOW, random) {
+            match targets.choose(TARGET, &tried, NOW, random) {
                 Some(at) => { prop_assert!(!tried.contains(&at)); tried.push(at); }
                 None => prop_assert_eq!(tried.len(), rings.len()),
             }
         }
         prop_assert_eq!(tried.len(), rings.len());
     }
+}
+
+#[test]
+fn host_that_rejected_a_target_is_skipped_for_that_target_only_and_not_for_long() {
+    let targets = Targets {
+        rows: vec![row(0, 1, Ring::Zone), row(1, 1, Ring::Far)],
+        weights: Vec::new(),
+    };
+    let [near, far] = [0, 1].map(|at| &targets.rows[at].peer);
+    near.record_full(TARGET, NOW, NOW);
+    assert_eq!(targets.choose(TARGET, &[], NOW, 0), Some(1));
+    assert_eq!(targets.choose("default/shop/web", &[], NOW, 0), Some(0));
+    assert_eq!(targets.choose(TARGET, &[], NOW + 1_000, 0), Some(0));
+    assert!(targets.has_room(TARGET, &[0], NOW));
+
+    far.record_full(TARGET, NOW + 1, NOW + 1);
+    assert!(!targets.has_room(TARGET, &[], NOW + 1));
+    near.record_full(TARGET, NOW + 2, NOW + 2);
+    assert_eq!(targets.choose(TARGET, &[], NOW + 2, 0), Some(1));
+    near.record_room(TARGET, NOW + 2);
+    assert_eq!(targets.choose(TARGET, &[], NOW + 2, 0), Some(0));
 }

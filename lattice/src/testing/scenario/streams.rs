@@ -120,7 +120,7 @@ pub async fn run(seed: u64) -> Report {
     let mut ends = JoinSet::new();
     for number in 0..rng.random_range(1..12_u64) {
         let (from, to) = (rng.random_range(0..hosts.len()), rng.random_range(0..hosts.len()));
-        let (duplex, binder) = hosts[from].2.prepare().expect("there is room");
+        let (duplex, binder) = hosts[from].2.prepare();
         let id = binder.bind(&hosts[to].1);
         let accepted = hosts[to].2.accept(id, &hosts[from].1).expect("there is room");
         let (there, back) = (seed ^ (number << 32), seed ^ (number << 32) ^ 1);

@@ -21,7 +21,7 @@ use crate::hosts::{Host, call};
 /// Sends 2 MB to `to` and back on a stream.
 async fn copies(from: &Host, to: &Host) {
     const LEN: usize = 2 << 20;
-    let (duplex, binder) = from.streams.prepare().unwrap();
+    let (duplex, binder) = from.streams.prepare();
     let Duplex {
         mut reader,
         mut writer,
@@ -103,10 +103,12 @@ async fn a_blocked_handler_loses_messages_and_keeps_the_connection() {
     };
     let (first, ()) = future::join(first, flood).await;
     assert_eq!(first.unwrap(), "first");
-    let again = stranger
-        .request(&subject, Bytes::from_static(b"again"), LONG)
-        .await;
-    assert_eq!(again.unwrap(), "again");
+    // A request is lost too while the flood still fills the subscription.
+    weft_servers::eventually("the handler answers again", async || {
+        let again = stranger.request(&subject, Bytes::from_static(b"again"), LONG / 10);
+        again.await.is_ok_and(|answer| answer == "again")
+    })
+    .await;
     assert_eq!((own.stats().disconnects, own.stats().connects), (0, 1));
 }
 
