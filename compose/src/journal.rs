@@ -1,12 +1,16 @@
-//! The records of what has happened: events, and the ticks and runs of schedules.
+//! The records of what has happened: events, the ticks and runs of schedules, and the groups of subscriptions.
 //!
 //! These records are not desired state. Their keys begin with `~`, which tells the control store to keep them only on
 //! the controllers.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
+use crate::credentials;
 use crate::encoding::known_version;
 use crate::name::AppName;
+use crate::record::ProviderRecord;
+use crate::trigger::subscription::SubscriptionRecord;
 
 /// The prefix of the keys of events, which sort by time.
 pub const EVENTS: &str = "~event/";
@@ -16,6 +20,50 @@ pub const TICKS: &str = "~tick/";
 pub const RUNS: &str = "~run/";
 /// The prefix of the keys under which the leader stores the call counts of a rollout. The app follows it.
 pub const EVIDENCE: &str = "~evidence/";
+/// The prefix of the keys of [`GroupRecord`]s.
+pub const GROUPS: &str = "~group/";
+
+/// A subscription for which a server stores messages, or has stored them. The record outlives the subscription until none of its
+/// messages is left.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRecord {
+    /// [`crate::encoding::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The subscription.
+    pub subscription: SubscriptionRecord,
+    /// The last settings of its provider.
+    pub provider: ProviderRecord,
+}
+
+impl GroupRecord {
+    /// The key of the record, which does not depend on credentials or limits.
+    pub fn key(&self) -> String {
+        let SubscriptionRecord {
+            actor,
+            provider,
+            subject,
+            group,
+            shared,
+            ..
+        } = &self.subscription;
+        let place = Self::place_of(&self.provider);
+        let digest = Sha256::digest(format!("{provider} {subject} {group} {shared} {place}"));
+        let number = digest
+            .iter()
+            .take(16)
+            .fold(0_u128, |number, byte| number << 8 | u128::from(*byte));
+        format!("{GROUPS}{actor}/{number:032x}")
+    }
+
+    /// The settings that say where `provider` stores its messages, without credentials.
+    pub fn place_of(provider: &ProviderRecord) -> String {
+        let setting = |key| credentials::shown(key, provider.config.get(key).map_or("", String::as_str));
+        ["url", "creds", "domain", "apiPrefix", "stream"]
+            .map(setting)
+            .join(" ")
+    }
+}
 
 /// An event that records one change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -74,3 +74,4 @@ pub use trigger::{
     route::RouteRecord, schedule::ScheduleRecord, subscription::SubscriptionRecord, watch::WatchRecord,
 };
 pub use yaml::reader::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
+pub use yaml::tree::TEXT_LEN_MAX;

@@ -55,6 +55,8 @@ pub enum Feature {
     CustomProviders,
     Exceptions,
     Recordings,
+    StorePromises,
+    StoppingHosts,
 }
 
 impl Feature {
@@ -81,6 +83,11 @@ impl Feature {
             Self::CustomProviders => (Release::V0_3, "custom providers or external messaging providers"),
             Self::Exceptions => (Release::V0_3, "WebAssembly exceptions"),
             Self::Recordings => (Release::V0_3, "recordings"),
+            Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
+            Self::StorePromises => (
+                Release::V0_4,
+                "markers of deleted keys, streams for single apps, or cursors that stand for a key",
+            ),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::fault::{Collector, FaultKind, Span};
 use crate::text::excerpt;
 
 /// The maximum size of a manifest in bytes, which is forty times the largest known manifest.
-pub(crate) const TEXT_LEN_MAX: usize = 4 << 20;
+pub const TEXT_LEN_MAX: usize = 4 << 20;
 
 /// The maximum nesting depth of lists and maps. A manifest needs six levels.
 pub(crate) const DEPTH_MAX: usize = 32;

@@ -20,6 +20,7 @@ pub mod preinitialize;
 pub mod rewrite;
 pub mod shared;
 pub mod signature;
+mod slots;
 mod template;
 pub mod wit;
 
@@ -32,6 +33,9 @@ use self::inspect::Unlinked;
 use crate::digest::Digest;
 use crate::engine::EngineError;
 use crate::settings::artifact_len_max;
+
+/// The most modules and components within a component. The time and the memory for checking them grow with the square of their number.
+pub const PARTS_MAX: usize = 3_000;
 
 /// Why a component cannot run on this host. Each message names the file and a remedy.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +57,12 @@ pub enum ComponentError {
         path: PathBuf,
         /// Its size in bytes.
         len: u64,
+    },
+    /// The component contains more than [`PARTS_MAX`] modules and components.
+    #[error("{} contains more than {PARTS_MAX} modules and components: compose fewer, and link the others as actors", path.display())]
+    TooManyParts {
+        /// The file.
+        path: PathBuf,
     },
     /// The file is not WebAssembly at all.
     #[error("{} is not a WebAssembly component: it starts with {found}, expected the bytes 00 61 73 6d 0d 00 01 00", path.display())]
@@ -201,6 +211,26 @@ impl ComponentBytes {
             bytes,
             digest,
         })
+    }
+
+    /// Checks the limits on a new component, before anything costly is done with it. Stored components are exempt.
+    ///
+    /// # Errors
+    /// [`ComponentError::TooManyParts`].
+    pub fn within_limits(self) -> Result<Self, ComponentError> {
+        use wasmparser::Payload::{ComponentSection, ModuleSection};
+        let payloads = wasmparser::Parser::new(0)
+            .parse_all(&self.bytes)
+            .map_while(Result::ok);
+        let mut parts =
+            payloads.filter(|payload| matches!(payload, ModuleSection { .. } | ComponentSection { .. }));
+        if parts.nth(PARTS_MAX).is_some() {
+            return Err(ComponentError::TooManyParts {
+                path: self.path.clone(),
+            });
+        }
+        drop(parts);
+        Ok(self)
     }
 
     /// Validates all bytes, which takes some milliseconds per megabyte.

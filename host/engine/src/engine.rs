@@ -48,15 +48,12 @@ const OPEN_FILES_WANTED: u64 = 12_000;
 const SLOTS_FALLBACK: u32 = 1_000;
 /// The smallest useful pool. Below this size, instances are allocated on demand.
 const SLOTS_MIN: u32 = 16;
-/// The typical number of core instances in a component: the main module, shims, fix-ups, adapters and the instance that
-/// resets them. In the pool, this is only a counter.
-const CORE_INSTANCES_PER_SLOT: u32 = 7;
-/// The most core instances in one component.
+/// The most core instances in one component. In the pool, they are only a counter.
 pub const CORE_INSTANCES_MAX: u32 = 30;
 /// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
 pub(crate) const REWRITE_VERSION: u32 = 3;
 /// Tables of one component: the main module's and its shim's.
-const TABLES_PER_SLOT: u32 = 2;
+pub(crate) const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.
 pub const TABLE_ELEMENTS_MAX: usize = 40_000;
 /// The number of unused slots that stay warm. wasmtime 48 cannot release them, so this bounds the memory of an idle
@@ -417,7 +414,7 @@ fn shared_slots(maps: u64, sync_slots: u32, async_slots: u32) -> u32 {
 fn pool_config(profile: Profile, abi: Abi, slots: u32, pagemap_scan: bool) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
-        .total_core_instances(slots.saturating_mul(CORE_INSTANCES_PER_SLOT))
+        .total_core_instances(slots.saturating_mul(CORE_INSTANCES_MAX))
         .total_memories(slots)
         // A component with exceptions has a heap for them, which also takes one of the memories.
         .total_gc_heaps(slots)

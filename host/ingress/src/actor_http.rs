@@ -105,7 +105,7 @@ impl ActorRequests {
                     name: caller.actor.name.as_str(),
                     hops: caller.next_hop()?,
                 };
-                let response = forward(remote, span, sender, secure, request).await;
+                let response = forward(&self.tasks, remote, span, sender, secure, request).await;
                 return response.inspect_err(|error| remote.record_if_unreached(error, span));
             }
         };

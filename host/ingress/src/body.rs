@@ -36,6 +36,8 @@ pub struct RequestBody {
     remaining: u64,
     rate: Rate,
     actor: Arc<ActorInfo>,
+    /// Held until the client has sent the body.
+    pub(super) stream: Option<OpenStream>,
 }
 
 /// Where a request's body comes from.
@@ -88,6 +90,7 @@ impl RequestBody {
             remaining: actor.limits.request_body_bytes,
             rate,
             actor,
+            stream: None,
         }
     }
 
@@ -184,14 +187,17 @@ impl Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let this = &mut *self;
         let polled = match &mut this.inner {
+            // hyper ends a body of announced length only when its connection is polled again, and fails it if that has closed.
+            Source::Client(body) if body.is_end_stream() => Poll::Ready(None),
             Source::Client(body) => Pin::new(body).poll_frame(cx).map_err(Error::Hyper),
             Source::Host(body) => Pin::new(body).poll_frame(cx),
         };
+        if (matches!(polled, Poll::Ready(None)) || this.is_end_stream())
+            && let Some(stream) = this.stream.take()
+        {
+            stream.set_unread_body(false);
+        }
         let Poll::Ready(frame) = polled else {
-            // hyper ends a body of announced length only when its connection is polled again.
-            if this.is_end_stream() {
-                return Poll::Ready(None);
-            }
             ready!(this.rate.poll_silent(cx));
             let error = this.cut_off("sent nothing for longer than --body-pause");
             return Poll::Ready(Some(Err(error)));
@@ -234,6 +240,8 @@ pub struct ResponseBody {
     guest: Option<Writer>,
     /// Held while the body is sent.
     stream: Option<OpenStream>,
+    /// The error with which the body ends at the next poll.
+    failure: Option<Box<Error>>,
 }
 
 /// The guest that writes the body, or wrote it.
@@ -254,6 +262,7 @@ impl ResponseBody {
             inner,
             guest: None,
             stream: None,
+            failure: None,
         }
     }
 
@@ -274,6 +283,7 @@ impl ResponseBody {
                 remaining: announced,
             }),
             stream: None,
+            failure: None,
         }
     }
 
@@ -369,9 +379,19 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
+        if let Some(error) = self.failure.take() {
+            return Poll::Ready(Some(Err(*error)));
+        }
         set_waiting_for(WaitingFor::Guest);
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx));
         set_waiting_for(WaitingFor::Client);
+        if let Some(Err(error)) = frame {
+            self.guest.as_ref().inspect(|guest| guest.log_incomplete(&error));
+            // hyper would close the connection without sending the head and the data that it has buffered.
+            self.failure = Some(Box::new(error));
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let Some(guest) = &mut self.guest else {
             return Poll::Ready(frame);
         };
@@ -384,13 +404,13 @@ impl Body for ResponseBody {
                     self.detach_guest();
                 }
             }
-            Some(Err(error)) => guest.log_incomplete(error),
+            Some(Err(_)) => {}
         }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
+        self.failure.is_none() && self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

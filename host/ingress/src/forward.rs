@@ -3,16 +3,23 @@
 //! Owns the conversion of a received request to the call that carries it, and back. The actor's limits are applied
 //! where it runs; here, the call itself only enforces the deadline.
 
+use std::time::Instant;
+
 use http::{Request, Response};
 use weft_lattice::rpc;
+use weft_observability::Outcome;
+use weft_observability::metrics::ShedReason;
 use weft_observability::trace::Span;
 use weft_runtime::call::remote::{failed, path};
-use weft_runtime::error::CallError;
+use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
+use weft_runtime::invocation::Caller;
+use weft_runtime::record::Record;
 use weft_runtime::trace_context::wire_trace;
 
 use super::body::{RequestBody, ResponseBody};
-use crate::lattice_http::{HTTP, send};
+use super::invoke::GuestTasks;
+use crate::lattice_http::{HTTP, Leaving, exchange};
 
 /// The origin of a forwarded request.
 pub(crate) struct Sender<'a> {
@@ -31,10 +38,12 @@ impl Sender<'_> {
 }
 
 /// Sends `request` to `remote`. Dropping the future ends the guest there: hyper does so when the client disconnects.
+/// If the actor ignores such clients, the request is still delivered.
 ///
 /// # Errors
 /// [`CallError`]
 pub(crate) async fn forward(
+    tasks: &GuestTasks,
     remote: &RemoteActor,
     span: &Span,
     sender: Sender<'_>,
@@ -58,7 +67,51 @@ pub(crate) async fn forward(
         long_poll: false,
         stream: None,
     };
-    let (response, answer) = send(&reach, call, secure, request).await.map_err(failed)?;
+    let drain = Some(tasks.tracker.token());
+    let answered = if remote.limits().ignore_client_abort {
+        let sent = async move { exchange(&reach, call, secure, request, Leaving::IsIgnored, drain).await };
+        let detached = tasks
+            .tracker
+            .spawn(tasks.abort.clone().run_until_cancelled_owned(sent));
+        detached
+            .await
+            .ok()
+            .flatten()
+            .ok_or(CallError::started(ErrorKind::Unavailable))?
+    } else {
+        exchange(&reach, call, secure, request, Leaving::Cancels, drain).await
+    };
+    let (response, answer) = answered.map_err(failed)?;
     span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
     Ok(response.map(ResponseBody::finished))
+}
+
+/// Sends a request that this host has shed to another host of its actor. A request that was forwarded already is rejected,
+/// because its sender chooses the next host.
+///
+/// # Errors
+/// [`CallError`]
+pub(crate) async fn move_on(
+    tasks: &GuestTasks,
+    record: Record,
+    reason: ShedReason,
+    secure: bool,
+    request: Request<RequestBody>,
+) -> Result<Response<ResponseBody>, CallError> {
+    let call = record.call.clone();
+    let is_forwarded = matches!(call.caller, Some(Caller::Remote(_)));
+    let Some(remote) = call.target().other_hosts().filter(|_| !is_forwarded) else {
+        return Err(record.shed(reason));
+    };
+    record.move_on(reason);
+    let sender = call.caller.as_ref().map_or(Sender::CLIENT, |caller| Sender {
+        name: caller.as_str(),
+        hops: call.hops,
+    });
+    let response = forward(tasks, remote, &call.span, sender, secure, request).await;
+    match &response {
+        Ok(_) => call.span.end(Outcome::Ok, Instant::now()),
+        Err(error) => error.end_span(&call.span),
+    };
+    response
 }

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -25,6 +25,7 @@ use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Invocation;
 use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::Snapshot;
+use weft_util::budget::{Share, Shares};
 use weft_web::jwt::remove_claims;
 
 use super::answer::{Refusal, failed, refuse};
@@ -122,9 +123,22 @@ pub(super) struct Client {
     pub(super) handler: Arc<Handler>,
     pub(super) peer: Peer,
     pub(super) handover: Arc<Handover>,
+    /// Set if the connection exceeds the host's limit, and so needs a share of the spare connections.
+    pub(super) spare: Option<(Shares, OnceLock<Share>)>,
 }
 
 impl Client {
+    /// Whether the connection may serve a request of `route`.
+    fn has_share(&self, state: &Snapshot, route: &Route) -> bool {
+        let Some((spare, own)) = self.spare.as_ref().filter(|(_, own)| own.get().is_none()) else {
+            return true;
+        };
+        let app = route
+            .target
+            .map_or("", |target| state.info(target).name.app_prefix());
+        spare.try_take(app).map(|share| own.set(share)).is_some()
+    }
+
     /// Handles one request.
     #[expect(
         clippy::manual_async_fn,
@@ -140,6 +154,12 @@ impl Client {
             let _active = Active::enter(&handler.active);
             let state = handler.state.load_full();
             let method = request.method().clone();
+            // A body may still arrive after its response, and must not be taken for the head of the next request.
+            let has_body = !http_body::Body::is_end_stream(request.body());
+            stream.set_unread_body(has_body);
+            if has_body {
+                request.extensions_mut().insert(stream.clone());
+            }
             let finish = |response| {
                 Ok(without_forbidden_content(&method, response).map(|body| body.of_stream(stream)))
             };
@@ -148,6 +168,18 @@ impl Client {
                 Err(refusal) => return finish(handler.reject(refusal)),
             };
             let route = routed.route;
+            if !self.has_share(&state, route) {
+                handler.metrics.connection_refused();
+                let detail = "this host has as many connections as it takes";
+                let mut response =
+                    refuse(StatusCode::SERVICE_UNAVAILABLE, "connections", detail).into_response();
+                if request.version() < http::Version::HTTP_2 {
+                    response
+                        .headers_mut()
+                        .insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+                }
+                return finish(response);
+            }
             if let (Some(target), None) = (route.target, &route.web) {
                 let (mut response, timing) = handler.invoke(&state, route, target, peer, request).await;
                 routed.finish(&state.info(target).metrics, &method, &mut response, timing);
@@ -309,7 +341,8 @@ impl Handler {
             });
             (response, timing)
         };
-        let body = body.into_request_body(info.clone(), &self.limits, head.version);
+        let mut body = body.into_request_body(info.clone(), &self.limits, head.version);
+        body.stream = head.extensions.remove();
         let request = Request::from_parts(head, body);
         match target {
             RequestTarget::Local(at) => {
@@ -326,7 +359,10 @@ impl Handler {
             // Boxed, because the future is large and few requests need it.
             RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
                 span.set_revision(remote.app_revision);
-                respond(&span, forwarded(remote, &span, secure, request).await)
+                respond(
+                    &span,
+                    forwarded(&self.tasks, remote, &span, secure, request).await,
+                )
             })),
         }
     }
@@ -356,12 +392,13 @@ pub(super) fn check_length<B>(request: &Request<B>, info: &ActorInfo) -> Result<
 }
 
 async fn forwarded(
+    tasks: &GuestTasks,
     remote: &RemoteActor,
     span: &Span,
     secure: bool,
     request: Request<RequestBody>,
 ) -> Response<ResponseBody> {
-    match forward(remote, span, Sender::CLIENT, secure, request).await {
+    match forward(tasks, remote, span, Sender::CLIENT, secure, request).await {
         Ok(response) => {
             span.end(Outcome::Ok, Instant::now());
             response

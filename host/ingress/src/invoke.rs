@@ -38,6 +38,7 @@ use weft_runtime::service::{self, shared};
 use super::body::{RequestBody, ResponseBody, may_have_content};
 use super::busy::{BusyThreads, GuestFuture};
 use super::capture::Observers;
+use super::forward::move_on;
 
 /// Runs guests after their response's head, and ends them when the host stops.
 #[derive(Clone)]
@@ -81,7 +82,7 @@ impl GuestTasks {
         call: &Arc<Invocation>,
         mut guest: GuestFuture<Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        let mut timer = pin!(tokio::time::sleep_until(call.deadline.into()));
+        let mut timer = pin!(tokio::time::sleep_until(call.answer_due.into()));
         let is_tried = !call.actor.cpu_bound.is_likely();
         if is_tried {
             let ended = poll_fn(|cx| {
@@ -149,7 +150,13 @@ struct CellState {
 }
 
 impl ResponseCell {
-    fn put(&self, observers: &Observers, response: Result<Response<HyperOutgoingBody>, impl Debug>) {
+    fn put(
+        &self,
+        call: &Invocation,
+        observers: &Observers,
+        response: Result<Response<HyperOutgoingBody>, impl Debug>,
+    ) {
+        call.begin_stream();
         let response = response.map(|response| observers.response(response));
         let refusal = match &response {
             Ok(response) if response.status().is_informational() => Some(format!(
@@ -244,7 +251,7 @@ impl Guest {
         if let Some(response) = self.cell.take() {
             return Poll::Ready(Head::Streams(response));
         }
-        let deadline = self.call.deadline;
+        let deadline = self.call.answer_due;
         let timer = self
             .timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline.into())));
@@ -299,15 +306,19 @@ async fn invoke(
         record.admitted = Some(Duration::ZERO);
         slot
     } else {
-        match admission.admit(call.hops == 0).await {
+        match call.target().admit(call.hops == 0, call.answer_due).await {
             Ok(slot) => {
                 record.admitted = Some(call.arrived.elapsed());
                 slot
             }
-            Err(reason) => return Err(record.shed(reason)),
+            Err(reason) => {
+                let secure = matches!(scheme, Scheme::Https);
+                return Box::pin(move_on(tasks, record, reason, secure, *request)).await;
+            }
         }
     };
 
+    call.expect_stream();
     let method = request.method().clone();
     let cell = ResponseCell::default();
     let sharing = shared::is_shared(call).then(|| Box::new(tasks.clone()));
@@ -322,7 +333,7 @@ async fn invoke(
     };
     let (guest, head) = until_head(tasks, guest).await?;
 
-    let end = || Instant::now() + call.actor.limits.stream_timeout;
+    let end = || call.begin_stream();
     match head {
         Head::Ended(ended) => match guest.cell.take() {
             // After a complete response, how the guest ended only matters for the log.
@@ -551,7 +562,7 @@ async fn run_shared(
     let request = service_request(&observers, &scheme, *request);
     let spawn = |shared::InstanceTask { call, future, unused }| {
         let (end, future) = (
-            call.deadline,
+            call.answer_due,
             Box::pin(Metered::new(call.clone(), future.map(Ok))),
         );
         tasks.finish(
@@ -566,7 +577,14 @@ async fn run_shared(
             unused,
         );
     };
-    let served = shared::serve(&mut record, request, |answer| cell.put(&observers, answer), spawn).await;
+    let call = record.call.clone();
+    let served = shared::serve(
+        &mut record,
+        request,
+        |answer| cell.put(&call, &observers, answer),
+        spawn,
+    )
+    .await;
     record.answer = cell.answer();
     record.finish(served.and_then(|()| {
         if cell.is_answered() {
@@ -599,13 +617,13 @@ async fn handle(
     scheme: Scheme,
     request: Box<Request<RequestBody>>,
 ) -> wasmtime::Result<()> {
-    let observers = Observers::of(record);
+    let (observers, call) = (Observers::of(record), record.call.clone());
     if component.service.is_some() {
         // Boxed, so that this branch does not enlarge the future of WASI 0.2 requests.
         return Box::pin(async {
             let request = service_request(&observers, &scheme, *request);
             service::serve(live, component, record, request, |answer| {
-                cell.put(&observers, answer)
+                cell.put(&call, &observers, answer)
             })
             .await
         })
@@ -620,7 +638,7 @@ async fn handle(
         http.new_incoming_request(scheme.clone(), observers.request(&scheme, *request))?
     };
     let outparam =
-        http.new_response_outparam_from_callback(move |response| cell.put(&observers, response))?;
+        http.new_response_outparam_from_callback(move |response| cell.put(&call, &observers, response))?;
     handler
         .wasi_http_incoming_handler()
         .call_handle(store, request, outparam)

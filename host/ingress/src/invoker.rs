@@ -211,7 +211,7 @@ impl Invoker {
             Some(())
         };
         let status = format!("status {}", head.status.as_u16());
-        match tokio::time::timeout_at(call.deadline.into(), read).await {
+        match tokio::time::timeout_at(call.answer_due.into(), read).await {
             Ok(Some(())) if head.status.as_u16() < 400 => Ok(status),
             Ok(Some(())) => Err(refused(&status)),
             Ok(None) | Err(_) => Err(refused(&format!("{status}, with a body that was not finished"))),

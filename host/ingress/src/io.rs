@@ -21,6 +21,12 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// them takes about a tenth of a millisecond.
 const BYTES_PER_UNIT: usize = 2 << 10;
 
+/// How long a closing connection discards the rest of a request's body, and the longest pause of the client meanwhile.
+const LINGER_MAX: Duration = Duration::from_secs(30);
+const LINGER_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest pause before the first byte, which is short because a small body has usually arrived already.
+const LINGER_FIRST_PAUSE_MAX: Duration = Duration::from_millis(500);
+
 /// A connection that fails with `TimedOut` when the other side stalls.
 pub struct TimedIo<S> {
     inner: S,
@@ -37,6 +43,10 @@ pub struct TimedIo<S> {
     write_stall: Duration,
     stall_timer: Option<Pin<Box<Sleep>>>,
     streams: Option<Arc<Streams>>,
+    /// Whether the client has closed its direction.
+    has_ended: bool,
+    /// When the lingering of a closed connection must end, and the timer of its current pause.
+    linger: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 struct Head {
@@ -61,6 +71,8 @@ impl<S> TimedIo<S> {
             write_stall,
             stall_timer: None,
             streams: None,
+            has_ended: false,
+            linger: None,
         }
     }
 
@@ -166,6 +178,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
         let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
         let timed_out = |why| Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
         let received = buf.filled().len() - before;
+        // hyper drops a request that it has not polled yet when it sees the end, but an actor may ignore that its client has left.
+        let is_end = received == 0 && matches!(polled, Poll::Ready(Ok(())));
+        if is_end
+            && !std::mem::replace(&mut self.has_ended, true)
+            && self.streams.as_ref().is_some_and(|streams| streams.progress().1)
+        {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         if self.preface_timer.is_some() {
             self.compare_with_preface(&buf.filled()[before..]);
         }
@@ -183,7 +204,32 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for TimedIo<S> {
+impl<S: AsyncRead + Unpin> TimedIo<S> {
+    /// Discards what the client still sends. Closing a socket with unread data would reset the connection, and the client
+    /// would lose the part of the response that it has not read yet (RFC 9112, section 9.6).
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let (end, pause) = self.linger.get_or_insert_with(|| {
+            (
+                Instant::now() + LINGER_MAX,
+                Box::pin(tokio::time::sleep(LINGER_FIRST_PAUSE_MAX)),
+            )
+        });
+        let mut discarded = [0; 8 << 10];
+        while pause.as_mut().poll(cx).is_pending() {
+            let mut buffer = ReadBuf::new(&mut discarded);
+            if ready!(Pin::new(&mut self.inner).poll_read(cx, &mut buffer)).is_err()
+                || buffer.filled().is_empty()
+                || Instant::now() > *end
+            {
+                break;
+            }
+            pause.as_mut().reset(Instant::now() + LINGER_PAUSE_MAX);
+        }
+        Poll::Ready(())
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimedIo<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.inner).poll_write(cx, buf);
         self.count_written(&polled, cx);
@@ -210,8 +256,18 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimedIo<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.inner).poll_shutdown(cx);
-        self.limit_stall(polled, cx)
+        if self.linger.is_none() {
+            let polled = Pin::new(&mut self.inner).poll_shutdown(cx);
+            ready!(self.limit_stall(polled, cx))?;
+        }
+        if self
+            .streams
+            .as_ref()
+            .is_some_and(|streams| streams.has_unread_body())
+        {
+            ready!(self.poll_linger(cx));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -19,6 +19,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use weft_util::budget::Shares;
 
 use super::forwarded::{Peer, TrustedProxies};
 use super::handler::{Client, Handler};
@@ -46,6 +47,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long the response to a connection over the limit may take.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
+/// The limit on connections, divided by this, is the number of further connections that a host with several apps accepts.
+const CONNECTIONS_PER_SPARE: u32 = 8;
+
 const REFUSAL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n\
 retry-after: 1\r\nconnection: close\r\ncontent-length: 92\r\n\r\n\
 {\"status\":503,\"code\":\"connections\",\"detail\":\"this host has as many connections as it takes\"}";
@@ -62,6 +66,8 @@ pub struct Ingress {
     /// Cancelled to end all connections.
     abort: CancellationToken,
     connections: AtomicU32,
+    /// The connections beyond the limit, by the app of their first request.
+    spare: Shares,
 }
 
 /// Runs HTTP/2's streams as tasks of the host.
@@ -103,6 +109,7 @@ impl Ingress {
             .keep_alive_interval(H2_PING_INTERVAL)
             .keep_alive_timeout(H2_PING_TIMEOUT);
         Arc::new(Self {
+            spare: Shares::new(0, (handler.limits.connections / CONNECTIONS_PER_SPARE) as usize),
             handler,
             proxies,
             builder,
@@ -164,7 +171,7 @@ impl Ingress {
             let serve = async {
                 let handover = Arc::default();
                 // Boxed, so that a held connection does not keep the memory of this future.
-                Box::pin(ingress.connection(stream, peer, tls, &handover)).await;
+                Box::pin(ingress.connection(stream, peer, tls, &handover, open.is_spare)).await;
                 // Held connections have a separate limit.
                 drop(open);
                 if let Some(held) = handover.take() {
@@ -181,6 +188,7 @@ impl Ingress {
         peer: SocketAddr,
         tls: Option<TlsAcceptor>,
         handover: &Arc<Handover>,
+        is_spare: bool,
     ) {
         // Otherwise, a small response may wait 40 ms for the client's acknowledgement.
         if stream.set_nodelay(true).is_err() {
@@ -189,19 +197,19 @@ impl Ingress {
         let Ok(own) = stream.local_addr() else { return };
         let Some(tls) = tls else {
             let peer = Peer::new(peer, "http", own, &self.proxies);
-            return self.http(stream, peer, handover.clone()).await;
+            return self.http(stream, peer, handover.clone(), is_spare).await;
         };
         match tokio::time::timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
                 let peer = Peer::new(peer, "https", own, &self.proxies);
-                self.http(stream, peer, handover.clone()).await;
+                self.http(stream, peer, handover.clone(), is_spare).await;
             }
             Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake failed"),
             Err(_) => tracing::debug!(%peer, "a TLS handshake took too long"),
         }
     }
 
-    async fn http(self: &Arc<Self>, stream: impl Io, peer: Peer, handover: Arc<Handover>) {
+    async fn http(self: &Arc<Self>, stream: impl Io, peer: Peer, handover: Arc<Handover>, is_spare: bool) {
         let limits = &self.handler.limits;
         let streams: Arc<Streams> = Arc::default();
         let io = TimedIo::new(
@@ -215,6 +223,7 @@ impl Ingress {
             handler,
             peer,
             handover,
+            spare: is_spare.then(|| (self.spare.clone(), std::sync::OnceLock::new())),
         });
         let service = service_fn(|request: Request<Incoming>| {
             client.clone().handle(streams.open(request.version()), request)
@@ -267,19 +276,32 @@ async fn refuse(mut stream: TcpStream) {
 }
 
 /// Counts a connection as open until dropped.
-struct Open(Arc<Ingress>);
+struct Open {
+    ingress: Arc<Ingress>,
+    /// Whether it exceeds the limit, which one app's clients may have used up.
+    is_spare: bool,
+}
 
 impl Open {
     fn enter(ingress: &Arc<Ingress>) -> Option<Self> {
-        let before = ingress.connections.fetch_add(1, Ordering::Relaxed);
-        let open = Self(ingress.clone());
-        (before < ingress.handler.limits.connections).then_some(open)
+        let (before, limit) = (
+            ingress.connections.fetch_add(1, Ordering::Relaxed),
+            ingress.handler.limits.connections,
+        );
+        let open = Self {
+            ingress: ingress.clone(),
+            is_spare: before >= limit,
+        };
+        let has_spare = || {
+            before - limit < limit / CONNECTIONS_PER_SPARE && ingress.handler.state.load().has_several_apps()
+        };
+        (!open.is_spare || has_spare()).then_some(open)
     }
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, Ordering::Relaxed);
+        self.ingress.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

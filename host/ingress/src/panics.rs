@@ -23,6 +23,7 @@ pub fn watch(metrics: HostMetrics) {
     std::panic::set_hook(Box::new(move |panic| {
         metrics.panicked();
         log_panic(panic);
+        weft_observability::logs::queue::flush();
         let thread = std::thread::current();
         if thread
             .name()

@@ -71,6 +71,8 @@ pub struct Streams {
     /// Bytes that were written to the client.
     written: AtomicU64,
     is_http1: AtomicBool,
+    /// Whether the body of the last request has not been read to its end.
+    has_unread_body: AtomicBool,
 }
 
 impl Streams {
@@ -79,14 +81,17 @@ impl Streams {
         if version != Version::HTTP_2 {
             self.is_http1.store(true, Relaxed);
         }
-        self.open.fetch_add(1, Relaxed);
-        self.changes.fetch_add(1, Relaxed);
-        OpenStream(self.clone())
+        OpenStream::of(self)
     }
 
     /// How many streams were opened or closed, and whether one is open.
     pub(super) fn progress(&self) -> (u32, bool) {
         (self.changes.load(Relaxed), self.open.load(Relaxed) > 0)
+    }
+
+    /// Whether a client of HTTP/1.1 may still be sending a body.
+    pub(super) fn has_unread_body(&self) -> bool {
+        self.is_http1.load(Relaxed) && self.has_unread_body.load(Relaxed)
     }
 
     /// Counts bytes that were written to the client.
@@ -114,6 +119,25 @@ impl Streams {
 
 /// An open stream.
 pub struct OpenStream(Arc<Streams>);
+
+impl OpenStream {
+    fn of(streams: &Arc<Streams>) -> Self {
+        streams.open.fetch_add(1, Relaxed);
+        streams.changes.fetch_add(1, Relaxed);
+        Self(streams.clone())
+    }
+
+    pub(super) fn set_unread_body(&self, is_unread: bool) {
+        self.0.has_unread_body.store(is_unread, Relaxed);
+    }
+}
+
+/// The stream stays open until all clones are dropped.
+impl Clone for OpenStream {
+    fn clone(&self) -> Self {
+        Self::of(&self.0)
+    }
+}
 
 impl Drop for OpenStream {
     fn drop(&mut self) {

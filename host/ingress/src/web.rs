@@ -231,6 +231,7 @@ impl Exchange<'_> {
         request: Request<Incoming>,
         token_lifetime: Option<Duration>,
     ) -> Response<ResponseBody> {
+        let app = &self.web.record.app;
         let (Client { handler, peer, .. }, options) = (self.client, &self.web.record.options);
         let coding = Coding::preferred(request.headers()).filter(|_| request.method() != Method::HEAD);
         let mut response = if options.push.is_some() {
@@ -245,7 +246,7 @@ impl Exchange<'_> {
             && compress::offer(&mut response)
             && let Some(coding) = coding
         {
-            return compress::response(coding, response)
+            return compress::response(app.as_str(), coding, response)
                 .await
                 .map(ResponseBody::finished);
         }

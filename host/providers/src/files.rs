@@ -16,7 +16,7 @@ use weft_compose::store::StoreIdentity;
 use weft_os::files::rename_with_log;
 
 use super::custody::{Custody, OpenFile, Trouble};
-use super::{Backend, Gate, Provider, open};
+use super::{Backend, Gate, OlderHosts, Provider, open};
 
 /// How long writes wait while the mirror of a folder is completed. Together with the wait for running writes, this is
 /// shorter than the timeout of a paused write.
@@ -184,6 +184,7 @@ impl Provider {
             Backend::Messaging(_) | Backend::Custom(_) => {}
         }
         let (record, folder) = (record.clone(), folder.to_owned());
+        let adjustable = self.adjustable.clone();
         let previous_identity = custody.as_ref().and_then(|custody| custody.file()?.identity);
         let reopened = spawn_blocking(move || {
             let swapped = swap.run();
@@ -194,7 +195,7 @@ impl Provider {
                     .unwrap_or_else(|| io::ErrorKind::NotFound.into())
                     .into());
             }
-            let backend = open(&record, &folder)?;
+            let backend = open(&record, &folder, OlderHosts::default(), &adjustable)?;
             let identity = if swapped.is_ok() {
                 swap.identity
             } else {

@@ -5,6 +5,7 @@
 //! the home of an embedded store serves it only while it has its [`custody`]. This crate must not know which actors are linked to a provider.
 
 pub mod blob_store;
+pub mod bucket;
 pub mod confirmation;
 pub mod custody;
 pub mod custom;
@@ -19,6 +20,7 @@ pub mod room;
 pub mod sql;
 pub mod usage;
 
+mod embedded;
 mod messaging;
 mod nats;
 
@@ -39,6 +41,7 @@ use weft_capabilities::{
 use weft_compose::capability::{LATTICE, is_single_host};
 use weft_compose::record::ProviderRecord;
 use weft_compose::{Capability, ProviderName, SecretSource};
+pub use weft_nats::OlderHosts;
 use weft_nats::{JetStreamMessaging, NatsBlobStore, NatsKeyValue, NatsMessaging};
 use weft_postgres::{Isolation, PostgresOptions, PostgresSql};
 use weft_redb::RedbKeyValue;
@@ -50,7 +53,9 @@ use weft_secrets::Secret;
 use weft_sqlite::{SqliteSql, WithTables};
 
 use self::custom::Custom;
+use self::embedded::{Adjustable, Store};
 use self::health::Health;
+pub use self::nats::open_former_broker;
 
 /// The name of the in-memory backend.
 pub const MEMORY: &str = "memory";
@@ -93,6 +98,8 @@ pub struct Provider {
     check_interval: Option<Duration>,
     /// Present while a backend on another host, or an external one, is used.
     remote_use: Option<Arc<RemoteUse>>,
+    /// The backend, if its options can change while it is open.
+    adjustable: Adjustable,
 }
 
 /// Health and write control of a backend. Clones share both.
@@ -246,7 +253,12 @@ impl Gate {
                 let gate = gate.clone();
                 let check = move || {
                     let database = gate.store();
-                    async move { database.query("SELECT 1", Vec::new(), None).await.map(drop) }
+                    async move {
+                        database
+                            .query(weft_capabilities::sql::HEALTH_CHECK, Vec::new(), None)
+                            .await
+                            .map(drop)
+                    }
                 };
                 health.clone().monitor(interval, check).boxed()
             }
@@ -322,6 +334,18 @@ impl Provider {
     /// # Errors
     /// [`ProviderError`].
     pub fn open(record: &ProviderRecord, folder: &Path) -> Result<Self, ProviderError> {
+        Self::open_beside(record, folder, OlderHosts::default())
+    }
+
+    /// Like [`Provider::open`], for a backend whose server hosts of released versions may use too.
+    ///
+    /// # Errors
+    /// [`ProviderError`].
+    pub fn open_beside(
+        record: &ProviderRecord,
+        folder: &Path,
+        older_hosts: OlderHosts,
+    ) -> Result<Self, ProviderError> {
         let failed = |source| ProviderError {
             name: record.name.clone(),
             backend: record.backend.clone(),
@@ -330,8 +354,21 @@ impl Provider {
         reach::Reach::of(record)
             .check_files()
             .map_err(|reason| failed(reason.into()))?;
-        let backend = open(record, folder).map_err(failed)?;
-        Ok(Self::from_backend(record, backend))
+        let adjustable = Adjustable::default();
+        let backend = open(record, folder, older_hosts, &adjustable).map_err(failed)?;
+        Ok(Self {
+            adjustable,
+            ..Self::from_backend(record, backend)
+        })
+    }
+
+    /// Applies the options of `record` to the open embedded store, except for the size of its cache.
+    ///
+    /// # Errors
+    /// An option is invalid.
+    pub fn apply_options(&self, record: &ProviderRecord) -> Result<(), ProviderError> {
+        let applied = self.adjustable.apply(record);
+        applied.map_err(|reason| ProviderError::refused(record, reason))
     }
 
     /// Creates a provider from an open backend. Call it on a runtime, where the health checks will run.
@@ -393,6 +430,7 @@ impl Provider {
             health_checks: Some(spawned(health_checks)),
             check_interval,
             remote_use: None,
+            adjustable: Adjustable::default(),
         }
     }
 
@@ -472,6 +510,7 @@ impl Provider {
             health_checks: self.health_checks.clone(),
             check_interval: self.check_interval,
             remote_use: self.remote_use.clone(),
+            adjustable: self.adjustable.clone(),
         }
     }
 
@@ -488,6 +527,7 @@ impl Provider {
             check_interval: target.check_interval,
             secrets: target.secrets.clone(),
             remote_use: target.remote_use.clone(),
+            adjustable: target.adjustable.clone(),
             ..self.with_revision(revision)
         };
         let old = Self {
@@ -561,14 +601,18 @@ fn spawned(health_checks: BoxFuture<'static, ()>) -> Arc<AbortOnDropHandle<()>> 
     Arc::new(AbortOnDropHandle::new(Handle::current().spawn(health_checks)))
 }
 
-fn open(record: &ProviderRecord, folder: &Path) -> Result<Backend, Box<dyn std::error::Error + Send + Sync>> {
+/// Opens the backend of `record`, and gives it to `adjustable` if its options can change.
+fn open(
+    record: &ProviderRecord,
+    folder: &Path,
+    older_hosts: OlderHosts,
+    adjustable: &Adjustable,
+) -> Result<Backend, Box<dyn std::error::Error + Send + Sync>> {
     match (record.capability, record.backend.as_str()) {
         (Capability::KeyValue, MEMORY) => {
-            let mut store = MemoryKeyValue::default();
-            if let Some(ttl) = ttl(record)? {
-                store = store.with_ttl(ttl);
-            }
-            Ok(Backend::KeyValue(Arc::new(store)))
+            let store = Arc::new(MemoryKeyValue::default());
+            adjustable.set(Store::Memory(Arc::downgrade(&store)), record)?;
+            Ok(Backend::KeyValue(store))
         }
         (Capability::KeyValue, "redb") => {
             let mut options = weft_redb::RedbOptions::default();
@@ -584,12 +628,12 @@ fn open(record: &ProviderRecord, folder: &Path) -> Result<Backend, Box<dyn std::
         }
         (Capability::BlobStore, MEMORY) => Ok(Backend::BlobStore(Arc::new(MemoryBlobStore::default()))),
         (Capability::BlobStore, "fs") => {
-            let mut options = FsOptions::default();
-            if let Some(bytes) = object_bytes(record)? {
-                options.object_size_max = bytes;
-            }
-            let store = FsBlobStore::open(&file(record, folder, "blobs")?, options)?;
-            Ok(Backend::BlobStore(Arc::new(store)))
+            let store = Arc::new(FsBlobStore::open(
+                &file(record, folder, "blobs")?,
+                FsOptions::default(),
+            )?);
+            adjustable.set(Store::Folder(Arc::downgrade(&store)), record)?;
+            Ok(Backend::BlobStore(store))
         }
         (Capability::BlobStore, "s3" | "gcs" | "azure") => {
             let folder = file(record, folder, "blobs")?;
@@ -598,11 +642,15 @@ fn open(record: &ProviderRecord, folder: &Path) -> Result<Backend, Box<dyn std::
         }
         (Capability::BlobStore, "nats") => {
             let folder = file(record, folder, "blobs")?;
-            let store = NatsBlobStore::open(&nats::options(record)?, nats::objects(record)?, &folder)?;
+            let store = NatsBlobStore::open(
+                &nats::options(record, older_hosts)?,
+                nats::objects(record)?,
+                &folder,
+            )?;
             Ok(Backend::BlobStore(Arc::new(store)))
         }
         (Capability::KeyValue, "nats") => {
-            let store = NatsKeyValue::open(&nats::options(record)?, nats::bucket(record)?)?;
+            let store = NatsKeyValue::open(&nats::options(record, older_hosts)?, nats::bucket(record)?)?;
             Ok(Backend::KeyValue(Arc::new(store)))
         }
         (Capability::Sql, "postgres") => {
@@ -620,11 +668,12 @@ fn open(record: &ProviderRecord, folder: &Path) -> Result<Backend, Box<dyn std::
         // For a host without a lattice.
         (Capability::Messaging, LATTICE) => Ok(Backend::Messaging(Arc::new(MemoryMessaging::new()))),
         (Capability::Messaging, "nats") => {
-            let broker = NatsMessaging::open(&nats::options(record)?)?;
+            let broker = NatsMessaging::open(&nats::options(record, older_hosts)?)?;
             Ok(Backend::Messaging(Arc::new(broker)))
         }
         (Capability::Messaging, "jetstream") => {
-            let broker = JetStreamMessaging::open(&nats::options(record)?, nats::stream(record)?)?;
+            let broker =
+                JetStreamMessaging::open(&nats::options(record, older_hosts)?, nats::stream(record)?)?;
             Ok(Backend::Messaging(Arc::new(broker)))
         }
         (capability, backend) => Err(format!("this host has no backend `{backend}` for {capability}").into()),

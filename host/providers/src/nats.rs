@@ -1,17 +1,23 @@
 //! Options of providers on NATS, read from their records.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use weft_capabilities::{Messaging, Scope, error_chain};
 use weft_compose::record::ProviderRecord;
 use weft_compose::units::parse_size;
-use weft_nats::{Auth, BucketOptions, NatsOptions, ObjectOptions, Storage, StreamOptions};
+use weft_nats::{
+    Auth, BucketOptions, JetStreamMessaging, NatsOptions, ObjectOptions, OlderHosts, Storage, StreamOptions,
+};
 
+use super::reach::Reach;
 use super::{number, object_bytes, text, ttl, url};
 
 /// The server's addresses, and the credentials.
-pub(super) fn options(record: &ProviderRecord) -> Result<NatsOptions, String> {
+pub(super) fn options(record: &ProviderRecord, older_hosts: OlderHosts) -> Result<NatsOptions, String> {
     let mut options = NatsOptions::new("");
+    options.older_hosts = older_hosts;
     options.urls = url(record)?.split_whitespace().map(str::to_owned).collect();
     options.auth = match ["creds", "nkey", "token"].map(|key| text(record, key)) {
         [None, None, None] => Auth::Address,
@@ -41,6 +47,7 @@ pub(super) fn bucket(record: &ProviderRecord) -> Result<BucketOptions, String> {
     if let Some(replicas) = number(record, "replicas")? {
         bucket.replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
     }
+    bucket.app = Some(record.name.app_name().to_string());
     bucket.storage = storage(record)?;
     bucket.ttl = ttl(record)?;
     bucket.bytes_max = bytes_max(record)?;
@@ -69,6 +76,7 @@ pub(super) fn objects(record: &ProviderRecord) -> Result<ObjectOptions, String> 
 /// The stream of a messaging provider.
 pub(super) fn stream(record: &ProviderRecord) -> Result<StreamOptions, String> {
     let mut stream = StreamOptions {
+        app: Some(Scope::scoped(record.name.namespace(), record.name.app())),
         storage: storage(record)?,
         ..StreamOptions::default()
     };
@@ -94,6 +102,16 @@ pub(super) fn stream(record: &ProviderRecord) -> Result<StreamOptions, String> {
         stream.ack_wait = Duration::from_millis(ms);
     }
     Ok(stream)
+}
+
+/// Connects to the stream of a `jetstream` provider that is not deployed any more, without creating that stream.
+///
+/// # Errors
+/// An option of `record`, whose secrets are expanded, cannot be used.
+pub fn open_former_broker(record: &ProviderRecord) -> Result<Arc<dyn Messaging>, String> {
+    Reach::of(record).check_files()?;
+    let broker = JetStreamMessaging::open_former(&options(record, OlderHosts::default())?, stream(record)?);
+    Ok(Arc::new(broker.map_err(|error| error_chain(&error))?))
 }
 
 fn bytes_max(record: &ProviderRecord) -> Result<Option<u64>, String> {

@@ -5,6 +5,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use weft_engine::engine::Abi;
+use weft_engine::memory::guests::Account;
 use weft_observability::trace::Name;
 
 use crate::actor_info::ActorInfo;
@@ -25,6 +27,8 @@ pub struct Actor {
     pub component: Arc<LazyComponent>,
     /// Its slots and queue.
     pub admission: Arc<Admission>,
+    /// The memory of the guests of its app.
+    pub(crate) memory: Arc<Account>,
     /// Its idle instances.
     pub(crate) idle: IdleInstances,
     /// The files that it can read.
@@ -47,7 +51,9 @@ impl Actor {
         idle: ReusableSlots,
     ) -> Self {
         let admission = Admission::new(&info.limits, &info.name.app_name(), slots);
+        admission.configure(&info.limits, slots_of_call(&info, &component));
         Self {
+            memory: Account::of(info.name.app_prefix()),
             idle: IdleInstances::new(&info.limits, idle),
             info,
             revision,
@@ -58,6 +64,13 @@ impl Actor {
             servers: Servers::default(),
             call_names: OnceLock::new(),
         }
+    }
+
+    /// Takes over the slots and the queue of the revision that this one replaces, whose calls may still run.
+    pub fn replace(&mut self, previous: &Self) {
+        self.admission = previous.admission.clone();
+        self.admission
+            .configure(&self.info.limits, slots_of_call(&self.info, &self.component));
     }
 
     /// The span name for calls of a function that this actor imports from another actor.
@@ -82,4 +95,16 @@ impl Actor {
         u64::from(self.admission.running()).saturating_sub(self.shared.instances_saved())
             + self.idle.reused_count() as u64
     }
+}
+
+/// The slots of the pool that one call fills. Requests that share an instance share its slots.
+fn slots_of_call(info: &ActorInfo, component: &LazyComponent) -> u32 {
+    let description = &component.description;
+    let is_shared = description.abi == Abi::Async && !description.selects_links();
+    let sharing = if is_shared {
+        info.limits.instance_concurrency.max(1)
+    } else {
+        1
+    };
+    description.slots.div_ceil(sharing)
 }

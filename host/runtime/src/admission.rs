@@ -7,6 +7,9 @@
 //! [`queues`] decides which invocation is next. A slot is acquired for one invocation, never inside a loop that reads
 //! or accepts, because one actor without free slots must not block the others.
 //!
+//! An instance with several memories fills several slots of the pool. Its call takes all of them at once, because calls that
+//! waited while holding some could block each other.
+//!
 //! If nothing is waiting, acquiring a slot costs two atomic additions, to the actor's count and to the app's count.
 //! Releasing it costs two more. Only an app that exceeds its reservation touches a count that all apps share.
 
@@ -18,7 +21,7 @@ mod tests;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -32,20 +35,31 @@ use self::share::{ActorSlots, Taken};
 use self::slots::AppSlots;
 pub use self::slots::PoolSlots;
 
-/// One actor's slots and queue.
+/// One actor's slots and queue, which last across its revisions.
 pub struct Admission {
     running: ActorSlots,
     waiting: AtomicU32,
-    queue_len: u32,
-    queue_wait: Duration,
+    queue_len: AtomicU32,
+    queue_wait_ms: AtomicU64,
+    /// The slots of the pool that one call fills.
+    weight: AtomicU32,
+    /// Whether the last call that waited was shed, because no slot became free in time.
+    is_stalled: AtomicBool,
     app: Arc<AppSlots>,
     slots: PoolSlots,
 }
 
-/// A slot in the instance pool, released on drop.
+/// The slots of one call in the instance pool, released on drop.
 pub struct Permit {
     admission: Arc<Admission>,
-    share: Share,
+    slots: Slots,
+}
+
+/// The slots that a call has of each share.
+#[derive(Clone, Copy)]
+struct Slots {
+    root: u16,
+    nested: u16,
 }
 
 /// The share of the pool that a slot belongs to.
@@ -60,12 +74,9 @@ enum Share {
 impl Drop for Permit {
     fn drop(&mut self) {
         let Admission { app, slots, .. } = &*self.admission;
-        match self.share {
-            Share::Root => app.root.free(slots.root()),
-            Share::Nested => app.nested.free(slots.nested()),
-        }
+        self.admission.give_back(self.slots);
         self.admission.running.free();
-        let for_root = self.share == Share::Root && slots.apps_waiting().load(SeqCst) > 0;
+        let for_root = self.slots.root > 0 && slots.apps_waiting().load(SeqCst) > 0;
         if for_root || self.admission.waiting() > 0 {
             slots.serve(|queues, answers| {
                 if for_root {
@@ -84,11 +95,26 @@ impl Admission {
         Arc::new(Self {
             running: ActorSlots::new(limits.concurrency),
             waiting: AtomicU32::new(0),
-            queue_len: limits.queue_len,
-            queue_wait: limits.queue_wait,
+            queue_len: limits.queue_len.into(),
+            queue_wait_ms: millis(limits.queue_wait).into(),
+            weight: AtomicU32::new(1),
+            is_stalled: AtomicBool::new(false),
             app: slots.app(app),
             slots,
         })
+    }
+
+    /// Applies the limits of a revision, each of whose instances fills `weight` slots of the pool. The calls of earlier
+    /// revisions count until they end.
+    pub fn configure(self: &Arc<Self>, limits: &Limits, weight: u32) {
+        self.running.set_most(limits.concurrency);
+        self.queue_len.store(limits.queue_len, Relaxed);
+        self.queue_wait_ms.store(millis(limits.queue_wait), Relaxed);
+        self.weight.store(weight, Relaxed);
+        if self.waiting() > 0 {
+            self.slots
+                .serve(|queues, answers| queues.serve_actor(self, answers));
+        }
     }
 
     /// Acquires a slot if one is free and no other call is waiting for it. A root call uses the root share. A nested
@@ -102,17 +128,23 @@ impl Admission {
         } else {
             self.try_root().then_some(Share::Root)
         };
-        match share {
-            Some(share) => Some(Permit {
+        let may_share = || self.slots.apps_waiting().load(SeqCst) == 0;
+        match share.and_then(|share| self.complete(share, may_share)) {
+            Some(slots) => Some(Permit {
                 admission: self.clone(),
-                share,
+                slots,
             }),
             None => {
                 self.running.free();
                 // Another call may have queued in the meantime, because this call briefly held the actor's slot.
-                if self.waiting() > 0 {
-                    self.slots
-                        .serve(|queues, answers| queues.serve_actor(self, answers));
+                if self.waiting() > 0 || share.is_some() {
+                    self.slots.serve(|queues, answers| {
+                        if share.is_some() {
+                            queues.serve_app(&self.app, answers);
+                            queues.serve_apps(answers);
+                        }
+                        queues.serve_actor(self, answers);
+                    });
                 }
                 None
             }
@@ -126,6 +158,15 @@ impl Admission {
     /// # Errors
     /// The reason why the call was shed. It has not started.
     pub async fn admit(self: &Arc<Self>, is_root: bool) -> Result<Permit, ShedReason> {
+        self.admit_within(is_root, Duration::MAX).await
+    }
+
+    /// Like [`Self::admit`], but waits for at most `wait_max`.
+    pub(crate) async fn admit_within(
+        self: &Arc<Self>,
+        is_root: bool,
+        wait_max: Duration,
+    ) -> Result<Permit, ShedReason> {
         if let Some(permit) = self.try_admit(is_root) {
             return Ok(permit);
         }
@@ -138,15 +179,27 @@ impl Admission {
         } else {
             ShedReason::QueueFull
         })?;
-        match tokio::time::timeout(self.queue_wait, queued).await {
-            Ok(answer) => answer,
-            Err(_) => Err(ShedReason::QueueTimeout),
-        }
+        let wait = Duration::from_millis(self.queue_wait_ms.load(Relaxed)).min(wait_max);
+        let answer = tokio::time::timeout(wait, queued).await;
+        self.is_stalled.store(answer.is_err(), Relaxed);
+        answer.unwrap_or(Err(ShedReason::QueueTimeout))
     }
 
-    /// Whether another call would be shed. Another host may have free slots.
-    pub fn is_full(&self) -> bool {
-        self.running.is_full() && self.waiting() >= self.queue_len || guests::are_full()
+    /// Whether another call would probably be shed, at once or after its wait. Another host may have free slots.
+    pub fn is_full(self: &Arc<Self>) -> bool {
+        let is_stalled = self.is_stalled.load(Relaxed);
+        if !is_stalled && self.waiting() < self.queue_len() {
+            return guests::are_full();
+        }
+        let is_full = self.try_admit(true).is_none();
+        if is_stalled && !is_full {
+            self.is_stalled.store(false, Relaxed);
+        }
+        is_full
+    }
+
+    fn queue_len(&self) -> u32 {
+        self.queue_len.load(Relaxed)
     }
 
     /// Number of waiting calls.
@@ -157,6 +210,33 @@ impl Admission {
     /// Number of running calls.
     pub fn running(&self) -> u32 {
         self.running.used()
+    }
+
+    /// Adds the further slots that a call fills to its `first` one, or gives that back without a notification. The only call of
+    /// an app runs anyway, because the app might never get that many slots.
+    fn complete(&self, first: Share, may_share: impl Fn() -> bool) -> Option<Slots> {
+        let mut slots = Slots {
+            root: (first == Share::Root).into(),
+            nested: (first == Share::Nested).into(),
+        };
+        for _ in 1..self.weight.load(Relaxed) {
+            if self.take_root(may_share()) != Taken::No {
+                slots.root += 1;
+            } else if self.take_nested() {
+                slots.nested += 1;
+            } else if self.app.root.used() + self.app.nested.used() == u32::from(slots.root + slots.nested) {
+                break;
+            } else {
+                self.give_back(slots);
+                return None;
+            }
+        }
+        Some(slots)
+    }
+
+    fn give_back(&self, slots: Slots) {
+        (0..slots.root).for_each(|_| self.app.root.free(self.slots.root()));
+        (0..slots.nested).for_each(|_| self.app.nested.free(self.slots.nested()));
     }
 
     /// Acquires a slot of the root share, unless a root call waits for one.
@@ -181,6 +261,10 @@ impl Admission {
     }
 }
 
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// A call's position in the queue of its actor, and the channel for the outcome.
 struct QueuedCall<'a> {
     admission: &'a Arc<Admission>,
@@ -193,7 +277,7 @@ impl<'a> QueuedCall<'a> {
     /// Joins the queue, or returns `None` if it is full. That check takes no lock, because most calls of a flood end
     /// there.
     fn enter(admission: &'a Arc<Admission>, is_root: bool) -> Option<Self> {
-        if admission.waiting() >= admission.queue_len {
+        if admission.waiting() >= admission.queue_len() {
             return None;
         }
         let queued = admission

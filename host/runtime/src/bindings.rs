@@ -7,6 +7,7 @@ pub mod blob_store;
 pub mod config;
 pub mod context;
 mod descriptors;
+mod directories;
 pub(crate) mod function;
 pub mod http_body;
 pub(crate) mod http_client;
@@ -19,6 +20,7 @@ pub mod operation;
 pub(crate) mod otel;
 mod passwords;
 pub mod postgres;
+pub(crate) mod request_parts;
 pub mod secrets;
 mod sockets;
 pub(crate) mod spin;
@@ -56,6 +58,8 @@ pub fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceStat
     linker.allow_shadowing(true);
     sockets::add_to_linker(&mut linker)?;
     descriptors::add_to_linker(&mut linker)?;
+    directories::add_to_linker(&mut linker)?;
+    request_parts::add_to_linker(&mut linker)?;
     waits::add_to_linker(&mut linker)?;
     linker.allow_shadowing(false);
     Ok(linker)
@@ -70,6 +74,9 @@ pub(crate) fn async_linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker
     http_client::add_to_async_linker(&mut linker)?;
     sockets::add_to_async_linker(&mut linker)?;
     descriptors::add_to_async_linker(&mut linker)?;
+    directories::add_to_async_linker(&mut linker)?;
+    request_parts::add_to_async_linker(&mut linker)?;
+    stdio::shared::add_to_async_linker(&mut linker)?;
     waits::add_to_async_linker(&mut linker)?;
     linker.allow_shadowing(false);
     Ok(linker)

@@ -332,7 +332,7 @@ async fn call<S: SerializableStep>(
     let recorded = caller.active_tape().map(|tape| (tape, step.clone()));
     let real = pin!(async {
         match caller.links(Import::actor(at.import)).handling(at.import) {
-            None => attempt(&caller, at, signature, step, caller.deadline).await,
+            None => attempt(&caller, at, signature, step, caller.deadline()).await,
             // Boxing keeps the future of a plain call small.
             Some(handling) => Box::pin(handled::call(&caller, handling, at, signature, step)).await,
         }
@@ -393,7 +393,26 @@ async fn resolve_and_run<'a, S: SerializableStep>(
     observed.callee = Some(state.info(linked.callee()));
     caller.note_callee(&state.info(linked.callee()).name, &observed.span);
     let (linked, entry) = enter(caller, at, linked)?;
-    let ran = match (state.other_hosts_for(linked.callee()), linked) {
+    let (mut other_hosts, mut permit) = (state.other_hosts_for(linked.callee()), None);
+    if let (None, Linked::Local(target, _)) = (other_hosts, linked)
+        && let target = state.actor(target)
+        && target.elsewhere.is_some()
+    {
+        // The slot is acquired first, because a call that is shed here can still go to another host.
+        permit = target.actor.admission.try_admit(false);
+        if permit.is_none()
+            && let Some(others) = target.other_hosts()
+        {
+            match Box::pin(target.admit(false, due)).await {
+                Ok(admitted) => permit = Some(admitted),
+                Err(reason) => {
+                    target.actor.info.metrics.shed(reason);
+                    other_hosts = Some(others);
+                }
+            }
+        }
+    }
+    let ran = match (other_hosts, linked) {
         (Some(remote), _) => {
             let import = &caller.target().actor.component.description.actor_imports[at.import];
             let function = &import.functions[at.function].name;
@@ -420,7 +439,7 @@ async fn resolve_and_run<'a, S: SerializableStep>(
         }
         (None, Linked::Local(target, function)) => {
             let call = caller.child(target, &observed.span, observed.name, Some(due))?;
-            let ran = within_deadline(caller, &call, function, step).await;
+            let ran = within_deadline(caller, &call, function, step, permit).await;
             if call.causes.reports_failure() {
                 observed.answer_failed(call.causes.dependency());
             }
@@ -493,12 +512,16 @@ async fn within_deadline<S: Step>(
     call: &Arc<Invocation>,
     function: usize,
     step: S,
+    permit: Option<Permit>,
 ) -> Result<S::Output, CallError> {
-    let mut guest = pin!(Metered::new(call.clone(), run(call.clone(), function, step)));
+    let mut guest = pin!(Metered::new(
+        call.clone(),
+        run_admitted(call.clone(), function, step, permit)
+    ));
     let mut timer = None;
     // The imports of a WASI 0.3 component run on the stack that polls the component, so a chain of them shares one stack.
-    let needs_stack = call.hops.is_multiple_of(HOPS_PER_STACK)
-        && caller.target().actor.component.description.abi == weft_engine::engine::Abi::Async;
+    let is_async = caller.target().actor.component.description.abi == weft_engine::engine::Abi::Async;
+    let needs_stack = call.hops.is_multiple_of(HOPS_PER_STACK) && is_async;
     let ended = poll_fn(|cx| {
         // The callee's time is charged to its own account.
         caller.runner().cpu.end_poll();
@@ -511,11 +534,16 @@ async fn within_deadline<S: Step>(
         if let Poll::Ready(ended) = polled {
             return Poll::Ready(Some(ended));
         }
-        if call.deadline >= caller.deadline {
+        let is_shared = call.deadline() >= caller.deadline();
+        // A WASI 0.3 caller can send the head of its response while it waits, which moves its own deadline.
+        if is_shared && !is_async {
             return Poll::Pending;
         }
-        let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(call.deadline.into())));
-        timer.as_mut().poll(cx).map(|()| None)
+        let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(call.deadline().into())));
+        match timer.as_mut().poll(cx) {
+            Poll::Ready(()) if !is_shared => Poll::Ready(None),
+            _ => Poll::Pending,
+        }
     })
     .await;
     ended.unwrap_or_else(|| {
@@ -551,7 +579,7 @@ pub async fn run_admitted<S: Step>(
     let mut record = Record::new(call.clone());
     let _permit = match permit {
         Some(permit) => permit,
-        None => match call.target().actor.admission.admit(call.hops == 0).await {
+        None => match call.target().admit(call.hops == 0, call.answer_due).await {
             Ok(permit) => permit,
             Err(reason) => return Err(record.shed(reason)),
         },

@@ -4,15 +4,18 @@
 //! The same outcomes count as failures for all sources, except for the wait of a call that Weft repeats.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use weft_compose::{ActorName, Limits};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_observability::metrics::ShedReason;
 
+use crate::admission::Permit;
 use crate::callee::{ActorIndex, Callee};
 use crate::error::{CallError, ErrorKind};
 use crate::group::RemoteActor;
 use crate::rollout::{CanaryCall, Split};
+use crate::snapshot::ActorState;
 use crate::snapshot::Snapshot;
 
 /// Where a call comes from.
@@ -157,8 +160,34 @@ impl Snapshot {
             Callee::Local(at) => self.actor(at),
             Callee::Remote(at) => return Some(self.remote(at)),
         };
-        let elsewhere = here.elsewhere.as_ref();
-        elsewhere.filter(|there| here.actor.admission.is_full() && there.hosts.reach().is_some())
+        here.elsewhere
+            .as_ref()
+            .filter(|_| here.actor.admission.is_full())?;
+        here.other_hosts()
+    }
+}
+
+impl ActorState {
+    /// The other hosts that run the actor, if any can be reached.
+    pub fn other_hosts(&self) -> Option<&Arc<RemoteActor>> {
+        self.elsewhere
+            .as_ref()
+            .filter(|there| there.hosts.reach().is_some())
+    }
+
+    /// Acquires a slot for a call that is `due`. If other hosts run the actor, half of the call's time is left for them.
+    ///
+    /// # Errors
+    /// The reason why the call was shed.
+    pub async fn admit(&self, is_root: bool, due: Instant) -> Result<Permit, ShedReason> {
+        let admission = &self.actor.admission;
+        if let Some(permit) = admission.try_admit(is_root) {
+            return Ok(permit);
+        }
+        let wait_max = self.other_hosts().map_or(Duration::MAX, |_| {
+            due.saturating_duration_since(Instant::now()) / 2
+        });
+        admission.admit_within(is_root, wait_max).await
     }
 }
 

@@ -113,8 +113,11 @@ impl LiveInstance {
     /// Returns the instance, and creates it first if no idle instance was available. Call this once for each invocation.
     ///
     /// # Errors
-    /// If the pool is exhausted, or the component fails to start.
+    /// If a secret is missing, the pool is exhausted, or the component fails to start.
     pub async fn instantiate(&mut self, component: &LoadedComponent) -> wasmtime::Result<Instance> {
+        if let Some(missing) = &self.store.data().call().target().links.missing_secret {
+            return Err(missing.clone().into());
+        }
         let instance = match self.instance {
             Some(instance) => instance,
             // Boxing keeps the invocation's future small.
@@ -244,7 +247,7 @@ impl LiveInstance {
             return Err(DiscardReason::Handles);
         }
         if self.slot.is_none() {
-            self.slot = slots.take();
+            self.slot = slots.take(call.target().actor.component.description.slots);
         }
         if self.slot.is_none() || guests::are_full() {
             return Err(DiscardReason::Full);

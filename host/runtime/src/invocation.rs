@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
+use weft_observability::logs;
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
@@ -89,8 +90,12 @@ pub struct Invocation {
     pub hops: u8,
     /// When it arrived.
     pub arrived: Instant,
-    /// When its answer is due.
-    pub deadline: Instant,
+    /// When its answer is due. For an HTTP request, that is the head of the response.
+    pub answer_due: Instant,
+    /// When it must end, once it has sent the head of a response.
+    stream_end: OnceLock<Instant>,
+    /// Whether it handles an HTTP request.
+    may_stream: AtomicBool,
     /// Its span, sampled or not.
     pub span: Span,
     /// Its processor time.
@@ -119,6 +124,34 @@ pub struct Invocation {
 }
 
 impl Invocation {
+    /// When the invocation must end. Sending the head of a response moves this to the end of the stream.
+    #[inline]
+    pub fn deadline(&self) -> Instant {
+        self.stream_end.get().copied().unwrap_or(self.answer_due)
+    }
+
+    /// The deadline of a transaction, which may begin before the head of a response and last into its stream.
+    pub(crate) fn transaction_deadline(&self) -> Instant {
+        match self.stream_end.get() {
+            None if self.may_stream.load(Ordering::Relaxed) => {
+                self.answer_due + self.actor.limits.stream_timeout
+            }
+            _ => self.deadline(),
+        }
+    }
+
+    /// Notes that the invocation handles an HTTP request.
+    pub fn expect_stream(&self) {
+        self.may_stream.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that the guest has given the head of its response. Returns the deadline of the stream.
+    pub fn begin_stream(&self) -> Instant {
+        *self
+            .stream_end
+            .get_or_init(|| Instant::now() + self.actor.limits.stream_timeout)
+    }
+
     /// The row that its statements have inserted last.
     pub(crate) fn last_row(&self) -> &LastRow {
         self.last_row.get_or_init(LastRow::default)
@@ -214,7 +247,7 @@ impl Invocation {
             Instant::now(),
         );
         Arc::new(Self {
-            deadline,
+            answer_due: deadline,
             ..Self::new(self.state.clone(), self.at, None, span)
         })
     }
@@ -306,7 +339,9 @@ impl Invocation {
             caller: None,
             hops: 0,
             arrived,
-            deadline: due.map_or(own_deadline, |due| due.min(own_deadline)),
+            answer_due: due.map_or(own_deadline, |due| due.min(own_deadline)),
+            stream_end: OnceLock::new(),
+            may_stream: AtomicBool::new(false),
             span,
             tape: None,
             guest_spans: OnceLock::new(),
@@ -367,8 +402,11 @@ impl Invocation {
     /// Logs a line from the guest, within the invocation's log budget and the actor's log rate.
     ///
     /// Excess lines are counted and dropped. A warning replaces the first line over the budget, and one line per second
-    /// over the rate.
+    /// over the rate. A line that the log filter discards costs nothing.
     pub fn log(&self, line: LogLine<'_>) {
+        if !logs::shows_guest_level(line.level) && !self.actor.is_replayed {
+            return self.actor.metrics.log_lines(1, false);
+        }
         let cost = line.message.len() as u64 + line.context.map_or(0, str::len) as u64 + LOG_LINE_OVERHEAD;
         let used = self.log_bytes.fetch_add(cost, Ordering::Relaxed) + cost;
         let within = used <= self.actor.limits.log_bytes;

@@ -20,7 +20,8 @@ use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
 use weft_compose::platform::{Need, is_for_spin, need};
 use weft_compose::record::LinkRecord;
 use weft_compose::{
-    ActorName, Capability, DEFAULT_LINK, InterfacePattern, LinkTarget, ProviderName, check_link_conflict,
+    ActorName, AllowPattern, Capability, DEFAULT_LINK, InterfacePattern, LinkTarget, ProviderName,
+    check_link_conflict,
 };
 use weft_engine::component::description::{Description, Interface};
 use weft_http::HttpClient;
@@ -58,6 +59,8 @@ pub struct LinkTable {
     pub secrets: BTreeMap<String, Result<Secret, String>>,
     /// Environment variables, which may contain secrets.
     pub env: Vec<(String, Secret)>,
+    /// Set if a variable needs a secret that this host cannot open. The actor must not run then.
+    pub missing_secret: Option<MissingSecret>,
     /// The command-line arguments, starting with the actor's name.
     pub args: Vec<String>,
     /// Configuration, sorted by key: the actor's own, and one entry for each link with its target.
@@ -70,6 +73,14 @@ pub struct LinkTable {
     pub(crate) replays_queues: bool,
     /// Set if the actor's invocations are recorded.
     pub(crate) recorder: Option<Arc<Recorder>>,
+}
+
+/// The secret of an environment variable cannot be opened. An app would take its default value, even for a signing key.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("the variable {variable} needs a secret that this host cannot open: see `weft get conditions`")]
+pub struct MissingSecret {
+    /// The name of the variable.
+    pub variable: String,
 }
 
 /// The targets of imports under one link name.
@@ -87,7 +98,7 @@ pub struct Links {
     pub blob_store: Option<BlobStoreLink>,
     /// `wasmcloud:messaging`.
     pub messaging: Option<MessagingLink>,
-    /// Outgoing requests and connections, which are denied without a link.
+    /// The destinations of all links together, which apply to sockets, to databases and to HTTP imports without their own link.
     pub http: Option<HttpLink>,
     /// The actors and options for the requests of each of the [`HTTP_IMPORTS`].
     pub http_routes: [HttpRoute; HTTP_IMPORTS.len()],
@@ -534,7 +545,18 @@ impl Links {
                 LinkTarget::Actor { .. } | LinkTarget::Removed => {}
             }
         }
+        let link_to = |allow: &[AllowPattern]| {
+            (!allow.is_empty()).then(|| HttpLink {
+                client: targets.http.clone(),
+                allow: allow.into(),
+                app: actor.app_name().as_str().into(),
+            })
+        };
+        resolved.http = link_to(&[of_handler, &of_others].concat());
         for (route, import) in resolved.http_routes.iter_mut().zip(HTTP_IMPORTS) {
+            let own = http::own_list(links, name, import);
+            route.allowed = own.map_or_else(|| resolved.http.clone(), |(_, allow)| link_to(allow));
+            route.key = own.map(|(link, _)| link.interface.to_string());
             if let Some(LinkTarget::Actor { name }) =
                 http::record_of(links, name, import).map(|link| &link.target)
             {
@@ -543,11 +565,6 @@ impl Links {
                 route.actor = Some(actor);
             }
         }
-        let allow = [of_handler, &of_others].concat();
-        resolved.http = (!allow.is_empty()).then(|| HttpLink {
-            client: targets.http.clone(),
-            allow: allow.into(),
-        });
         resolved
     }
 

@@ -79,6 +79,12 @@ impl Record {
         CallError::shed(reason)
     }
 
+    /// Counts a call that was shed here and goes on to another host, with its span.
+    pub fn move_on(mut self, reason: ShedReason) {
+        self.call.actor.metrics.shed(reason);
+        self.written = true;
+    }
+
     /// Ends a call that ran.
     pub fn finish<T>(mut self, result: Result<T, CallError>) -> Result<T, CallError> {
         if let Err(error) = &result {
@@ -211,6 +217,9 @@ fn log_failure(call: &Invocation, kind: ErrorKind, detail: &str) {
 pub fn classify(error: wasmtime::Error, store: &Store<InstanceState>) -> CallError {
     if error.is::<PoolConcurrencyLimitError>() {
         return CallError::shed(ShedReason::PoolFull);
+    }
+    if error.is::<crate::link::MissingSecret>() {
+        return CallError::refused(ErrorKind::Unavailable, Some(error));
     }
     if let Some(callee) = error.downcast_ref::<CallError>() {
         let kind = callee.for_caller();

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
+use weft_providers::OlderHosts;
 
 use crate::actor::Actor;
 use crate::actor_http::ActorHttp;
@@ -68,6 +69,8 @@ pub struct Snapshot {
     pub link_states: Vec<Arc<LinkState>>,
     /// Delivers the HTTP requests of actors to other actors.
     pub actor_http: Option<Arc<dyn ActorHttp>>,
+    /// Tells whether hosts up to 0.3 are in the lattice.
+    pub older_hosts: OlderHosts,
 }
 
 impl Snapshot {
@@ -218,6 +221,16 @@ impl Snapshot {
     /// Like [`Self::actors`], to complete the actors' links.
     pub fn actors_mut(&mut self) -> &mut [ActorState] {
         &mut self.actors
+    }
+
+    /// Whether its actors, here or on other hosts, belong to more than one app.
+    pub fn has_several_apps(&self) -> bool {
+        let mut apps = self
+            .names
+            .keys()
+            .chain(self.remote_names.keys())
+            .map(ActorName::app_prefix);
+        apps.next().is_some_and(|first| apps.any(|app| app != first))
     }
 
     /// All actors that run here, of all revisions.

@@ -17,12 +17,13 @@ use weft_engine::memory::guests::Share;
 use weft_engine::profiler;
 
 use crate::bindings::context::Wasi;
-use crate::bindings::function::HostBytes;
+use crate::bindings::function::{HostBytes, hold};
 use crate::bindings::http_body::OutgoingBody;
 use crate::bindings::http_client::HttpHooks;
 use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
+use crate::bindings::request_parts::head_len;
 use crate::invocation::{CpuCheck, Invocation};
 
 /// The host memory that the arguments of one host call may use: half of the guest's memory limit, clamped to this
@@ -30,7 +31,7 @@ use crate::invocation::{CpuCheck, Invocation};
 /// counts 40 bytes for each element.
 const HOST_CALL_BYTES: std::ops::RangeInclusive<u64> = (32 << 20)..=(128 << 20);
 /// The most handles in one instance, and the most host resources behind them. A request uses about ten. Each resource
-/// can hold [`FIELDS_LEN_MAX`] bytes or one write to a body, and no other limit counts that memory.
+/// can hold one write to a body, and no other limit counts that memory.
 pub(crate) const HANDLES_MAX: usize = 1_024;
 /// Handles that an idle instance may hold: the standard streams, buckets. More are a leak.
 const KEPT_HANDLES_MAX: usize = 64;
@@ -40,6 +41,8 @@ const BLOB_BODIES_MAX: usize = 16;
 const FIELDS_LEN_MAX: usize = 64 << 10;
 /// Entries that an event loop has for tasks, streams and futures: a few for each handle.
 const EVENT_LOOP_ENTRIES_MAX: usize = 4 * HANDLES_MAX;
+/// The ended requests that a shared instance remembers. The later lines of earlier ones belong to the instance.
+const ENDED_REQUESTS_MAX: usize = 256;
 /// Bytes of the reserve that are assumed to be untouched, like most of a small guest's memory.
 const UNCHARGED_RESERVE: u64 = 1 << 20;
 
@@ -56,8 +59,12 @@ pub struct InstanceState {
     pub memory: MemoryAccount,
     /// The host memory that asynchronous operations and messages occupy.
     pub(crate) host_bytes: HostBytes,
+    /// The descriptors that the invocation has opened while they were scarce.
+    pub(crate) spare_descriptors: Vec<weft_util::budget::Descriptor>,
     /// The requests that share the instance, by their tasks.
     pub(crate) requests: Vec<(GuestTaskId, Arc<Invocation>)>,
+    /// The last requests that have ended, whose tasks may still log.
+    ended_requests: Vec<(GuestTaskId, Arc<Invocation>)>,
     /// The totals of the guest's own metrics at their last export.
     pub(crate) exported: Option<Box<Exported>>,
     /// Whether the instance must not serve another invocation.
@@ -89,7 +96,9 @@ impl InstanceState {
             http,
             blob_bodies: None,
             host_bytes: HostBytes::default(),
+            spare_descriptors: Vec::new(),
             requests: Vec::new(),
+            ended_requests: Vec::new(),
             exported: None,
             is_spent: false,
         }
@@ -135,6 +144,8 @@ impl InstanceState {
             wasi.stdio.end();
         }
         self.hooks.end();
+        self.spare_descriptors.clear();
+        self.ended_requests.clear();
         // The stream of an object can't be distinguished from others, and keeps the blob store open.
         let reads_no_blob = self
             .blob_bodies
@@ -146,6 +157,25 @@ impl InstanceState {
             && !self.memory.refused
             && !self.is_spent
             && self.host_bytes.is_empty()
+    }
+
+    /// Traps if the heads of HTTP messages exceed the host memory of the instance. wasmtime does not say when one changes, so
+    /// they are measured at each tick.
+    fn check_heads(&mut self) -> wasmtime::Result<()> {
+        match self.table.iter_mut().map(|resource| head_len(resource)).sum() {
+            ..=FIELDS_LEN_MAX => Ok(()),
+            len => hold(self, len).map(drop),
+        }
+    }
+
+    /// Notes that a request in a shared instance has ended.
+    pub(crate) fn end_request(&mut self, call: &Arc<Invocation>) {
+        let ended = self
+            .requests
+            .extract_if(.., |(_, other)| Arc::ptr_eq(other, call));
+        self.ended_requests.extend(ended);
+        self.ended_requests
+            .drain(..self.ended_requests.len().saturating_sub(ENDED_REQUESTS_MAX));
     }
 
     /// Whether the guest has started a response and not finished it.
@@ -185,6 +215,22 @@ pub(crate) fn current_call(context: &mut StoreContextMut<'_, InstanceState>) -> 
     context.data().call().clone()
 }
 
+/// Like [`current_call`], but a task that goes on after its response still belongs to its request.
+pub(crate) fn logging_call(context: &mut StoreContextMut<'_, InstanceState>) -> Arc<Invocation> {
+    if !context.data().ended_requests.is_empty()
+        && let Some(task) = context.async_call_stack().ok().and_then(Iterator::last)
+        && let state = context.data()
+        && let Some((_, call)) = state
+            .ended_requests
+            .iter()
+            .chain(&state.requests)
+            .rfind(|(own, _)| *own == task)
+    {
+        return call.clone();
+    }
+    current_call(context)
+}
+
 /// The bytes that the [rewrite](weft_engine::component::rewrite) added to the memories of a component.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reserve {
@@ -209,6 +255,7 @@ pub(crate) fn new_store(
         Reserve::Single(len) => MemoryAccount::new(max, len),
         Reserve::Composed(len) => MemoryAccount::new(max.saturating_add(len), 0),
     });
+    state.memory.share = Share::of(&call.target().actor.memory);
     state.begin(call);
     let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
@@ -218,8 +265,9 @@ pub(crate) fn new_store(
         entries.set_max_capacity(EVENT_LOOP_ENTRIES_MAX);
     }
     store.set_epoch_deadline(1);
-    store.epoch_deadline_callback(|store| {
+    store.epoch_deadline_callback(|mut store| {
         weft_engine::engine::keep_ticking();
+        store.data_mut().check_heads()?;
         let call = store.data().call();
         profiler::sample(&store, &call.actor.name, |tick| call.cpu.runs_since(tick));
         Ok(match call.cpu.check() {

@@ -1,6 +1,7 @@
 //! Chooses a content coding, and compresses complete bodies. Streams pass through unchanged.
 
 use std::io::Write as _;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
+use weft_util::budget::Turns;
 
 use crate::headers::{has_token, items, media_type, vary};
 
@@ -29,7 +31,7 @@ const ANNOUNCED_WAIT: Duration = Duration::from_secs(1);
 /// The KiB that all collected responses may take. Further responses are sent without compression.
 static COLLECTED_KIB: Semaphore = Semaphore::const_new(128 << 10);
 /// The number of threads that compress large responses.
-static THREADS: Semaphore = Semaphore::const_new(4);
+static THREADS: LazyLock<Turns> = LazyLock::new(|| Turns::new(4, 4));
 
 /// A content coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,8 +137,12 @@ pub fn offer<B>(response: &mut Response<B>) -> bool {
     is_candidate
 }
 
-/// Compresses a response that [`offer`] accepted, unless its body turns out to be a stream, or too short or too long.
-pub async fn response<B>(coding: Coding, response: Response<B>) -> Response<UnsyncBoxBody<Bytes, B::Error>>
+/// Compresses a response of `app` that [`offer`] accepted, unless its body turns out to be a stream, or too short or too long.
+pub async fn response<B>(
+    app: &str,
+    coding: Coding,
+    response: Response<B>,
+) -> Response<UnsyncBoxBody<Bytes, B::Error>>
 where
     B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
 {
@@ -174,7 +180,7 @@ where
         return Response::from_parts(head, StreamBody::new(frames).boxed_unsync());
     }
     let mut content = Bytes::from(content);
-    if let Some(compressed) = compress_quickly(coding, content.clone()).await {
+    if let Some(compressed) = compress_quickly(app, coding, content.clone()).await {
         content = compressed;
         head.headers
             .insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
@@ -196,13 +202,13 @@ where
     )
 }
 
-async fn compress_quickly(coding: Coding, content: Bytes) -> Option<Bytes> {
+async fn compress_quickly(app: &str, coding: Coding, content: Bytes) -> Option<Bytes> {
     const LEVEL: u32 = 4;
     match content.len() {
         ..LEN_MIN => None,
         LEN_MIN..=INLINE_LEN_MAX => coding.compress(&content, LEVEL),
         _ => {
-            let thread = THREADS.acquire().await.ok()?;
+            let thread = THREADS.take(app).await;
             tokio::task::spawn_blocking(move || {
                 let _thread = thread;
                 coding.compress(&content, LEVEL)
@@ -240,6 +246,7 @@ mod tests {
     async fn a_stream_and_a_broken_body_pass_through_unchanged() {
         let first = || stream::iter([Ok(Frame::data(Bytes::from(vec![b'a'; 1_000])))]);
         let endless = response(
+            "",
             Coding::Gzip,
             Response::new(StreamBody::new(first().chain(stream::pending()))),
         )
@@ -257,6 +264,7 @@ mod tests {
             vec![b'a'; 1_000]
         );
         let broken = response(
+            "",
             Coding::Gzip,
             Response::new(StreamBody::new(first().chain(stream::iter([Err("cut")])))),
         )

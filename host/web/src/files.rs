@@ -7,7 +7,7 @@ mod conditions;
 mod names;
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
@@ -16,7 +16,8 @@ use bytes::Bytes;
 use http::header::*;
 use http::{Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
-use tokio::sync::Semaphore;
+use weft_compose::AppName;
+use weft_util::budget::Turns;
 
 use self::conditions::Selection;
 pub use self::names::is_hidden;
@@ -29,7 +30,7 @@ const COMPRESSED_LEN_MAX: usize = 32 << 20;
 /// How long a request waits for the first compression of a file, before it gets the file uncompressed.
 const COMPRESS_WAIT: Duration = Duration::from_secs(2);
 /// Files are compressed one at a time, so that each is compressed once and requests keep the other processors.
-static COMPRESSING: Semaphore = Semaphore::const_new(1);
+static COMPRESSING: LazyLock<Turns> = LazyLock::new(|| Turns::new(1, 1));
 
 /// One version of a route's files.
 pub struct Site(HashMap<String, Arc<File>>);
@@ -101,12 +102,12 @@ impl File {
         }
     }
 
-    async fn compressed(self: &Arc<Self>, coding: Coding) -> Option<&Representation> {
+    async fn compressed(self: &Arc<Self>, app: &AppName, coding: Coding) -> Option<&Representation> {
         let copy = &self.compressed[coding as usize];
         if copy.get().is_none() {
             let file = self.clone();
             let compress = async move {
-                let turn = COMPRESSING.acquire().await;
+                let turn = COMPRESSING.take(app.as_str()).await;
                 tokio::task::spawn_blocking(move || {
                     let _turn = turn;
                     file.compressed[coding as usize]
@@ -122,6 +123,8 @@ impl File {
 
 /// The files of a route, and its settings.
 pub struct FileServer {
+    /// The app of the route.
+    pub app: AppName,
     /// The files of the route's revision.
     pub site: Arc<Site>,
     /// The files of other revisions, whose hashed assets are served until the given time, if there is one.
@@ -256,7 +259,10 @@ impl FileServer {
             headers.insert(VARY, const { HeaderValue::from_static("accept-encoding") });
             // Clients that ask for a range mean the bytes of the file itself.
             if let Some(coding) = Coding::preferred(request).filter(|_| !request.contains_key(RANGE)) {
-                compressed = file.compressed(coding).await.map(|copy| (coding, copy));
+                compressed = file
+                    .compressed(&self.app, coding)
+                    .await
+                    .map(|copy| (coding, copy));
             }
         }
         let Representation { content, tag } = compressed.map_or(&file.plain, |(_, copy)| copy);

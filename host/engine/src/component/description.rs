@@ -18,7 +18,7 @@ use super::imports::{ActorImport, exported_functions, exported_interfaces};
 use super::inspect::{FEATURES, Provision, provision, provision_of, serves_http};
 use super::preinitialize::actor::INITIALIZE;
 use super::signature::Signature;
-use super::{ComponentBytes, wit};
+use super::{ComponentBytes, slots, wit};
 use crate::engine::Abi;
 
 /// The interface that an actor imports to select links.
@@ -44,6 +44,9 @@ pub struct Description {
     /// Whether it exports the function that `preinitialize` calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_initializer: bool,
+    /// The slots of the instance pool that one instance fills. Releases up to 0.3 did not store this, which reads as 0.
+    #[serde(default)]
+    pub slots: u32,
     /// All of its imports, and how they were provided when this was written.
     imports: Vec<Import>,
     /// Its imports from other actors, in the component's order.
@@ -150,10 +153,12 @@ impl Description {
                 interface,
             }
         });
+        let has_exceptions = has_exceptions(bytes);
         Self {
             v: VERSION,
             len: bytes.len(),
-            has_exceptions: has_exceptions(bytes),
+            has_exceptions,
+            slots: slots::count(bytes, has_exceptions),
             has_initializer: component.get_export_index(None, INITIALIZE).is_some(),
             http,
             abi,
@@ -193,10 +198,12 @@ impl Description {
         let exports = world.exports.iter();
         let exports = exports.filter_map(|export| interface(&resolve, export, exported));
         let exports: Vec<_> = exports.collect();
+        let has_exceptions = has_exceptions(&component.bytes);
         Some(Self {
             v: VERSION,
             len: component.bytes.len(),
-            has_exceptions: has_exceptions(&component.bytes),
+            has_exceptions,
+            slots: slots::count(&component.bytes, has_exceptions),
             has_initializer: types.component_item_for_export(INITIALIZE).is_some(),
             abi: Abi::of(&component.bytes),
             http: exports.iter().any(|export| serves_http(&export.interface)),
@@ -211,6 +218,7 @@ impl Description {
     /// Whether the description is still valid: neither its format nor the platform's interfaces have changed.
     pub fn is_current(&self) -> bool {
         self.v == VERSION
+            && self.slots > 0
             && self
                 .imports
                 .iter()

@@ -18,7 +18,12 @@ pub fn signature(resolve: &Resolve, function: &Function) -> Signature {
 }
 
 /// See [`super::signature::describe`].
-fn describe(resolve: &Resolve, ty: &Type) -> String {
+fn describe<'r>(resolve: &'r Resolve, mut ty: &'r Type) -> String {
+    while let Type::Id(id) = ty
+        && let TypeDefKind::Type(aliased) = &resolve.types[*id].kind
+    {
+        ty = aliased;
+    }
     let id = match ty {
         Type::Bool => return "bool".to_owned(),
         Type::S8 => return "s8".to_owned(),
@@ -39,7 +44,6 @@ fn describe(resolve: &Resolve, ty: &Type) -> String {
     let of = |ty: &Type| describe(resolve, ty);
     let list = |items: Vec<String>| items.join(", ");
     match &resolve.types[id].kind {
-        TypeDefKind::Type(ty) => of(ty),
         TypeDefKind::Resource | TypeDefKind::Handle(_) => RESOURCE.to_owned(),
         TypeDefKind::List(ty) => format!("list<{}>", of(ty)),
         TypeDefKind::Record(record) => {

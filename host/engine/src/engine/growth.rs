@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Once, OnceLock};
 
-use super::{CORE_INSTANCES_PER_SLOT, Engine, PoolReport, TABLES_PER_SLOT, largest, ticker};
+use super::{Engine, PoolReport, TABLES_PER_SLOT, largest, ticker};
 
 /// The slots of the small pool, which takes about a millisecond to create.
 pub(super) const START_SLOTS: u32 = 256;
@@ -79,8 +79,7 @@ impl Engine {
             .memories()
             .max(pool.stacks())
             .max(pool.tables() / TABLES_PER_SLOT as usize) as u64)
-            .max(pool.component_instances())
-            .max(pool.core_instances() / u64::from(CORE_INSTANCES_PER_SLOT));
+            .max(pool.component_instances());
         if used >= FULL_SLOTS {
             growth.is_outgrown.store(true, Relaxed);
         } else if used >= u64::from(START_SLOTS / 2) {

@@ -3,15 +3,19 @@
 //!
 //! Each instance holds a [`Share`] of a global counter, and enlarges the share before its memory grows. Growth fails if
 //! the counter would exceed the budget, and new invocations are rejected from 90 % of the budget. In both cases, idle
-//! restored instances are dropped first. Without a cgroup limit, nothing is counted.
+//! restored instances are dropped first. Without a cgroup limit, nothing is counted. If the host runs several apps,
+//! each has an [`Account`] that cannot grow far enough to get the invocations of the others rejected.
 //!
 //! The counter is an estimate, because the host does not know how much of its memory a guest has touched.
 //! [`GuestMemoryMonitor`] therefore also reads the cgroup's real usage, and lowers the budget while the cgroup is
 //! nearly full. This module must not know who requests memory, or what happens to a rejected invocation.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use weft_os::cgroup::{Cgroups, MemoryBound};
 
 use super::restored::drop_restored;
@@ -26,14 +30,19 @@ const RESERVE_MIN: u64 = 64 << 20;
 const RESERVE_SHARE: u64 = 8;
 /// Percentages of a cgroup's limit. Guests get no more memory above the first, until usage falls below the second.
 const TIGHT_PERCENT: [u64; 2] = [92, 88];
+/// Beside other apps, an app may use this many times the memory that it leaves for new invocations.
+const OWN_PER_FREE: u64 = 4;
 
+static ACCOUNTS: Mutex<BTreeMap<String, Weak<Account>>> = Mutex::new(BTreeMap::new());
 static GUESTS: Guests = Guests {
+    apps: AtomicU64::new(0),
     used: AtomicU64::new(0),
     max: AtomicU64::new(u64::MAX),
 };
 
 #[derive(Debug)]
 struct Guests {
+    apps: AtomicU64,
     used: AtomicU64,
     max: AtomicU64,
 }
@@ -49,11 +58,43 @@ pub fn have_room() -> bool {
     GUESTS.used.load(Relaxed) < GUESTS.max.load(Relaxed) / 2
 }
 
+/// The memory counted for the instances of one app.
+#[derive(Debug, Default)]
+pub struct Account(AtomicU64);
+
+impl Account {
+    /// The account of an app that runs on this host.
+    pub fn of(app: &str) -> Arc<Self> {
+        let mut accounts = ACCOUNTS.lock();
+        if let Some(account) = accounts.get(app).and_then(Weak::upgrade) {
+            return account;
+        }
+        let account = Arc::default();
+        accounts.insert(app.to_owned(), Arc::downgrade(&account));
+        count_apps(&mut accounts);
+        account
+    }
+}
+
+fn count_apps(accounts: &mut BTreeMap<String, Weak<Account>>) {
+    accounts.retain(|_, account| account.strong_count() > 0);
+    GUESTS.apps.store(accounts.len() as u64, Relaxed);
+}
+
 /// The memory counted for one instance, released on drop.
 #[derive(Debug, Default)]
-pub struct Share(u64);
+pub struct Share {
+    bytes: u64,
+    account: Option<Arc<Account>>,
+}
 
 impl Share {
+    /// Creates an empty share that counts for `account`.
+    pub fn of(account: &Arc<Account>) -> Self {
+        let account = (GUESTS.max.load(Relaxed) != u64::MAX).then(|| account.clone());
+        Self { bytes: 0, account }
+    }
+
     /// Grows the share to cover a memory of `bytes` in total. Returns `false` if the budget does not allow that.
     pub fn grow_to(&mut self, bytes: u64) -> bool {
         self.grow(&GUESTS, bytes) || drop_restored() && self.grow(&GUESTS, bytes)
@@ -61,31 +102,47 @@ impl Share {
 
     fn grow(&mut self, guests: &Guests, bytes: u64) -> bool {
         let max = guests.max.load(Relaxed);
-        let more = touched(bytes).saturating_sub(self.0);
+        let more = touched(bytes).saturating_sub(self.bytes);
         if max == u64::MAX || more == 0 {
             return true;
         }
-        if guests.used.fetch_add(more, Relaxed).saturating_add(more) > max {
+        let used = guests.used.fetch_add(more, Relaxed).saturating_add(more);
+        let is_unfair = guests.apps.load(Relaxed) > 1
+            && self.account.as_ref().is_some_and(|account| {
+                account.0.load(Relaxed) + more > OWN_PER_FREE * full_from(max).saturating_sub(used)
+            });
+        if used > max || is_unfair {
             guests.used.fetch_sub(more, Relaxed);
             return false;
         }
-        self.0 += more;
+        self.bytes += more;
+        if let Some(account) = &self.account {
+            account.0.fetch_add(more, Relaxed);
+        }
         true
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        if self.0 > 0 {
-            GUESTS.used.fetch_sub(self.0, Relaxed);
+        if self.bytes > 0 {
+            GUESTS.used.fetch_sub(self.bytes, Relaxed);
+            if let Some(account) = &self.account {
+                account.0.fetch_sub(self.bytes, Relaxed);
+            }
         }
     }
+}
+
+/// The memory in use from which new invocations are rejected.
+fn full_from(max: u64) -> u64 {
+    max - max / 10
 }
 
 impl Guests {
     fn are_full(&self) -> bool {
         let max = self.max.load(Relaxed);
-        max != u64::MAX && self.used.load(Relaxed) >= max - max / 10
+        max != u64::MAX && self.used.load(Relaxed) >= full_from(max)
     }
 }
 
@@ -116,6 +173,7 @@ impl GuestMemoryMonitor {
 
     /// Updates the limit. Returns whether unused memory must be released at once.
     pub fn update_pressure(&mut self) -> bool {
+        count_apps(&mut ACCOUNTS.lock());
         let bounds = Cgroups::of_this_process().memory_bounds();
         let used = GUESTS.used.load(Relaxed);
         let was_tight = self.is_tight;
@@ -206,6 +264,7 @@ mod tests {
     #[test]
     fn refused_memory_growth_is_not_counted_and_small_guests_count_less() {
         let guests = Guests {
+            apps: AtomicU64::new(1),
             used: AtomicU64::new(0),
             max: AtomicU64::new(100 * MIB),
         };
@@ -223,5 +282,25 @@ mod tests {
         assert!(large.grow(&guests, 70 * MIB) && guests.are_full());
         // Dropping the shares would change the global counter.
         small.into_iter().chain([large]).for_each(std::mem::forget);
+    }
+
+    #[test]
+    fn app_beside_others_cannot_get_their_invocations_rejected() {
+        for (apps, most_mib) in [(1, 100), (2, 72)] {
+            let guests = Guests {
+                apps: AtomicU64::new(apps),
+                used: AtomicU64::new(0),
+                max: AtomicU64::new(100 * MIB),
+            };
+            let share = || Share {
+                bytes: 0,
+                account: Some(Arc::default()),
+            };
+            let (mut greedy, mut other) = (share(), share());
+            let _ = (1..).find(|size| !greedy.grow(&guests, size * MIB + MIB / 2));
+            assert_eq!(guests.used.load(Relaxed), most_mib * MIB);
+            assert_eq!(!guests.are_full() && other.grow(&guests, 10 * MIB), apps > 1);
+            [greedy, other].into_iter().for_each(std::mem::forget);
+        }
     }
 }

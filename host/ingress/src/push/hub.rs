@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::messaging::{Messaging, Scope};
@@ -17,6 +17,7 @@ use weft_observability::metrics::Readings;
 use weft_observability::metrics::catalog::{PUSH_CLOSED, PUSH_CONNECTIONS, PUSH_MESSAGES, PUSH_SUBJECTS};
 use weft_observability::stats::{Series, Total};
 use weft_os::clock::seconds_now;
+use weft_util::budget::{Descriptor, Share, Shares};
 use weft_web::push::grip;
 
 use super::Failure;
@@ -35,8 +36,9 @@ const CONDITION_S: u64 = 60;
 
 pub struct Hub {
     apps: Mutex<HashMap<AppName, Arc<App>>>,
-    /// One permit for each connection that the host may hold. Closed when the host stops.
-    room: Arc<Semaphore>,
+    /// The connections that the host may hold.
+    room: Shares,
+    is_stopping: AtomicBool,
     next_number: AtomicU64,
     is_drained: AtomicBool,
     tasks: TaskTracker,
@@ -77,12 +79,14 @@ struct Trouble {
 }
 
 impl Hub {
-    /// Creates a hub that uses at most two thirds of the limit on `open_files`, so that requests and guests keep the rest.
+    /// Creates a hub that lets apps use two thirds of the limit on `open_files`, and a little more for those that hold few
+    /// connections. Requests and guests keep the rest.
     pub fn new(open_files: Option<u64>, tasks: TaskTracker) -> Self {
         let room = open_files.unwrap_or(u64::MAX).min(1 << 24) / 3 * 2;
         Self {
             apps: Mutex::default(),
-            room: Arc::new(Semaphore::new(room as usize)),
+            room: Shares::new(room as usize, room as usize / 16),
+            is_stopping: AtomicBool::new(false),
             next_number: AtomicU64::new(0),
             is_drained: AtomicBool::new(false),
             tasks,
@@ -126,7 +130,7 @@ impl Hub {
 
     /// Refuses new connections, and closes the others in the first half of `drain_timeout`.
     pub fn stop(&self, drain_timeout: Duration) {
-        self.room.close();
+        self.is_stopping.store(true, Relaxed);
         self.close_gradually(DRAIN_WINDOW_MAX.min(drain_timeout / 2));
     }
 
@@ -156,13 +160,16 @@ impl Hub {
                 "the app has reached its limit `push.connections` on this host",
             ));
         }
-        let permit = self.room.clone().try_acquire_owned().map_err(|_| {
-            Failure::Full(if self.room.is_closed() {
-                "the host is stopping"
-            } else {
-                "the host holds as many connections as its limit on open files allows"
-            })
-        })?;
+        if self.is_stopping.load(Relaxed) {
+            return Err(Failure::Full("the host is stopping"));
+        }
+        let share = self
+            .room
+            .try_take(app.name.as_str())
+            .zip(Descriptor::try_take(app.name.as_str()))
+            .ok_or(Failure::Full(
+                "the host holds as many connections as its limit on open files allows",
+            ))?;
         let (number, outbox) = (
             self.next_number.fetch_add(1, Relaxed),
             Arc::new(Outbox::new(framing)),
@@ -177,7 +184,7 @@ impl Hub {
             number,
             outbox,
             channels: Vec::new(),
-            _permit: permit,
+            _share: share,
         })
     }
 
@@ -316,7 +323,7 @@ pub(super) struct Member {
     number: u64,
     pub(super) outbox: Arc<Outbox>,
     channels: Vec<Arc<Channel>>,
-    _permit: OwnedSemaphorePermit,
+    _share: (Share, Descriptor),
 }
 
 impl Member {

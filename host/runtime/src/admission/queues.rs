@@ -18,7 +18,7 @@ use weft_observability::metrics::ShedReason;
 
 use super::share::Taken;
 use super::slots::AppSlots;
-use super::{Admission, Permit, Share};
+use super::{Admission, Permit, Share, Slots};
 
 /// The outcome of a wait.
 pub(super) type Answer = Result<Permit, ShedReason>;
@@ -87,7 +87,7 @@ impl CallQueues {
         is_root: bool,
         answers: &mut Answers,
     ) -> Option<(u64, oneshot::Receiver<Answer>)> {
-        if admission.waiting.load(SeqCst) >= admission.queue_len {
+        if admission.waiting.load(SeqCst) >= admission.queue_len() {
             return None;
         }
         // Count the call before looking for a slot, so that any later release of a slot sees that a call is waiting.
@@ -141,11 +141,12 @@ impl CallQueues {
             } else {
                 self.take_root(admission).then_some(Share::Root)
             };
-            if share.is_none() {
+            let slots = share.and_then(|share| admission.complete(share, || self.apps.is_empty()));
+            if slots.is_none() {
                 admission.running.free();
             }
-            match share {
-                Some(share) => self.answer(admission, is_root, Ok(share), answers),
+            match slots {
+                Some(slots) => self.answer(admission, is_root, Ok(slots), answers),
                 // Shed the nested call. Its callers all hold slots, so waiting for a slot could deadlock.
                 None if !is_root => self.answer(admission, is_root, Err(ShedReason::PoolFull), answers),
                 None => {
@@ -189,12 +190,13 @@ impl CallQueues {
                 self.leave_ring(&admission);
                 continue;
             }
-            if admission.take_root(may_share) == Taken::No {
+            let first = (admission.take_root(may_share) != Taken::No).then_some(Share::Root);
+            let Some(slots) = first.and_then(|first| admission.complete(first, || may_share)) else {
                 admission.running.free();
                 return Turn::NoSlot;
-            }
+            };
             self.leave_ring(&admission);
-            self.answer(&admission, true, Ok(Share::Root), answers);
+            self.answer(&admission, true, Ok(slots), answers);
             if self
                 .queues
                 .get(&key(&admission))
@@ -212,12 +214,12 @@ impl CallQueues {
         &mut self,
         admission: &Arc<Admission>,
         is_root: bool,
-        taken: Result<Share, ShedReason>,
+        taken: Result<Slots, ShedReason>,
         answers: &mut Answers,
     ) {
-        let permit = taken.map(|share| Permit {
+        let permit = taken.map(|slots| Permit {
             admission: admission.clone(),
-            share,
+            slots,
         });
         if let Some(queue) = self.queues.get_mut(&key(admission))
             && let Some(waiter) = queue.of(is_root).pop_front()

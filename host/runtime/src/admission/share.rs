@@ -135,21 +135,26 @@ impl AppShare {
 /// The slots of one actor.
 pub(super) struct ActorSlots {
     used: AtomicU32,
-    most: u32,
+    most: AtomicU32,
 }
 
 impl ActorSlots {
     pub(super) fn new(most: u32) -> Self {
         Self {
             used: AtomicU32::new(0),
-            most,
+            most: most.into(),
         }
     }
 
+    /// Changes the limit. Calls that exceed it run to their end.
+    pub(super) fn set_most(&self, most: u32) {
+        self.most.store(most, SeqCst);
+    }
+
     pub(super) fn take(&self) -> bool {
-        let taken = self
-            .used
-            .fetch_update(SeqCst, SeqCst, |used| (used < self.most).then(|| used + 1));
+        let taken = self.used.fetch_update(SeqCst, SeqCst, |used| {
+            (used < self.most.load(SeqCst)).then(|| used + 1)
+        });
         taken.is_ok()
     }
 
@@ -158,7 +163,7 @@ impl ActorSlots {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.used() >= self.most
+        self.used() >= self.most.load(SeqCst)
     }
 
     pub(super) fn used(&self) -> u32 {

@@ -383,3 +383,31 @@ fn concurrent_threads_forget_no_queued_call() {
     slots.reserve(&BTreeMap::new());
     assert_eq!((slots.root().free(), slots.nested().free()), (4, 3));
 }
+
+#[tokio::test]
+async fn call_takes_a_slot_for_each_memory_and_leaves_the_reservation_of_another_app() {
+    let slots = PoolSlots::of_pool(100);
+    slots.reserve(&[(name("composed"), Some(0)), (name("shop"), Some(14))].into());
+    let [composed, shop] =
+        ["composed", "shop"].map(|app| Admission::new(&limits(100, 10), &name(app), slots.clone()));
+    composed.configure(&limits(100, 10), 4);
+    let all = |actor: &Arc<Admission>| Vec::from_iter(std::iter::from_fn(|| actor.try_admit(true)));
+    let held = all(&composed);
+    assert_eq!(held.len(), 14);
+    assert_eq!(all(&shop).len(), 14);
+    let (queued, ()) = tokio::join!(composed.admit(true), async { drop(held) });
+    drop(queued.unwrap());
+    assert_eq!((slots.root().free(), slots.nested().free()), (56, 24));
+}
+
+#[test]
+fn app_with_fewer_slots_than_one_call_fills_runs_one_call_at_a_time() {
+    let slots = PoolSlots::of_pool(64);
+    slots.reserve(&[(name("composed"), Some(2)), (name("shop"), Some(42))].into());
+    let composed = Admission::new(&limits(100, 10), &name("composed"), slots);
+    composed.configure(&limits(100, 10), 4);
+    assert_eq!(
+        Vec::from_iter(std::iter::from_fn(|| composed.try_admit(true))).len(),
+        1
+    );
+}

@@ -16,6 +16,7 @@ use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 use weft_os::clock::unix_seconds;
 
+use super::function::{Held, hold_name};
 use super::operation::on_provider;
 use crate::invocation::Invocation;
 use crate::link::{Import, NameIndex};
@@ -35,6 +36,7 @@ struct OpenContainer {
     /// The name that the guest opened. If the guest selects another link, the name is resolved in that link's store.
     name: String,
     link: NameIndex,
+    _held: Option<Held>,
 }
 
 /// A container of a store.
@@ -147,10 +149,13 @@ fn push(
     at: ContainerRef,
 ) -> wasmtime::Result<Resource<OpenContainer>> {
     let link = call.selected.of(BLOB_STORE);
-    Ok(context
-        .data_mut()
-        .table()
-        .push(OpenContainer { at, name, link })?)
+    let _held = hold_name(context.data_mut(), &name)?;
+    Ok(context.data_mut().table().push(OpenContainer {
+        at,
+        name,
+        link,
+        _held,
+    })?)
 }
 
 fn object(call: &Invocation, id: &ObjectId) -> Result<(Arc<dyn BlobStore>, Object), BlobError> {

@@ -1,33 +1,26 @@
-//! Keeps the files and sockets of guests from using up the file descriptors that the host needs.
-//!
-//! Counting handles does not work, because streams outlive the handles that they came from. Instead, this module
-//! duplicates a descriptor. The kernel assigns the lowest free number, which is a lower bound on the number of open
-//! descriptors.
+//! Lets a guest open a file or a socket only if its app may have another [`Descriptor`].
 
-use std::os::fd::{AsFd as _, AsRawFd as _};
-
-use rustix::process::{Resource, getrlimit};
 use wasmtime::component::Linker;
 use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView};
 use wasmtime_wasi::sockets::WasiSocketsView as _;
 use wasmtime_wasi::{TrappableError, p2, p3};
+use weft_util::budget::Descriptor;
 
 use super::function::begin_async;
 use super::sockets::log_denial;
 use crate::store::InstanceState;
 
-/// The percentage of the open-file limit above which guests cannot open more descriptors.
-const GUEST_SHARE_PERCENT: u64 = 75;
-
-fn has_room(state: &InstanceState) -> bool {
-    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 100 * GUEST_SHARE_PERCENT;
-    let next = std::io::stderr().as_fd().try_clone_to_owned();
-    let has_room = next.is_ok_and(|next| u64::from(next.as_raw_fd().unsigned_abs()) < limit);
+/// A descriptor from the spare part counts until its invocation ends.
+fn has_room(state: &mut InstanceState) -> bool {
+    let descriptor = Descriptor::try_take(state.call().actor.name.app_prefix().trim_end_matches('/'));
+    let has_room = descriptor.is_some();
+    state
+        .spare_descriptors
+        .extend(descriptor.filter(Descriptor::is_spare));
     let actor = &state.call().actor;
     if !has_room && actor.may_log_failure() {
         tracing::warn!(
             actor = actor.name.as_str(),
-            limit,
             "an actor was refused a file or socket because too many are open; raise `ulimit -Hn`"
         );
     }

@@ -193,7 +193,7 @@ impl Drop for Held {
 
 /// Charges `len` bytes to the instance. Traps if the total would exceed the guest's memory limit, or [`HOST_BYTES_MIN`]
 /// if that is higher.
-pub(super) fn hold(state: &mut InstanceState, len: usize) -> wasmtime::Result<Held> {
+pub(crate) fn hold(state: &mut InstanceState, len: usize) -> wasmtime::Result<Held> {
     let held = Held(
         state.host_bytes.0.get_or_insert_default().clone(),
         len + OPERATION_BYTES,
@@ -207,6 +207,13 @@ pub(super) fn hold(state: &mut InstanceState, len: usize) -> wasmtime::Result<He
         );
     }
     Ok(held)
+}
+
+/// Charges a name that a handle keeps, unless it is short enough for the limit on handles to bound all such names.
+pub(super) fn hold_name(state: &mut InstanceState, name: &str) -> wasmtime::Result<Option<Held>> {
+    (name.len() > OPERATION_BYTES)
+        .then(|| hold(state, name.len()))
+        .transpose()
 }
 
 /// The bytes that a value has allocated.

@@ -25,7 +25,7 @@ use super::function::begin_async;
 use super::operation::Running;
 use crate::invocation::Invocation;
 use crate::link::handling::within;
-use crate::link::{HttpLink, Import, Links};
+use crate::link::{HttpLink, HttpRoute, Import};
 use crate::store::InstanceState;
 
 /// An import by which a guest sends requests, with its position in [`crate::link::HTTP_IMPORTS`].
@@ -87,11 +87,8 @@ impl Policy for HttpLink {
         }
     }
 
-    fn allows_address(&self, address: IpAddr, port: u16, named: bool) -> bool {
-        named
-            || ["http", "https"]
-                .iter()
-                .any(|scheme| self.may_reach(scheme, (address, port).into()))
+    fn allows_address(&self, scheme: &str, address: IpAddr, port: u16, named: bool) -> bool {
+        named || self.may_reach(scheme, (address, port).into())
     }
 
     fn names_host(&self, scheme: &str, host: &str, port: u16) -> bool {
@@ -102,6 +99,10 @@ impl Policy for HttpLink {
     fn speaks_h2c(&self, host: &str, port: u16) -> bool {
         let mut h2c = self.allow.iter().filter(|pattern| pattern.is_h2c());
         h2c.any(|pattern| pattern.matches("http", host, port))
+    }
+
+    fn owner(&self) -> &str {
+        &self.app
     }
 }
 
@@ -171,10 +172,10 @@ impl WasiHttpHooks for HttpHooks {
                 let response = match &links.http_routes[import.1] {
                     route if route.actor.is_none() && route.handling.is_none() => {
                         let to = request.uri().clone();
-                        let sent = attempt(&call, links, request, options, None).await;
-                        sent.map_err(|error| denied_or_failed(&call, &to, error))?
+                        let sent = attempt(&call, route, request, options, None).await;
+                        sent.map_err(|error| denied_or_failed(&call, route, &to, error))?
                     }
-                    route => Box::pin(linked::send(&call, links, route, request, options)).await?,
+                    route => Box::pin(linked::send(&call, route, request, options)).await?,
                 };
                 Ok(response)
             }
@@ -191,7 +192,7 @@ impl WasiHttpHooks for HttpHooks {
 /// Sends a request to the network once, within its own span. The response's head must arrive before `due`.
 async fn attempt(
     call: &Invocation,
-    links: &Links,
+    route: &HttpRoute,
     mut request: Request<WasiBody>,
     options: Option<RequestOptions>,
     due: Option<std::time::Instant>,
@@ -202,7 +203,7 @@ async fn attempt(
     );
     running.span.inject(request.headers_mut());
     describe(&running.span, call, request.method(), &to);
-    let sent = within(due, send(call, links, request, options))
+    let sent = within(due, send(call, route, request, options))
         .map(|sent| sent.unwrap_or(Err(HttpError::ConnectionReadTimeout)));
     let response = running
         .run(sent.map_err(|error| RequestFailure { to: &to, error }))
@@ -222,8 +223,8 @@ fn note_status(call: &Invocation, span: &Span, who: &str, status: http::StatusCo
     }
 }
 
-fn denied_or_failed(call: &Invocation, to: &Uri, error: HttpError) -> Error {
-    log_denial(call, to, &error);
+fn denied_or_failed(call: &Invocation, route: &HttpRoute, to: &Uri, error: HttpError) -> Error {
+    log_denial(call, route, to, &error);
     to_guest(error)
 }
 
@@ -273,11 +274,11 @@ fn describe(span: &Span, call: &Invocation, method: &http::Method, to: &Uri) {
 
 async fn send(
     call: &Invocation,
-    links: &Links,
+    route: &HttpRoute,
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
 ) -> Result<Response, HttpError> {
-    let Some(link) = &links.http else {
+    let Some(link) = &route.allowed else {
         return Err(HttpError::HttpRequestDenied);
     };
     let defaults = Options::default();
@@ -303,7 +304,7 @@ async fn send(
 }
 
 /// Logs how to allow a denied request. The guest only learns that it was denied.
-fn log_denial(call: &Invocation, to: &Uri, error: &HttpError) {
+fn log_denial(call: &Invocation, route: &HttpRoute, to: &Uri, error: &HttpError) {
     let address = match error {
         HttpError::HttpRequestDenied => None,
         HttpError::DestinationIpProhibited(address) => *address,
@@ -318,12 +319,13 @@ fn log_denial(call: &Invocation, to: &Uri, error: &HttpError) {
     let missing = missing(to, address);
     let first = missing.first().map_or("URL", String::as_str);
     let listed: Vec<_> = missing.iter().map(|pattern| format!("\"{pattern}\"")).collect();
+    let key = route.key.as_deref().unwrap_or("wasi:http/outgoing-handler");
     let _entered = call.span.enter();
     tracing::warn!(
         actor = call.actor.name.as_str(),
         invocation = %call.id,
         "an outgoing request to {scheme}://{host}{port} was denied ({error}); allow it with a link of \
-         wasi:http/outgoing-handler: {{ allow: [{}] }}, added to any existing entries, \
+         {key}: {{ allow: [{}] }}, added to any existing entries, \
          or `weft up --allow-http {first}`",
         listed.join(", ")
     );

@@ -1,6 +1,6 @@
 //! Implements both drafts of `wasi:keyvalue` on the store that the actor is linked to.
 //!
-//! 0.2.0-draft numbers its pages and has unsigned counters. 0.2.0-draft2 identifies a page by the last key seen, and
+//! 0.2.0-draft has numeric [`cursor`]s and unsigned counters. 0.2.0-draft2 identifies a page by the last key seen, and
 //! has signed counters and compare-and-swap. All other functions are identical in both drafts. [`expiry`] adds
 //! `weft:keyvalue` for the same buckets.
 
@@ -14,6 +14,7 @@ use weft_capabilities::key_value::{Bucket, KeyValue, KeyValueError, Page, Swap};
 use weft_compose::{Capability, DEFAULT_LINK, platform};
 use weft_observability::metrics::Operation;
 
+use super::function::{Held, hold, hold_name};
 use super::operation::on_provider;
 use super::spin;
 use crate::invocation::Invocation;
@@ -30,8 +31,6 @@ const DRAFT2: &str = "0.2.0-draft2";
 const VERSIONS: &[&str] = platform::versions("wasi:keyvalue/store");
 /// Keys in one page of a listing.
 pub(super) const PAGE_LEN: usize = 1_000;
-/// The most numbered pages that 0.2.0-draft can read. Finding a page requires reading all earlier pages.
-const PAGES_MAX: u64 = 1_000;
 
 type Context<'a> = StoreContextMut<'a, InstanceState>;
 type Answer<'a, T> = Box<dyn Future<Output = wasmtime::Result<(Result<T, Error>,)>> + Send + 'a>;
@@ -67,6 +66,7 @@ pub struct OpenBucket {
     link: NameIndex,
     /// Whether the handle was passed to the guest with a change notification, and is valid only for that invocation.
     is_notification: bool,
+    _held: Option<Held>,
 }
 
 impl OpenBucket {
@@ -80,6 +80,7 @@ impl OpenBucket {
             name: name.to_owned(),
             link: NameIndex::DEFAULT,
             is_notification: true,
+            _held: None,
         }
     }
 
@@ -106,6 +107,24 @@ struct CasValue {
     bucket: BucketRef,
     key: String,
     value: Option<Bytes>,
+    _held: Held,
+}
+
+impl CasValue {
+    fn push(
+        state: &mut InstanceState,
+        bucket: BucketRef,
+        key: String,
+        value: Option<Bytes>,
+    ) -> wasmtime::Result<Resource<Self>> {
+        let _held = hold(state, key.len() + value.as_ref().map_or(0, Bytes::len))?;
+        Ok(state.table().push(Self {
+            bucket,
+            key,
+            value,
+            _held,
+        })?)
+    }
 }
 
 #[derive(ComponentType, Lower)]
@@ -219,6 +238,7 @@ fn open(
     };
     let is_notification = false;
     let open = OpenBucket {
+        _held: hold_name(context.data_mut(), &name)?,
         at,
         name,
         link,
@@ -284,7 +304,7 @@ fn opened(
 
 /// Defines a function of an interface as one operation of the store.
 macro_rules! operation {
-    ($import:ident, $name:ident, $operation:ident, ($($argument:ident: $type:ty),*) -> $output:ty, |$at:ident| $body:expr) => {
+    ($import:ident, $name:ident, $operation:ident, ($($argument:ident: $type:ty),*) -> $output:ty, |$at:ident $(, $call:ident)?| $body:expr) => {
         fn $name<'a>(
             mut context: Context<'a>,
             (handle, $($argument),*): (Resource<OpenBucket>, $($type),*),
@@ -294,6 +314,7 @@ macro_rules! operation {
                 let (call, at) = opened?;
                 let done = async {
                     let $at = at?;
+                    $(let $call = &call;)?
                     $body
                 };
                 let result = on_provider(&call, Operation::$operation, done).await;
@@ -303,6 +324,7 @@ macro_rules! operation {
     };
 }
 
+mod cursor;
 pub(super) mod expiry;
 
 operation!(STORE, get, KeyValueGet, (key: String) -> Option<Vec<u8>>, |at| {
@@ -317,8 +339,8 @@ operation!(STORE, list_named, KeyValueListKeys, (cursor: Option<String>) -> Name
     let Page { keys, cursor } = at.store.list_keys(&at.bucket, cursor.as_deref(), PAGE_LEN).await?;
     Ok::<_, KeyValueError>(NamedPage { keys, cursor })
 });
-operation!(STORE, list_numbered, KeyValueListKeys, (cursor: Option<u64>) -> NumberedPage, |at| {
-    numbered_page(&at, cursor.unwrap_or(0)).await
+operation!(STORE, list_numbered, KeyValueListKeys, (cursor: Option<u64>) -> NumberedPage, |at, call| {
+    self::cursor::page(&at, cursor.unwrap_or(0), &call.state.older_hosts).await
 });
 operation!(ATOMICS, increment_signed, KeyValueIncrement, (key: String, delta: i64) -> i64, |at| {
     at.store.increment(&at.bucket, &key, delta).await
@@ -347,42 +369,6 @@ operation!(BATCH, delete_many, KeyValueDeleteMany, (keys: Vec<String>) -> (), |a
     at.store.delete_many(&at.bucket, &keys).await
 });
 
-/// Reads the page with this number. Adding or deleting keys between two reads shifts the later keys, because a page
-/// number does not identify a key. The later draft avoids this.
-async fn numbered_page(at: &BucketRef, number: u64) -> Result<NumberedPage, KeyValueError> {
-    if number >= PAGES_MAX {
-        return Err(KeyValueError::Unavailable(format!(
-            "listing keys by page number is limited to {PAGES_MAX} pages; use wasi:keyvalue@{DRAFT2}, whose cursor is \
-             the last key"
-        )));
-    }
-    let mut cursor: Option<String> = None;
-    for _ in 0..number {
-        match at
-            .store
-            .list_keys(&at.bucket, cursor.as_deref(), PAGE_LEN)
-            .await?
-            .cursor
-        {
-            Some(last) => cursor = Some(last),
-            None => {
-                return Ok(NumberedPage {
-                    keys: Vec::new(),
-                    cursor: None,
-                });
-            }
-        }
-    }
-    let page = at
-        .store
-        .list_keys(&at.bucket, cursor.as_deref(), PAGE_LEN)
-        .await?;
-    Ok(NumberedPage {
-        cursor: page.cursor.map(|_| number + 1),
-        keys: page.keys,
-    })
-}
-
 fn new_cas<'a>(
     mut context: Context<'a>,
     (handle, key): (Resource<OpenBucket>, String),
@@ -396,7 +382,7 @@ fn new_cas<'a>(
             Ok::<_, KeyValueError>((bucket, value))
         };
         Ok((match on_provider(&call, Operation::KeyValueGet, read).await {
-            Ok((bucket, value)) => Ok(context.data_mut().table().push(CasValue { bucket, key, value })?),
+            Ok((bucket, value)) => Ok(CasValue::push(context.data_mut(), bucket, key, value)?),
             Err(error) => Err(error.into()),
         },))
     })
@@ -420,6 +406,7 @@ fn swap<'a>(mut context: Context<'a>, (handle, value): (Resource<CasValue>, Vec<
             bucket,
             key,
             value: seen,
+            _held,
         } = context.data_mut().table().delete(handle)?;
         let swapping = bucket
             .store
@@ -427,10 +414,12 @@ fn swap<'a>(mut context: Context<'a>, (handle, value): (Resource<CasValue>, Vec<
         let swapped = on_provider(&call, Operation::KeyValueSwap, swapping).await;
         Ok((match swapped {
             Ok(Swap::Done) => Ok(()),
-            Ok(Swap::Changed(value)) => {
-                let seen = CasValue { bucket, key, value };
-                Err(SwapError::Changed(context.data_mut().table().push(seen)?))
-            }
+            Ok(Swap::Changed(value)) => Err(SwapError::Changed(CasValue::push(
+                context.data_mut(),
+                bucket,
+                key,
+                value,
+            )?)),
             Err(error) => Err(SwapError::Store(error.into())),
         },))
     })

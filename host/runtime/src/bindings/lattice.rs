@@ -7,6 +7,7 @@ use wasmtime::component::{Linker, Resource, ResourceType};
 use weft_compose::{InterfacePattern, platform};
 use weft_engine::component::description::LINK_CHOICE;
 
+use super::function::{Held, hold_name};
 use crate::store::InstanceState;
 
 /// The version whose function can't return an error.
@@ -16,7 +17,10 @@ const VERSIONS: &[&str] = platform::versions(LINK_CHOICE);
 type Context<'a> = StoreContextMut<'a, InstanceState>;
 
 /// The host's side of a guest's `call-target-interface`: an interface that it imports, without a version.
-pub(crate) struct CallTarget(String);
+pub(crate) struct CallTarget {
+    interface: String,
+    _held: Option<Held>,
+}
 
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Result<()> {
     for version in VERSIONS {
@@ -46,7 +50,9 @@ fn new_target(
     mut context: Context<'_>,
     (namespace, package, interface): (String, String, String),
 ) -> wasmtime::Result<(Resource<CallTarget>,)> {
-    let target = CallTarget(format!("{namespace}:{package}/{interface}"));
+    let interface = format!("{namespace}:{package}/{interface}");
+    let _held = hold_name(context.data_mut(), &interface)?;
+    let target = CallTarget { interface, _held };
     Ok((context.data_mut().table().push(target)?,))
 }
 
@@ -77,7 +83,7 @@ fn set_or_trap(mut context: Context<'_>, args: Args) -> wasmtime::Result<()> {
 fn select(context: &mut Context<'_>, (name, interfaces): Args) -> wasmtime::Result<Result<(), String>> {
     let mut targets = Vec::with_capacity(interfaces.len());
     for handle in interfaces {
-        targets.push(context.data_mut().table().delete(handle)?.0);
+        targets.push(context.data_mut().table().delete(handle)?.interface);
     }
     let parsed = targets.iter().map(|target| target.parse::<InterfacePattern>());
     let targets = match parsed.collect::<Result<Vec<_>, _>>() {

@@ -2,11 +2,10 @@
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, Linker};
-
 use weft_compose::platform;
 
 use crate::invocation::LogLine;
-use crate::store::{InstanceState, current_call};
+use crate::store::{InstanceState, logging_call};
 
 const INTERFACE: &str = "wasi:logging/logging";
 const VERSIONS: &[&str] = platform::versions(INTERFACE);
@@ -59,7 +58,7 @@ fn log(
     mut store: StoreContextMut<'_, InstanceState>,
     (level, context, message): (Level, String, String),
 ) -> wasmtime::Result<()> {
-    current_call(&mut store).log(LogLine {
+    logging_call(&mut store).log(LogLine {
         level: level.to_tracing(),
         source: "wasi:logging",
         context: Some(&context),

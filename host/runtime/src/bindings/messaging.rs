@@ -153,7 +153,7 @@ async fn request(
 /// The time to wait for a reply. It ends with the invocation, because nothing could receive a later reply.
 fn timeout(call: &Invocation, timeout_ms: Option<u32>) -> Duration {
     let wanted = timeout_ms.map_or(REPLY_WAIT, |ms| Duration::from_millis(ms.into()));
-    wanted.min(call.deadline.saturating_duration_since(Instant::now()))
+    wanted.min(call.deadline().saturating_duration_since(Instant::now()))
 }
 
 /// Sends a message with the backend function `by`, after checking the quota and adding the trace context.

@@ -10,11 +10,11 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use tokio::sync::Semaphore;
 use weft_engine::engine::Abi;
 use weft_engine::memory::guests::Share;
 use weft_observability::metrics::Operation;
 use weft_os::clock::thread_cpu_time;
+use weft_util::budget::Turns;
 
 use self::algorithm::{Algorithm, Cost};
 use self::stored::StoredHash;
@@ -29,8 +29,9 @@ const INPUT_LEN_MAX: usize = 64 << 10;
 const KEY_LEN_MAX: u32 = 1_024;
 
 /// The hashes that may run at once. One processor stays free for requests, if the machine has several.
-static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
-    Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)))
+static TURNS: LazyLock<Turns> = LazyLock::new(|| {
+    let workers = std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1));
+    Turns::new(workers, workers)
 });
 
 pub(super) fn add(interface: &mut Interface<'_>) -> wasmtime::Result<()> {
@@ -135,8 +136,8 @@ async fn compute<T: Send + 'static>(
     cost: Cost,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
-    let turn = TURNS.acquire().await.map_err(|error| error.to_string())?;
-    let mut share = Share::default();
+    let turn = TURNS.take(call.actor.name.app_prefix()).await;
+    let mut share = Share::of(&call.target().actor.memory);
     if !share.grow_to(cost.bytes) {
         return Err("the host is short of memory: try again".to_owned());
     }

@@ -111,7 +111,7 @@ impl Query for InstanceState {
         let asked = async {
             let database = database(&call, QUERY)?;
             let rows = database
-                .query(&query, values(params)?, Some(call.deadline))
+                .query(&query, values(params)?, Some(call.deadline()))
                 .await?;
             entries(rows).map_err(|failure| match failure {
                 Failure::Value(reason) if may_write(&query) => Failure::Value(format!(
@@ -158,7 +158,7 @@ impl Prepared for InstanceState {
         let asked = async {
             let database = database(&call, PREPARED)?;
             let done = database
-                .execute(statement, values(params)?, Some(call.deadline))
+                .execute(statement, values(params)?, Some(call.deadline()))
                 .await?;
             Ok::<_, Failure>(done.rows_affected)
         };
@@ -172,7 +172,7 @@ impl Prepared for InstanceState {
 async fn execute_all(database: &dyn Sql, call: &Invocation, statements: &[&str]) -> Result<(), Failure> {
     if let [statement] = statements {
         database
-            .execute(statement, Vec::new(), Some(call.deadline))
+            .execute(statement, Vec::new(), Some(call.deadline()))
             .await?;
         return Ok(());
     }
@@ -187,7 +187,7 @@ async fn execute_all(database: &dyn Sql, call: &Invocation, statements: &[&str])
     }
     let ends = |statement: &&str| matches!(Control::of(statement), Some(Control::Commit | Control::Rollback));
     for part in statements.split_inclusive(ends) {
-        let mut transaction = database.begin(Some(call.deadline)).await?;
+        let mut transaction = database.begin(Some(call.transaction_deadline())).await?;
         for statement in part.iter().filter(|statement| Control::of(statement).is_none()) {
             transaction.execute(statement, Vec::new()).await?;
         }

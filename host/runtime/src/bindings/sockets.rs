@@ -133,7 +133,7 @@ fn lookup(
             let found = policy
                 .link
                 .client
-                .resolve(&name)
+                .resolve(&policy.link.app, &name)
                 .await
                 .map_err(|_| ErrorCode::NameUnresolvable)?;
             let mut names = policy.names.lock();
@@ -226,6 +226,7 @@ mod tests {
             link: HttpLink {
                 client: HttpClient::new(Vec::new()),
                 allow: allow.map(|text| text.parse().unwrap()).into(),
+                app: "default/a".into(),
             },
             names: Mutex::default(),
         };

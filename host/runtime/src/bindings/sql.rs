@@ -152,7 +152,7 @@ fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)
     Box::new(async move {
         let asked = async {
             database?
-                .query(&statement, values(params), Some(call.deadline))
+                .query(&statement, values(params), Some(call.deadline()))
                 .await
         };
         let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
@@ -165,7 +165,7 @@ fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value
     Box::new(async move {
         let asked = async {
             database?
-                .execute(&statement, values(params), Some(call.deadline))
+                .execute(&statement, values(params), Some(call.deadline()))
                 .await
         };
         let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;

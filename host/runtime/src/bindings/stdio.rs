@@ -3,6 +3,8 @@
 //! A line is buffered until it ends, up to [`LINE_LEN_MAX`] bytes. If the last line has no end, it is logged when the
 //! invocation ends.
 
+pub(super) mod shared;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -65,7 +67,15 @@ impl Stdio {
 
     /// Attributes all further output to `call`.
     pub(crate) fn begin(&self, call: Arc<Invocation>) {
-        self.0.lock().call = Some(call);
+        let mut lines = self.0.lock();
+        if lines
+            .call
+            .as_ref()
+            .is_none_or(|before| !Arc::ptr_eq(before, &call))
+        {
+            lines.flush();
+            lines.call = Some(call);
+        }
     }
 
     /// Logs the rest of the invocation's lines, and releases the invocation.

@@ -37,7 +37,7 @@ pub(super) async fn run<S: SerializableStep>(
         function,
         args: step.encode(types).map_err(denied)?,
         caller: caller.actor.name.as_str(),
-        deadline: due.min(caller.deadline - REPORT_TIME).into(),
+        deadline: due.min(caller.deadline() - REPORT_TIME).into(),
         trace: Some(wire_trace(span)),
     };
     let decode = |results: Bytes| {

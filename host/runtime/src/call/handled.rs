@@ -55,7 +55,7 @@ pub(super) async fn call<S: SerializableStep>(
     );
     let mut attempts = handling.attempts(name, caller.span.fault_marks());
     // A caller could not handle the timeout of a callee that has the same deadline.
-    let mut deadline = caller.deadline;
+    let mut deadline = caller.deadline();
     if handling.options.returns_failures {
         deadline -= (deadline.saturating_duration_since(Instant::now()) / 10).min(HANDLING_TIME_MAX);
     }
@@ -184,7 +184,7 @@ async fn store(caller: &Invocation, queue: &QueueLink, job: NewJob) -> Result<()
         let (statement, params) = queue.jobs().await?.insert(job);
         queue
             .database
-            .execute(&statement, params, Some(caller.deadline))
+            .execute(&statement, params, Some(caller.deadline()))
             .await
     };
     match insert(job.clone()).await {

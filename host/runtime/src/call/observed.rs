@@ -63,7 +63,7 @@ impl Drop for Observed<'_> {
         // A call that uses up its caller's time is dropped with the caller.
         let (outcome, timing) = self.ended.unwrap_or_else(|| {
             let now = Instant::now();
-            let outcome = if now < self.caller.deadline {
+            let outcome = if now < self.caller.deadline() {
                 Outcome::Cancelled
             } else {
                 Outcome::Deadline

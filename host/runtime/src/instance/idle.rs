@@ -36,7 +36,7 @@ struct Count {
     max: u32,
 }
 
-pub(super) struct ReusableSlot(Arc<Count>);
+pub(super) struct ReusableSlot(Arc<Count>, u32);
 
 impl ReusableSlots {
     /// The reusable instances' share of a pool with `slots`.
@@ -56,21 +56,22 @@ impl ReusableSlots {
         Self { restores, ..self }
     }
 
-    /// Number of live reusable instances.
+    /// Number of slots that live reusable instances fill.
     pub fn used(&self) -> u32 {
         self.count.used.load(Ordering::Relaxed)
     }
 
-    pub(super) fn take(&self) -> Option<ReusableSlot> {
-        let slot = ReusableSlot(self.count.clone());
-        let before = self.count.used.fetch_add(1, Ordering::Relaxed);
+    /// Takes the `weight` slots that one instance fills.
+    pub(super) fn take(&self, weight: u32) -> Option<ReusableSlot> {
+        let slot = ReusableSlot(self.count.clone(), weight);
+        let before = self.count.used.fetch_add(weight, Ordering::Relaxed);
         (before < self.count.max).then_some(slot)
     }
 }
 
 impl Drop for ReusableSlot {
     fn drop(&mut self) {
-        self.0.used.fetch_sub(1, Ordering::Relaxed);
+        self.0.used.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
@@ -246,7 +247,7 @@ mod tests {
     #[test]
     fn reusable_instances_have_a_share_of_the_pool_and_no_more() {
         let slots = ReusableSlots::of_pool(100);
-        let held: Vec<_> = std::iter::from_fn(|| slots.take()).collect();
+        let held: Vec<_> = std::iter::from_fn(|| slots.take(1)).collect();
         assert_eq!((held.len(), slots.used()), (10, 10));
         drop(held);
         assert_eq!(slots.used(), 0);

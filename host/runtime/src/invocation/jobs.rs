@@ -91,12 +91,12 @@ impl Invocation {
             .iter()
             .find(|queue| Arc::ptr_eq(&queue.database, links.backend_of(database)))
         else {
-            return database.begin(Some(self.deadline)).await;
+            return database.begin(Some(self.transaction_deadline())).await;
         };
         // The table must exist first, because SQLite allows one writer. If it can't be created, only transactions that store
         // a job fail, and the queue's condition has the reason.
         let mut table = queue.jobs().await.map(|jobs| jobs.table);
-        let transaction = database.begin(Some(self.deadline)).await?;
+        let transaction = database.begin(Some(self.transaction_deadline())).await?;
         if table.is_ok() {
             // The transaction may have waited for the switch of a migration, which has prepared the new database's table.
             table = queue.jobs().await.map(|jobs| jobs.table);

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use weft_observability::logs;
+
 use super::Invocation;
 
 /// One log line of a guest.
@@ -33,19 +35,19 @@ impl LogLine<'_> {
                     invocation = %call.id,
                     trace_id = call.span.trace_id().map(|id| format!("{id:032x}")),
                     source = self.source,
-                    context = self.context,
+                    context = self.context.map(|context| clean(context.as_bytes())).as_deref(),
                     "{}",
                     clean(self.message)
                 )
             };
         }
-        match self.level {
+        logs::queue::write_as(call.actor.name.app_prefix(), || match self.level {
             tracing::Level::ERROR => event!(tracing::Level::ERROR),
             tracing::Level::WARN => event!(tracing::Level::WARN),
             tracing::Level::INFO => event!(tracing::Level::INFO),
             tracing::Level::DEBUG => event!(tracing::Level::DEBUG),
             tracing::Level::TRACE => event!(tracing::Level::TRACE),
-        }
+        });
     }
 }
 

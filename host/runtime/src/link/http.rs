@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use weft_compose::{ActorName, AllowPattern, LinkRecord};
+use weft_compose::{ActorName, AllowPattern, LinkRecord, LinkTarget};
 use weft_http::HttpClient;
 
 use super::Targets;
@@ -22,6 +22,10 @@ pub const HTTP_IMPORTS: [&str; 3] = [
 pub struct HttpRoute {
     /// The actor that gets the requests. Without one, they go to the network.
     pub actor: Option<HttpActor>,
+    /// The destinations on the network. Without them, every request is denied.
+    pub allowed: Option<HttpLink>,
+    /// The key of the import's own link, if it has one.
+    pub key: Option<String>,
     /// The options of the link.
     pub handling: Option<Arc<Handling>>,
 }
@@ -58,17 +62,31 @@ pub(super) fn record_of<'a>(links: &'a [LinkRecord], name: &str, import: &str) -
     [import, HTTP_IMPORTS[0], HTTP_IMPORTS[1]]
         .into_iter()
         .find_map(|import| {
-            // The version in a link's key does not matter, because every release of an interface is served alike.
-            let interface = import.split(['/', '@']).nth(1);
-            let of_http = super::of_name(links, name).filter(|link| link.interface.is_http());
-            let matching = of_http.filter(|link| {
-                link.interface
-                    .interface
-                    .interface()
-                    .is_none_or(|own| Some(own) == interface)
-            });
-            matching.max_by_key(|link| link.interface.interface.specificity())
+            matching(links, name, import).max_by_key(|link| link.interface.interface.specificity())
         })
+}
+
+/// The most specific link whose key selects `import`, with its allow-list. A deleted link allows nothing.
+pub(super) fn own_list<'a>(
+    links: &'a [LinkRecord],
+    name: &str,
+    import: &str,
+) -> Option<(&'a LinkRecord, &'a [AllowPattern])> {
+    let link = matching(links, name, import).max_by_key(|link| link.interface.interface.specificity())?;
+    match &link.target {
+        LinkTarget::Http { allow } => Some((link, allow)),
+        LinkTarget::Removed => Some((link, &[])),
+        _ => None,
+    }
+}
+
+/// The version in a link's key does not matter, because every release of an interface is served alike.
+fn matching<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> impl Iterator<Item = &'a LinkRecord> {
+    let interface = import.split(['/', '@']).nth(1);
+    super::of_name(links, name).filter(move |link| {
+        let own = link.interface.interface.interface();
+        link.interface.is_http() && own.is_none_or(|own| Some(own) == interface)
+    })
 }
 
 /// The destinations that an actor's requests may have, and the client that sends them.
@@ -78,6 +96,8 @@ pub struct HttpLink {
     pub client: HttpClient,
     /// The allowed destinations.
     pub allow: Arc<[AllowPattern]>,
+    /// The actor's app, which has its own HTTP/2 connections and its share of all connections.
+    pub app: Arc<str>,
 }
 
 impl HttpLink {

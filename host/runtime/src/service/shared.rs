@@ -262,7 +262,7 @@ async fn run_jobs(
                 last = done;
                 accessor.with(|mut store| {
                     store.data_mut().is_spent = is_spent;
-                    store.data_mut().requests.retain(|(_, other)| !Arc::ptr_eq(other, &call));
+                    store.data_mut().end_request(&call);
                 });
             }
             Some(job) = inbox.recv() => {

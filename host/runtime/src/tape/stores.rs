@@ -67,4 +67,5 @@ mod key_value;
 mod messaging;
 mod sql;
 
+pub(crate) use self::key_value::{counts_pages, cursor_of_key, key_of_cursor};
 pub(crate) use self::sql::NoDatabase;

@@ -74,7 +74,6 @@ enum Failure {
 
 pub(super) async fn send(
     call: &Invocation,
-    links: &Links,
     route: &HttpRoute,
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
@@ -93,8 +92,6 @@ pub(super) async fn send(
             request.map(|body| body.map_err(Into::into).boxed_unsync()),
         )),
     };
-    // A guest that already streams its response has outlived its deadline.
-    let deadline = Some(call.deadline).filter(|deadline| *deadline > Instant::now());
     let result = loop {
         let begun = match &mut attempts {
             Some(attempts) => attempts.begin().await,
@@ -105,7 +102,7 @@ pub(super) async fn send(
             (Some(actor), begun) => to_actor(call, actor, request, begun)
                 .await
                 .map_err(Failure::Actor),
-            (None, Ok(due)) => attempt(call, links, request, options, due)
+            (None, Ok(due)) => attempt(call, route, request, options, due)
                 .await
                 .map_err(Failure::Network),
             (None, Err(stopped)) => Err(Failure::Network(
@@ -118,7 +115,7 @@ pub(super) async fn send(
         }
         match attempts
             .as_mut()
-            .and_then(|attempts| attempts.should_retry(verdict, deadline))
+            .and_then(|attempts| attempts.should_retry(verdict, Some(call.deadline())))
         {
             Some(pause) => {
                 drop(result);
@@ -135,7 +132,7 @@ pub(super) async fn send(
         call.count_for_rollout(&destination);
     }
     result.map_err(|failure| match failure {
-        Failure::Network(error) => denied_or_failed(call, &to, error),
+        Failure::Network(error) => denied_or_failed(call, route, &to, error),
         Failure::Actor(error) => match error.kind {
             ErrorKind::Deadline => Error::HttpResponseTimeout,
             ErrorKind::Overloaded(_) | ErrorKind::Unavailable | ErrorKind::NotFound => {

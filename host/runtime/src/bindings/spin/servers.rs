@@ -39,7 +39,11 @@ pub(super) async fn addresses(
     if !call.allows_unrecorded("it connects to a database by its address, which is not recorded") {
         return Err(Unreachable::Denied(named()));
     }
-    let mut found = link.client.resolve(host).await.map_err(Unreachable::Unknown)?;
+    let mut found = link
+        .client
+        .resolve(&link.app, host)
+        .await
+        .map_err(Unreachable::Unknown)?;
     found.sort();
     let found = found.into_iter().map(|address| SocketAddr::new(address, port));
     let (allowed, private): (Vec<_>, Vec<_>) = found.partition(|address| link.may_reach(scheme, *address));

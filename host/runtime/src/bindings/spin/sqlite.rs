@@ -177,8 +177,13 @@ impl Session {
         let mut own = None;
         let transaction = match &mut self.transaction {
             Some(open) => open,
-            None if writes => own.insert(self.database.begin(Some(call.deadline)).await?),
-            None => return self.database.query(statement, params, Some(call.deadline)).await,
+            None if writes => own.insert(self.database.begin(Some(call.transaction_deadline())).await?),
+            None => {
+                return self
+                    .database
+                    .query(statement, params, Some(call.deadline()))
+                    .await;
+            }
         };
         let rows = transaction.query(statement, params).await?;
         if writes {

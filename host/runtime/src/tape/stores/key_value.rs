@@ -7,10 +7,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value as Json;
 use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated};
+use weft_providers::OlderHosts;
 
 use super::{Taped, through};
-use crate::tape::Effect;
 use crate::tape::json::{Fields, Out, Put, Take, convert, enums, structs};
+use crate::tape::{Effect, current};
 
 impl Put for Bucket {
     fn put(&self, out: &mut Out) {
@@ -27,6 +28,35 @@ enums! {
         NoSuchStore, AccessDenied, EmptyKey, TooLarge { what, len, len_max }, NotANumber { key }, OutOfRange { key },
         Full { bytes_max }, Overloaded, Closed, Unavailable(message), Backend(source)
     };
+}
+
+/// The name of the exchange in which the host gives the end of a page a numeric cursor.
+const NEW_CURSOR: &str = "key-value.new-cursor";
+
+/// Records the cursor that `remember` gives to `key`.
+pub(crate) fn cursor_of_key<'a>(key: &str, remember: impl FnOnce() -> u64 + Send + 'a) -> BoxFuture<'a, u64> {
+    let exchange = current().map(|tape| tape.begin(NEW_CURSOR, Effect::Reads, &Fields(&[("key", &key)])));
+    through(exchange, Box::pin(async { remember() }))
+}
+
+/// Records the key that the host remembers for `cursor`, which depends on earlier invocations.
+pub(crate) fn key_of_cursor<'a>(
+    cursor: u64,
+    recall: impl FnOnce() -> Option<String> + Send + 'a,
+) -> BoxFuture<'a, Option<String>> {
+    let args = [("cursor", &cursor as &dyn Put)];
+    let exchange = current().map(|tape| tape.begin("key-value.cursor", Effect::Reads, &Fields(&args)));
+    through(exchange, Box::pin(async { recall() }))
+}
+
+/// Whether new cursors count pages. A replay does what its recording did. In doubt they do not, because an older host rejects
+/// another cursor with an error, whereas counting can skip keys.
+pub(crate) fn counts_pages(older_hosts: &OlderHosts) -> bool {
+    let recorded = current().and_then(|tape| {
+        let calls = &tape.player()?.recorded.calls;
+        Some(calls.iter().all(|call| call.name != NEW_CURSOR))
+    });
+    recorded.unwrap_or_else(|| older_hosts.are_known())
 }
 
 impl KeyValue for Taped<Arc<dyn KeyValue>> {
