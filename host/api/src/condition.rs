@@ -46,6 +46,8 @@ pub enum ConditionKind {
     DiskLimit,
     /// A former home has a file with writes that the provider lacks.
     AbandonedFile,
+    /// A provider's bucket is less durable than the provider asks for.
+    Bucket,
     /// A scheduled backup fails or is overdue.
     Backup,
     /// The host can't apply a step of a move of data.
@@ -84,6 +86,8 @@ pub enum ConditionKind {
     Route,
     /// A subscription can't run.
     Subscription,
+    /// The messages of a removed or changed subscription can't be handed over.
+    FormerSubscription,
     /// A watch can't run.
     Watch,
     /// A schedule can't run.
@@ -110,6 +114,7 @@ impl ConditionKind {
             Self::Process => "process of",
             Self::DiskLimit => "disk limit of",
             Self::AbandonedFile => "abandoned file of",
+            Self::Bucket => "bucket of",
             Self::Backup => "backup of",
             Self::Move => "migration of",
             Self::ActorNotLoaded | Self::ActorUnloadable | Self::ActorPending | Self::ActorUnplaced => {
@@ -126,6 +131,7 @@ impl ConditionKind {
             Self::Keys => "keys of",
             Self::Route => "route",
             Self::Subscription => "subscription of",
+            Self::FormerSubscription => "messages of",
             Self::Watch => "watch of",
             Self::Schedule => "schedule",
             Self::Unknown => "",

@@ -26,6 +26,9 @@ pub struct DeadMessages {
     pub is_truncated: bool,
     /// Errors of subscriptions whose dead messages could not be read.
     pub errors: Vec<String>,
+    /// Errors of subscriptions that are not deployed any more, and that may have dead messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A message that is not delivered any more.

@@ -35,7 +35,7 @@ pub enum ProblemKind {
     Nats,
     /// A host is gone or does not answer.
     Host,
-    /// A disk is nearly full.
+    /// A disk is full. A disk that is only nearly full explains no failure, so it ranks after `messages`.
     Disk,
     /// The controllers or their records are not in order.
     Lattice,
@@ -70,15 +70,6 @@ pub enum ProblemKind {
     /// Any other condition. It ranks after `release`.
     #[serde(other)]
     Condition,
-}
-
-impl ProblemKind {
-    fn rank(self) -> (Self, bool) {
-        match self {
-            Self::Condition => (Self::Release, true),
-            kind => (kind, false),
-        }
-    }
 }
 
 /// Something that is wrong in a lattice.
@@ -222,8 +213,17 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     all.extend(conditions::problems(&evidence.conditions.conditions));
     all.extend(calls::problems(evidence));
     all.extend(work::problems(evidence));
-    all.sort_by_key(|problem| problem.kind.rank());
+    all.sort_by_key(|problem| rank(problem, evidence));
     all
+}
+
+/// The kind beside which a problem is listed, and whether it comes after the problems of that kind.
+fn rank(problem: &LatticeProblem, evidence: &Evidence) -> (ProblemKind, bool) {
+    match problem.kind {
+        ProblemKind::Condition => (ProblemKind::Release, true),
+        ProblemKind::Disk if !hosts::has_full_disk(evidence, &problem.hosts) => (ProblemKind::Messages, true),
+        kind => (kind, false),
+    }
 }
 
 /// A full name without the default namespace.

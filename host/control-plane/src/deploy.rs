@@ -8,6 +8,7 @@
 //! app's records, and the submodule `secrets` writes them.
 
 mod artifacts;
+mod buckets;
 pub mod check;
 mod current;
 mod faults;
@@ -23,6 +24,7 @@ pub(crate) mod rollouts;
 mod routes;
 pub mod schema;
 mod secrets;
+mod size;
 mod static_files;
 mod stores;
 mod tokens;
@@ -301,12 +303,14 @@ impl Deployer {
             if options.digest.is_none() && change.rollout.is_none() {
                 placements::add_home_labels(manifest, &desired, &mut change);
             }
+            size::check(&change, by)?;
             Ok(change)
         };
         if !options.migrations.is_empty() {
             // A deploy that would be refused must not change the schema.
             self.planned(&app, &plan).await?;
         }
+        let buckets = self.check_buckets(manifest, &desired).await?;
         let missing_files = self.missing_files(manifest, &homes, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
@@ -331,6 +335,7 @@ impl Deployer {
         deployed.warnings.extend(migrated.warnings);
         deployed.warnings.extend(stranded_jobs);
         deployed.warnings.extend(missing_files);
+        deployed.warnings.extend(buckets);
         deployed
             .warnings
             .extend(artifacts::initialization_warnings(manifest, &components));
@@ -349,6 +354,7 @@ impl Deployer {
     ) -> Vec<String> {
         let mut warnings = Vec::from_iter(routes::endless_redirects(manifest, desired));
         warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
+        warnings.extend(stores::resized_caches(manifest, desired));
         warnings.extend(manifest.providers.iter().filter_map(|(name, provider)| {
             let has_no_host = self.mesh.as_ref()?.has_no_host(provider.command.as_ref()?);
             has_no_host.then(|| format!("provider {name}: {}", crate::mesh::NO_HOST_FOR_COMMAND))
@@ -438,6 +444,7 @@ impl Deployer {
     /// # Errors
     /// [`DeployError`]; nothing was changed.
     pub async fn delete_app(&self, app: &AppName, by: &str) -> Result<Deployed, DeployError> {
+        size::shrink_for_delete(&*self.control, app, by).await?;
         let deleted = self.write(app, by, delete).await?;
         self.forget(app, by).await?;
         Ok(deleted)
@@ -488,6 +495,7 @@ impl Deployer {
         app: &AppName,
         by: &str,
     ) -> Result<Vec<String>, DeployError> {
+        size::shrink_for_delete(control, app, by).await?;
         let (change, _) = current::planned(control, app, delete).await?;
         control
             .commit(events::with_summary(

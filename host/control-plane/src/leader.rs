@@ -6,12 +6,14 @@
 
 mod evidence;
 mod faults;
+mod groups;
 mod hosts;
 mod outages;
 mod placements;
 pub(crate) mod rollouts;
 pub(crate) mod schedules;
 mod stores;
+mod used_groups;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use weft_capabilities::error_chain;
+use weft_ingress::host_lattice::HostLattice;
 use weft_ingress::invoker::Invoker;
 
 use self::schedules::RunCounts;
@@ -45,6 +48,7 @@ pub struct Leader {
     pub mesh: Option<Arc<dyn LatticeView>>,
     pub invoker: Invoker,
     pub runs: Arc<RunCounts>,
+    pub lattice: Arc<dyn HostLattice>,
 }
 
 impl Leader {
@@ -57,6 +61,7 @@ impl Leader {
             self.record_stores(),
             self.record_outages(),
             self.end_faults(),
+            self.retire_groups(),
             self.trim_events()
         );
     }

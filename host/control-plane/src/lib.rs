@@ -20,6 +20,7 @@ pub mod data;
 pub mod deploy;
 pub mod desired;
 pub mod events;
+pub mod groups;
 pub mod lattice_identity;
 pub mod leader;
 pub mod locks;

@@ -27,11 +27,13 @@ mod join;
 mod losses;
 mod monitoring;
 mod permissions;
+pub(crate) mod planning;
 mod providers;
 mod records;
 pub mod service;
 mod settings;
 mod stand_in;
+mod stopping;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +44,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use weft_compose::capability::is_single_host;
 use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName, ProviderName};
@@ -49,7 +52,6 @@ use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
 use weft_lattice::rpc::{Client, Locality, Targets};
 use weft_lattice::timer::Timer;
-use weft_lattice::transport::PAYLOAD_LEN_MAX;
 use weft_lattice::transport::nats::Exposure;
 use weft_remote::LatticeMessaging;
 use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
@@ -150,12 +152,14 @@ pub struct Mesh {
     faults: Faults,
     /// The number of deployed components that have no known copy on a second host.
     single_copies: AtomicU64,
+    /// Whether this host has been told to stop, and wants other hosts to take its actors.
+    is_stopping: watch::Sender<bool>,
 }
 
 /// The hosts of the lattice, as this host sees them.
 #[derive(Default)]
 struct Roster {
-    members: ArcSwap<Vec<Member>>,
+    members: Arc<ArcSwap<Vec<Member>>>,
     groups: HostGroups,
     /// The hosts that have the control store.
     controller: Mutex<Option<Arc<HostGroup>>>,
@@ -223,6 +227,7 @@ impl Mesh {
             clients: ClientTraffic::default(),
             faults: Faults::default(),
             single_copies: AtomicU64::new(0),
+            is_stopping: watch::Sender::default(),
         })
     }
 
@@ -572,12 +577,6 @@ impl Mesh {
         let connection = move || Some(mesh.upgrade()?.joined.load_full()?.for_messages());
         let parts = [name.namespace(), name.app(), name.name()];
         LatticeMessaging::new(connection, self.settings.subjects.clone(), parts)
-    }
-
-    /// Longest message that can be sent, in bytes.
-    fn message_len_max(&self) -> usize {
-        let joined = self.joined.load_full();
-        joined.map_or(PAYLOAD_LEN_MAX, |joined| joined.client().payload_len_max())
     }
 
     /// This run's address, once it has joined.

@@ -48,6 +48,8 @@ pub struct Progress {
     pub canaries: Arc<BTreeMap<AppName, Arc<CanaryStatus>>>,
     /// Finds the conditions that change between two rounds. `None` before the first round.
     pub live: Option<Arc<dyn ConditionSource>>,
+    /// The conditions that this host has found as the leader. All rounds share them.
+    pub of_leader: Arc<Mutex<Vec<Condition>>>,
 }
 
 /// The stores that a round has not opened.
@@ -112,7 +114,8 @@ impl Progress {
             condition.reason.extend(advice);
             condition
         });
-        of_round.chain(live).collect()
+        let of_leader = self.of_leader.lock().clone();
+        of_round.chain(live).chain(of_leader).collect()
     }
 
     /// The conditions of actors that have fewer hosts than requested, or whose hosts are all unavailable.

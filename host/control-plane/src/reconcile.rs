@@ -27,6 +27,7 @@ mod recorders;
 mod rollouts;
 mod routes;
 mod scope;
+mod server_checks;
 mod servers;
 mod snapshot;
 mod store_conditions;
@@ -60,7 +61,7 @@ use weft_observability::{HostMetrics, step};
 use weft_providers::custody::OpenFile;
 use weft_providers::quota::{Quota, Quotas};
 use weft_providers::usage::peer_of;
-use weft_providers::{Backend, MEMORY, Provider, ProviderError, SecretValues, data_path};
+use weft_providers::{Backend, MEMORY, OlderHosts, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
@@ -78,7 +79,7 @@ use crate::command::ProviderProcesses;
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::mesh::{Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
+use crate::mesh::{LatticeView, Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
 use crate::progress::{NewestBackups, Progress, Withheld};
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
@@ -101,6 +102,7 @@ pub struct Reconciler {
     checks: Option<StoreChecks>,
     withheld: Withheld,
     abandoned: abandoned::Abandoned,
+    server_checks: server_checks::ServerChecks,
     newest_backups: NewestBackups,
     components: Arc<Components>,
     metrics: HostMetrics,
@@ -208,6 +210,7 @@ impl Reconciler {
             checks,
             withheld: Withheld::default(),
             abandoned: Arc::default(),
+            server_checks: BTreeMap::new(),
             newest_backups,
             components,
             metrics,
@@ -406,6 +409,7 @@ impl Reconciler {
         for (_, provider) in gone.collect::<Vec<_>>() {
             self.retire(provider);
         }
+        self.check_servers(&desired);
         self.close_unused(&desired).await;
         self.find_abandoned_files(&desired).await;
         let applied = self.progress.borrow().desired.clone();
@@ -427,6 +431,7 @@ impl Reconciler {
         let guard = |(name, (_, open)): (&ProviderName, &(ProviderRecord, Arc<Provider>))| {
             (name.clone(), open.guard.clone())
         };
+        let of_leader = self.progress.borrow().of_leader.clone();
         self.progress.send_replace(Progress {
             rounds,
             reconciled: index.of_store(),
@@ -444,6 +449,7 @@ impl Reconciler {
             quotas: self.quotas.clone(),
             pending_hosts: Arc::new(self.placing.pending_hosts()),
             canaries: Arc::new(self.rollouts.statuses()),
+            of_leader,
             live: Some(Arc::new(conditions::LiveConditions {
                 commands: self.commands.clone(),
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
@@ -454,6 +460,7 @@ impl Reconciler {
                 started: self.started,
                 confirmer: self.confirmer().cloned(),
                 abandoned: self.abandoned.clone(),
+                server_checks: self.server_checks.clone(),
                 newest_backups: self.newest_backups.clone(),
             })),
         });
@@ -510,7 +517,11 @@ impl Reconciler {
                     && (is_file
                         || open.config == record.config && open.exports == record.exports && unchanged)
                 {
-                    // An open file can't be opened twice, so changes take effect at the next start.
+                    // An open file can't be opened twice, so the open store gets the new options.
+                    if let Err(reason) = apply_options(provider, record, &used) {
+                        found.push(failed(reason));
+                        continue;
+                    }
                     *provider = Arc::new(provider.with_revision(record.revision));
                     *open = record.clone();
                     continue;
@@ -531,7 +542,14 @@ impl Reconciler {
                 failed(reason)
             };
             let opened = match self.take_target(record).or_else(|| self.reuse_retiring(record)) {
-                Some(provider) => Ok(Ok(provider)),
+                Some(provider) => {
+                    found.extend(
+                        apply_options(&provider, record, &used)
+                            .err()
+                            .map(|reason| Condition::in_app(kind, name.app_name(), name, reason)),
+                    );
+                    Ok(Ok(provider))
+                }
                 None => {
                     self.open_provider(desired, record, &used, false)
                         .instrument(step.clone())
@@ -658,7 +676,11 @@ impl Reconciler {
                 let opened = if pinned {
                     self.open_store(desired, wanted.record()).await?
                 } else {
-                    tokio::task::spawn_blocking(move || Provider::open(wanted.record(), &folder)).await?
+                    let older_hosts = self.older_hosts();
+                    tokio::task::spawn_blocking(move || {
+                        Provider::open_beside(wanted.record(), &folder, older_hosts)
+                    })
+                    .await?
                 };
                 Ok(opened.map(|provider| match mesh {
                     Some(mesh) if pinned => provider.served_by(|backend| mesh.providers().provided(backend)),
@@ -666,6 +688,11 @@ impl Reconciler {
                 }))
             }
         }
+    }
+
+    fn older_hosts(&self) -> OlderHosts {
+        let view = self.mesh.clone().map(|mesh| mesh as Arc<dyn LatticeView>);
+        view.map(|view| view.older_hosts()).unwrap_or_default()
     }
 
     /// Serves the open providers to other hosts.
@@ -739,7 +766,10 @@ impl Reconciler {
                 continue;
             }
             match self.load(record).await {
-                Ok(actor) => {
+                Ok(mut actor) => {
+                    if let Some((_, previous)) = self.actors.get(name) {
+                        actor.replace(previous);
+                    }
                     self.actors
                         .insert(name.clone(), (record.clone(), Arc::new(actor)));
                 }
@@ -839,6 +869,12 @@ fn is_same_store(mesh: Option<&Mesh>, a: &ProviderRecord, b: &ProviderRecord) ->
     (&a.name, a.capability, &a.backend) == (&b.name, b.capability, &b.backend)
         && mesh
             .is_none_or(|mesh| mesh.homes().home_of(a.host.as_ref()) == mesh.homes().home_of(b.host.as_ref()))
+}
+
+/// Applies the options of `record` to its open embedded store.
+fn apply_options(provider: &Provider, record: &ProviderRecord, used: &SecretValues) -> Result<(), String> {
+    let applied = provider.apply_options(Expanded::new(record, used)?.record());
+    applied.map_err(|error| redacted(error_chain(&error), used))
 }
 
 /// Waits until the desired state changes. Commits to the journal need no round, and count as applied at once.

@@ -72,9 +72,9 @@ const TOO_LARGE: &str = "the move must search the old tables for changed rows wh
     there are too many rows or changes to finish within the pause: stop writes, copy the rows with the databases' own \
     tools, then deploy without --copy";
 /// The reason that is reported when checking the keys of a Redis server has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const TOO_MANY_KEYS: &str = "the Redis server has evicted keys or restarted during the copy, and there are too \
-    many keys to check while writes are paused: give the server more memory, and set its maxmemory-policy to \
-    noeviction";
+const TOO_MANY_KEYS: &str = "the Redis server has evicted keys, has restarted or does not answer INFO, and there \
+    are too many keys to check while writes are paused: allow the provider's user to run INFO, give the server enough \
+    memory, and set its maxmemory-policy to noeviction";
 /// How often a step may fail for another reason than an outage before the migration fails.
 const FAILURES_MAX: u32 = 4;
 /// The reason that is reported when copying a file to another host has timed out [`TIMED_OUT_PAUSES_MAX`] times.

@@ -138,7 +138,7 @@ pub(crate) fn serve_admin(
     logs: LogBuffer,
     shutdown: &Shutdown,
 ) -> Result<Api, AdminError> {
-    let control = services.migrator.control.clone();
+    let (control, mesh) = (services.migrator.control.clone(), status.mesh.clone());
     let uploads = Uploads::default();
     shutdown
         .servers
@@ -186,6 +186,7 @@ pub(crate) fn serve_admin(
         let guard = Arc::new(Guard {
             token,
             control,
+            mesh,
             is_encrypted: tls.is_some(),
         });
         let over_tcp = router

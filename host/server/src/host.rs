@@ -19,8 +19,9 @@ use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
-use weft_compose::ActorName;
+use weft_compose::{ActorName, AppName};
 use weft_control::Store;
+use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::config::{Config, Deployment, Purpose};
 use weft_control_plane::data::DataDir;
 use weft_control_plane::deploy::{self, BY_COMPONENT};
@@ -30,6 +31,7 @@ use weft_control_plane::shutdown::Shutdown;
 use weft_control_plane::utilization::Utilization;
 use weft_observability::trace::step::fail;
 use weft_observability::{HostMetrics, Telemetry, step};
+use weft_providers::health::HealthState;
 use weft_runtime::error::CallError;
 
 use self::control::{ControlPlane, Records};
@@ -245,11 +247,16 @@ impl Host {
             for warning in &deployed.warnings {
                 tracing::warn!(app = app.as_str(), "{warning}");
             }
+            let waits_for_server = has_trigger_on_unavailable_server(&progress.borrow(), app);
             // Conditions of other apps are already reported, and don't prevent this one from being served.
             let own = deployed
                 .conditions
                 .iter()
-                .filter(|condition| condition.app.as_ref() == Some(app));
+                .filter(|condition| condition.app.as_ref() == Some(app))
+                .filter(|condition| {
+                    !(waits_for_server
+                        && matches!(condition.kind, ConditionKind::Subscription | ConditionKind::Watch))
+                });
             let own: Vec<_> = own.map(ToString::to_string).collect();
             if !own.is_empty() && !is_withheld {
                 return Err(HostError::NotServed(own));
@@ -289,8 +296,9 @@ impl Host {
         &self.status
     }
 
-    /// Stops in stages: report "not ready", and continue to serve for as long as load balancers need; accept no new
-    /// connections; let running requests finish within the drain timeout; terminate the rest; release the data folder.
+    /// Stops in stages: report "not ready", and continue to serve for as long as load balancers need, and until other
+    /// hosts have taken the actors; accept no new connections;
+    /// let running requests finish within the drain timeout; terminate the rest; release the data folder.
     /// Returns `true` if nothing had to be terminated.
     ///
     /// Dropping the future skips the waits.
@@ -316,15 +324,26 @@ impl Host {
         } = self;
         shutdown.leaving.cancel();
         tokio::time::sleep(shutdown_delay).await;
+        // All waits share one deadline, so that the timeout counts once.
+        let mut rest = drain_timeout;
+        if let Some(mesh) = &status.mesh {
+            let (began, deployer) = (tokio::time::Instant::now(), &services.deployer);
+            let replaced = mesh.hand_over_actors(|| deployer.progress().desired, &deployer.invoker.state);
+            if timeout(drain_timeout / 3, replaced).await.is_err() {
+                tracing::warn!(
+                    "other hosts have not taken this host's actors within a third of the drain timeout"
+                );
+            }
+            rest = rest.saturating_sub(began.elapsed());
+        }
         // A host that drains refuses changes, so another controller has to lead by then.
         if let Some(control) = &control {
             control.hand_over().await;
         }
         shutdown.drain.cancel();
-        services.deployer.invoker.push.stop(drain_timeout);
+        services.deployer.invoker.push.stop(rest);
         shutdown.tasks.close();
-        // Both waits share one deadline, so that the timeout counts once.
-        let deadline = tokio::time::Instant::now() + drain_timeout;
+        let deadline = tokio::time::Instant::now() + rest;
         // Other hosts must stop calling this one first, or their last calls would not be waited for.
         let calls_finished = match &status.mesh {
             Some(mesh) => mesh.drain(deadline).await,
@@ -432,4 +451,20 @@ fn start_services(
     });
     metrics::observe(setup.metrics(), status, &services, guests, plane.progress.clone());
     services
+}
+
+/// Whether a subscription or a watch of `app` uses a server that does not answer. Such a trigger starts when the server does.
+fn has_trigger_on_unavailable_server(progress: &Progress, app: &AppName) -> bool {
+    let triggers = progress
+        .desired
+        .triggers
+        .values()
+        .filter(|trigger| trigger.app() == *app);
+    let mut guards = triggers.filter_map(|trigger| progress.guards.get(trigger.provider()?));
+    guards.any(|guard| {
+        matches!(
+            guard.health.state(),
+            HealthState::Unknown | HealthState::Down { denied: false, .. }
+        )
+    })
 }

@@ -3,7 +3,7 @@
 //! Owns a bounded buffer of structured lines, which a tracing layer fills, and its followers. Older lines are wherever
 //! stderr goes; this is for operators who query a running host.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
+use weft_observability::logs::queue::{AppKey, current_app};
 use weft_observability::trace::{Current, current};
 
 /// Bytes of buffered lines.
@@ -32,8 +33,33 @@ struct Shared {
 
 #[derive(Default)]
 struct Buffer {
-    lines: VecDeque<LogRecord>,
+    /// The lines of each app, and the host's lines.
+    writers: HashMap<Option<AppKey>, Written>,
     bytes: usize,
+    count: u64,
+}
+
+#[derive(Default)]
+struct Written {
+    /// The lines with their numbers among all lines.
+    lines: VecDeque<(u64, LogRecord)>,
+    bytes: usize,
+}
+
+impl Buffer {
+    /// Drops the oldest line of the largest writer. The host keeps up to half of the buffer in any case.
+    fn drop_one(&mut self) -> Option<()> {
+        let writers = self.writers.iter_mut();
+        let writers = writers.filter(|(app, written)| app.is_some() || written.bytes > BUFFER_BYTES_MAX / 2);
+        let (&app, largest) = writers.max_by_key(|(_, written)| written.bytes)?;
+        let len = largest.lines.pop_front()?.1.json.len();
+        largest.bytes -= len;
+        self.bytes -= len;
+        if largest.lines.is_empty() {
+            self.writers.remove(&app);
+        }
+        Some(())
+    }
 }
 
 /// One line.
@@ -74,22 +100,27 @@ impl LogBuffer {
     /// The buffered lines, oldest first, and a receiver for later ones: no line is in both, and none is missed.
     pub(crate) fn follow(&self) -> (Vec<LogRecord>, broadcast::Receiver<LogRecord>) {
         let buffer = self.0.buffer.lock();
-        (
-            buffer.lines.iter().cloned().collect(),
-            self.0.followers.subscribe(),
-        )
+        let mut lines = Vec::from_iter(
+            buffer
+                .writers
+                .values()
+                .flat_map(|written| written.lines.iter().cloned()),
+        );
+        let followed = self.0.followers.subscribe();
+        drop(buffer);
+        lines.sort_by_key(|(number, _)| *number);
+        (lines.into_iter().map(|(_, line)| line).collect(), followed)
     }
 
     fn push(&self, record: LogRecord) {
         let mut buffer = self.0.buffer.lock();
         buffer.bytes += record.json.len();
-        buffer.lines.push_back(record.clone());
-        while buffer.bytes > BUFFER_BYTES_MAX {
-            let Some(oldest) = buffer.lines.pop_front() else {
-                break;
-            };
-            buffer.bytes -= oldest.json.len();
-        }
+        buffer.count += 1;
+        let line = (buffer.count, record.clone());
+        let written = buffer.writers.entry(current_app()).or_default();
+        written.bytes += record.json.len();
+        written.lines.push_back(line);
+        while buffer.bytes > BUFFER_BYTES_MAX && buffer.drop_one().is_some() {}
         // Sent under the lock, so that `follow` returns each line once. This fails if there are no followers.
         let _ = self.0.followers.send(record);
     }

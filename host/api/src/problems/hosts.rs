@@ -79,14 +79,18 @@ fn of_silent_host(name: &str) -> LatticeProblem {
     }
 }
 
+/// Whether any of `hosts` has less than 1% of its disk left.
+pub(super) fn has_full_disk(evidence: &Evidence, hosts: &[String]) -> bool {
+    evidence.diagnostics.hosts.iter().any(|facts| {
+        let disk = facts.disk_available_bytes.zip(facts.disk_bytes);
+        hosts.contains(&facts.host) && disk.is_some_and(|(available, size)| available < size / 100)
+    })
+}
+
 fn of_finding(evidence: &Evidence, finding: &Finding) -> LatticeProblem {
     let (check, hosts) = (finding.check.as_str(), some_of(&finding.hosts));
-    let is_full = evidence.diagnostics.hosts.iter().any(|facts| {
-        let disk = facts.disk_available_bytes.zip(facts.disk_bytes);
-        finding.hosts.contains(&facts.host) && disk.is_some_and(|(available, size)| available < size / 100)
-    });
     let title = match check {
-        "disk" if is_full => format!("Disk of {hosts} is full"),
+        "disk" if has_full_disk(evidence, &finding.hosts) => format!("Disk of {hosts} is full"),
         "disk" => format!("Disk of {hosts} is nearly full"),
         "nats" => format!("Check the NATS servers of {hosts}"),
         "login" => format!("NATS requires no login from {hosts}"),

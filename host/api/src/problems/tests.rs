@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::{Condition, Finding, Load, StatsRow};
+use crate::{Condition, Finding, HostFacts, Load, StatsRow};
 
 const NOW: u64 = 1_800_000_000;
 const API: &str = "default/shop/api";
@@ -222,4 +222,26 @@ fn advice_and_drained_hosts_need_no_person() {
             (ProblemKind::Drained, "drained".to_owned(), false),
         ]
     );
+}
+
+#[test]
+fn only_a_full_disk_ranks_above_a_failure() {
+    use ProblemKind::{Disk, Store};
+    for (available, expected) in [(140, [Store, Disk]), (10, [Store, Disk]), (9, [Disk, Store])] {
+        let mut evidence = shop(9_000);
+        evidence.conditions.conditions = vec![condition(ConditionKind::ProviderDown, STORE, None)];
+        evidence.diagnostics.hosts = vec![HostFacts {
+            host: "eu-1".to_owned(),
+            disk_bytes: Some(1_000),
+            disk_available_bytes: Some(available),
+            ..HostFacts::default()
+        }];
+        evidence.diagnostics.findings = vec![Finding {
+            check: "disk".to_owned(),
+            hosts: vec!["eu-1".to_owned()],
+            ..Finding::default()
+        }];
+        let kinds: Vec<_> = problems(&evidence).iter().map(|problem| problem.kind).collect();
+        assert_eq!(kinds, expected, "{available} of 1,000 bytes are available");
+    }
 }

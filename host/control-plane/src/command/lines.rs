@@ -47,7 +47,9 @@ pub(super) async fn log_output(
             continue;
         }
         logged += 1;
-        tracing::info!(%provider, stream, "{}", sanitized(&line, &secrets));
+        weft_observability::logs::queue::write_as(provider.app_prefix(), || {
+            tracing::info!(%provider, stream, "{}", sanitized(&line, &secrets));
+        });
     }
 }
 

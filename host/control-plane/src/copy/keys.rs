@@ -146,8 +146,8 @@ pub async fn copy_all(
     let (mut scan, mut compared) = (scan_all(from, scopes), 0);
     while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
         let batches = in_batches(&keys, |keys| differences(from, to, &bucket, keys)).await?;
-        let differences: Vec<_> = batches.into_iter().flatten().collect();
-        compared += keys.len() as u64;
+        compared += batches.iter().map(|batch| batch.stored as u64).sum::<u64>();
+        let differences: Vec<_> = batches.into_iter().flat_map(|batch| batch.differences).collect();
         copied.keys.fetch_max(compared, Relaxed);
         repair(
             from,
@@ -162,43 +162,37 @@ pub async fn copy_all(
     Ok(compared)
 }
 
-/// Checks that `to` has and lists every key of `scopes` that `from` has, up to about `keys_max` of them. Nobody may write
-/// meanwhile.
+/// Checks that `to` has and lists every key of `scopes` that `from` has. Nobody may write meanwhile.
 ///
 /// # Errors
 /// [`CopyError`] names the first difference.
-pub async fn check_all(
-    from: &dyn KeyValue,
-    to: &dyn KeyValue,
-    scopes: &[Scope],
-    keys_max: usize,
-) -> Result<(), CopyError> {
+pub async fn check_all(from: &dyn KeyValue, to: &dyn KeyValue, scopes: &[Scope]) -> Result<(), CopyError> {
     let (mut listed, mut stored) = (0, 0);
     for scope in scopes {
         let mut listing = scan_buckets(to, to.buckets(borrowed(scope)).await?);
-        while listed < keys_max
-            && let Some(page) = listing.try_next().await?
-        {
+        while let Some(page) = listing.try_next().await? {
             listed += page.keys.len();
         }
     }
     let mut scan = scan_all(from, scopes);
-    while stored < keys_max
-        && let Some(Scanned { bucket, keys }) = scan.try_next().await?
-    {
-        stored += keys.len();
+    while let Some(Scanned { bucket, keys }) = scan.try_next().await? {
         let batches = in_batches(&keys, |keys| differences(from, to, &bucket, keys)).await?;
-        for (key, how) in batches.into_iter().flatten().filter(|(_, how)| *how != OTHER_TTL) {
+        stored += batches.iter().map(|batch| batch.stored).sum::<usize>();
+        for (key, how) in batches
+            .into_iter()
+            .flat_map(|batch| batch.differences)
+            .filter(|(_, how)| *how != OTHER_TTL)
+        {
             // The key may have expired between the two reads.
             let old = read(from, &bucket, std::slice::from_ref(&key)).await?;
             let lasts = |entry: &Entry| entry.expires.is_none_or(|at| at > Instant::now() + TTL_TOLERANCE);
             if old.iter().any(|entry| entry.value.is_some() && lasts(entry)) {
                 return Err(CopyError::Differs { bucket, key, how });
             }
-            stored -= 1;
+            stored = stored.saturating_sub(1);
         }
     }
-    if listed < stored.min(keys_max) {
+    if listed < stored {
         return Err(CopyError::Unlisted { listed, stored });
     }
     Ok(())
@@ -289,17 +283,27 @@ async fn in_batches<'k, T, F: Future<Output = Result<T, CopyError>>>(
     Ok(results)
 }
 
-/// The keys that differ between the two stores, each with the kind of its difference.
+/// The outcome of comparing a batch of keys.
+struct Compared {
+    /// How many of the keys the old store has. A scan may also find deleted keys.
+    stored: usize,
+    /// The keys that differ between the two stores, each with the kind of its difference.
+    differences: Vec<(String, &'static str)>,
+}
+
 async fn differences(
     from: &dyn KeyValue,
     to: &dyn KeyValue,
     bucket: &Bucket,
     keys: &[String],
-) -> Result<Vec<(String, &'static str)>, CopyError> {
+) -> Result<Compared, CopyError> {
     let (old, new) = try_join(read(from, bucket, keys), read(to, bucket, keys)).await?;
     let differing =
         |(old, new): (Entry, Entry)| Some((new.key.clone(), old.difference(&new, TTL_TOLERANCE)?));
-    Ok(old.into_iter().zip(new).filter_map(differing).collect())
+    Ok(Compared {
+        stored: old.iter().filter(|entry| entry.value.is_some()).count(),
+        differences: old.into_iter().zip(new).filter_map(differing).collect(),
+    })
 }
 
 /// Makes `keys` in the new store equal to those in the old one, and reads them back.
@@ -559,6 +563,25 @@ mod tests {
         assert_eq!(all(&from).await, all(&to).await);
         let left = to.time_left(&bucket, &keys).await.unwrap();
         assert_eq!(left, [Some(minute * 8), Some(minute * 18), None, None, None]);
+    }
+
+    #[tokio::test]
+    async fn final_check_finds_a_lost_key_wherever_it_is() {
+        let (from, to) = (MemoryKeyValue::default(), MemoryKeyValue::default());
+        let bucket = Bucket::scoped("default", "shop", "a");
+        for n in 0..20_000 {
+            from.set(&bucket, &format!("{n:05}"), "v".into()).await.unwrap();
+        }
+        copy_all(&from, &to, &scopes(), &Copied::default()).await.unwrap();
+        check_all(&from, &to, &scopes()).await.unwrap();
+        for lost in ["19999", "10000", "00000"] {
+            to.delete(&bucket, lost).await.unwrap();
+            let checked = check_all(&from, &to, &scopes()).await;
+            assert!(
+                matches!(&checked, Err(CopyError::Differs { key, .. }) if key == lost),
+                "{checked:?}"
+            );
+        }
     }
 
     #[tokio::test]

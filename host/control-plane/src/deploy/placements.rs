@@ -7,8 +7,8 @@ use weft_compose::capability::is_single_host;
 use weft_compose::deploy::{self, Change, CurrentApp};
 use weft_compose::diff::{Line, Sign};
 use weft_compose::encoding::{VERSION, decode, encode};
-use weft_compose::placement::planner::{self, Choice, Host, HostState, Wanted};
-use weft_compose::placement::{CordonRecord, Placement, PlanRecord};
+use weft_compose::placement::planner::{self, Choice, HostState};
+use weft_compose::placement::{CordonRecord, PlanRecord};
 use weft_compose::record::HomeLabelsRecord;
 use weft_compose::{ActorName, FaultKind, HostName, Manifest, key};
 use weft_lattice::control::{CommitError, ReadError};
@@ -17,60 +17,11 @@ use weft_lattice::envelope::Standing;
 use super::{DeployError, Deployed, Deployer};
 use crate::condition::ConditionKind;
 use crate::desired::Desired;
-use crate::mesh::{Member, seconds_now};
+use crate::mesh::planning::{actors_to_plan, hosts_to_plan, wanted};
+use crate::mesh::seconds_now;
 
 /// How long the command that places an actor waits until the host runs it. The component may come from another region.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Converts the serving hosts to the planner's input.
-pub(crate) fn hosts_to_plan(
-    serving: &BTreeMap<HostName, Member>,
-    desired: &Desired,
-) -> BTreeMap<HostName, Host> {
-    let hosts = serving.iter().map(|(name, member)| {
-        let state = match desired.cordons.get(name) {
-            Some(cordon) if cordon.drain => HostState::Drained,
-            Some(_) => HostState::Cordoned,
-            None if member.standing == Standing::Alive => HostState::Ready,
-            None => HostState::Suspect,
-        };
-        (
-            name.clone(),
-            Host {
-                labels: member.details.labels.clone(),
-                state,
-            },
-        )
-    });
-    hosts.collect()
-}
-
-/// The actors with a placement. A revision that is being rolled out runs where the current one does, except for its new
-/// actors.
-pub(crate) fn actors_to_plan(desired: &Desired) -> Vec<Wanted<'_>> {
-    let of_canaries = desired
-        .canaries
-        .values()
-        .flat_map(|canary| canary.actors.values());
-    let new = of_canaries
-        .map(|(record, _)| record)
-        .filter(|record| !desired.actors.contains_key(&record.name));
-    let all = desired.actors.values().map(|record| &**record).chain(new);
-    all.filter_map(|record| Some(wanted(desired, &record.name, record.placement.as_ref()?)))
-        .collect()
-}
-
-fn wanted<'a>(desired: &'a Desired, actor: &'a ActorName, placement: &'a Placement) -> Wanted<'a> {
-    let current = desired
-        .plans
-        .get(actor)
-        .map(|plan| (&plan.hosts, plan.unmet.as_deref()));
-    Wanted {
-        actor,
-        placement,
-        current,
-    }
-}
 
 /// Converts a choice of the planner into a key, an encoded record and a summary line.
 pub(crate) fn plan_record(choice: Choice) -> (String, Vec<u8>, Line) {

@@ -20,7 +20,7 @@ use weft_engine::digest::Digest;
 use weft_lattice::control::Transaction;
 use weft_observability::step;
 use weft_observability::trace::step::traced_as;
-use weft_providers::{Backend, Provider, data_path};
+use weft_providers::{Backend, Provider, SecretValues, data_path};
 
 use super::{DeployError, DeployOptions, Deployer};
 use crate::desired::Desired;
@@ -227,23 +227,38 @@ impl Deployer {
         desired: &Desired,
         folder: &Path,
     ) -> Result<Provider, String> {
-        let (vault, provider_folder) = (self.clients.vault.clone(), folder.to_owned());
-        let alone = Desired {
-            providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
-            secrets: desired.secrets.clone(),
-            ..Desired::default()
-        };
-        let mut secrets = OpenSecrets::new(vault);
-        secrets.follow(&alone, &[]).await;
-        let used = secrets.of_provider(record)?;
-        let expanded = Expanded::new(record, &used)?;
-        let opened =
-            tokio::task::spawn_blocking(move || Provider::open(expanded.record(), &provider_folder)).await;
+        let used = self.secrets_of(record, desired).await?;
+        let (expanded, folder) = (Expanded::new(record, &used)?, folder.to_owned());
+        let older_hosts = self
+            .mesh
+            .clone()
+            .map(|mesh| mesh.older_hosts())
+            .unwrap_or_default();
+        let opened = tokio::task::spawn_blocking(move || {
+            Provider::open_beside(expanded.record(), &folder, older_hosts)
+        })
+        .await;
         let mut provider = opened
             .map_err(|error| error_chain(&error))?
             .map_err(|error| redacted(error_chain(&error), &used))?;
         provider.secrets = used;
         Ok(provider)
+    }
+
+    /// The values of the secrets to which the configuration of `record` refers.
+    pub(crate) async fn secrets_of(
+        &self,
+        record: &ProviderRecord,
+        desired: &Desired,
+    ) -> Result<SecretValues, String> {
+        let alone = Desired {
+            providers: [(record.name.clone(), Arc::new(record.clone()))].into(),
+            secrets: desired.secrets.clone(),
+            ..Desired::default()
+        };
+        let mut secrets = OpenSecrets::new(self.clients.vault.clone());
+        secrets.follow(&alone, &[]).await;
+        secrets.of_provider(record)
     }
 }
 
@@ -254,7 +269,7 @@ fn is_being_copied(desired: &Desired, name: &ProviderName) -> bool {
         .is_some_and(|moving| moving.step < Step::Switched)
 }
 
-fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
+pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String, String>) -> ProviderRecord {
     ProviderRecord {
         v: VERSION,
         name,

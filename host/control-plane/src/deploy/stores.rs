@@ -76,3 +76,21 @@ pub(super) fn backups_beside_their_data(
     });
     warnings.collect()
 }
+
+/// Warnings about open stores whose `cacheMiB` changes. A store sets the size of its cache only when it opens its file.
+pub(super) fn resized_caches(manifest: &Manifest, desired: &Desired) -> Vec<String> {
+    let resized = manifest.providers.values().filter(|provider| {
+        desired.providers.get(&provider.name.value).is_some_and(|open| {
+            open.backend == provider.backend.value
+                && open.config.get("cacheMiB") != provider.config.get("cacheMiB")
+        })
+    });
+    resized
+        .map(|provider| {
+            format!(
+                "the new cacheMiB of {} takes effect when its host restarts",
+                provider.name.value
+            )
+        })
+        .collect()
+}

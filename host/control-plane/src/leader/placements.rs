@@ -12,9 +12,10 @@ use weft_lattice::control::{Index, OPS_MAX, TRANSACTION_LEN_MAX};
 use super::hosts::HostTracker;
 use super::{AT_ONCE, Leader, POLL_INTERVAL, logged};
 use crate::deploy::DeployError;
-use crate::deploy::placements::{actors_to_plan, hosts_to_plan, plan_record};
+use crate::deploy::placements::plan_record;
 use crate::desired::Desired;
 use crate::events::BY_LATTICE;
+use crate::mesh::planning::{actors_to_plan, hosts_to_plan};
 
 impl Leader {
     pub(super) async fn place_actors(&self) {
@@ -106,7 +107,10 @@ fn changes(desired: &Desired, hosts: &BTreeMap<HostName, Host>, only_add: bool) 
         let reasons = before.filter_map(|name| match hosts.get(name) {
             None => Some(format!("{name} is gone")),
             Some(_) if choice.hosts.contains(name) => None,
-            Some(host) if host.state == HostState::Drained => Some(format!("{name} is drained")),
+            Some(host) if host.state == HostState::Drained => Some(match desired.cordons.get(name) {
+                Some(cordon) if cordon.drain => format!("{name} is drained"),
+                _ => format!("{name} is stopping"),
+            }),
             Some(_) => Some(format!("other hosts fit better than {name}")),
         });
         let reasons: Vec<_> = reasons.collect();

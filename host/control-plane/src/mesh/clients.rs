@@ -119,7 +119,7 @@ impl HostService {
             detail,
         };
         let mut rest = Continuation::of(body);
-        let len_max = self.mesh.part_len_max();
+        let len_max = super::continuation::part_len_max(&invocation);
         let part = rest.part(len_max).await;
         let part = part.map_err(|error| {
             let detail = format!("the response was interrupted: {error}");

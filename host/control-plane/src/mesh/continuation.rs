@@ -21,6 +21,7 @@ use weft_compose::HostName;
 use weft_ingress::lattice_http::{HostBody, response_of};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{CallOrigin, Invocation};
+use weft_lattice::transport::PAYLOAD_LEN_MAX;
 
 use super::api_call;
 use super::service::{HOST_TARGET, HostService};
@@ -192,7 +193,7 @@ impl HostService {
             return Err(gone("the host (which the request does not identify)"));
         };
         if host == self.mesh.name.as_str() {
-            return self.local_part(namespace, name).await;
+            return self.local_part(namespace, name, part_len_max(invocation)).await;
         }
         let known: Option<HostName> = host.parse().ok();
         let reach = known.and_then(|host| self.mesh.host(&host).reach());
@@ -208,12 +209,20 @@ impl HostService {
     /// has permission.
     pub(super) async fn part_for_host(&self, invocation: &Invocation) -> Result<Bytes, Failure> {
         match named(&invocation.body) {
-            Some((namespace, name)) => self.local_part(namespace, name).await,
+            // The other host passes the part on to a tool, whose server may have the default limit.
+            Some((namespace, name)) => {
+                self.local_part(
+                    namespace,
+                    name,
+                    part_len_max(invocation).min(PAYLOAD_LEN_MAX - ENVELOPE_LEN),
+                )
+                .await
+            }
             None => Err(gone(self.mesh.name.as_str())),
         }
     }
 
-    async fn local_part(&self, namespace: &str, name: &str) -> Result<Bytes, Failure> {
+    async fn local_part(&self, namespace: &str, name: &str, len_max: usize) -> Result<Bytes, Failure> {
         let host = self.mesh.name.as_str();
         let mut stored = self
             .mesh
@@ -221,7 +230,7 @@ impl HostService {
             .continuations
             .take(namespace, name)
             .ok_or_else(|| gone(host))?;
-        let part = stored.rest.part(self.mesh.part_len_max()).await;
+        let part = stored.rest.part(len_max).await;
         let part = part.map_err(|error| {
             Failure::started(
                 FailureKind::Unavailable,
@@ -241,12 +250,12 @@ impl HostService {
     }
 }
 
-impl super::Mesh {
-    /// Longest part, in bytes: a message without [`ENVELOPE_LEN`].
-    pub(super) fn part_len_max(&self) -> usize {
-        self.message_len_max().saturating_sub(ENVELOPE_LEN).max(1)
-    }
+/// The longest part for the caller of `invocation`, in bytes: a message without [`ENVELOPE_LEN`].
+pub(super) fn part_len_max(invocation: &Invocation) -> usize {
+    invocation.reply_len_max.saturating_sub(ENVELOPE_LEN).max(1)
+}
 
+impl super::Mesh {
     /// The header value that tells a tool where a continuation is stored.
     pub(super) fn continuation_header(&self, name: &str) -> HeaderValue {
         // The value is always valid, because host names are labels and continuation names are hexadecimal.

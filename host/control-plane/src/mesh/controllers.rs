@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -67,6 +68,7 @@ enum NextStep {
 struct Sender {
     queue: mpsc::Sender<(NodeId, Bytes)>,
     transport: NatsTransport,
+    members: Arc<ArcSwap<Vec<Member>>>,
 }
 
 impl Peers for Sender {
@@ -76,7 +78,12 @@ impl Peers for Sender {
     }
 
     fn message_len_max(&self) -> usize {
-        self.transport.payload_len_max()
+        let members = self.members.load();
+        let limits = members
+            .iter()
+            .filter(|member| member.host.controller)
+            .filter_map(|member| member.details.max_payload);
+        limits.fold(self.transport.payload_len_max(), usize::min)
     }
 }
 
@@ -536,6 +543,7 @@ impl<'a> Controllers<'a> {
         store.connect(Box::new(Sender {
             queue,
             transport: transport.clone(),
+            members: self.mesh.roster.members.clone(),
         }));
         let receive = async {
             while let Some(message) = incoming.next().await {
@@ -544,15 +552,25 @@ impl<'a> Controllers<'a> {
         };
         let send = async {
             while let Some((to, message)) = outgoing.recv().await {
-                let Ok(subject) = subjects.raft(&to.to_string()) else {
+                let to = to.to_string();
+                let Ok(subject) = subjects.raft(&to) else {
                     continue;
                 };
-                let (len, len_max) = (message.len(), transport.payload_len_max());
+                let members = self.mesh.members();
+                let receivers = members
+                    .iter()
+                    .filter(|member| member.details.node.as_ref() == Some(&to));
+                let limits = receivers.filter_map(|member| member.details.max_payload);
+                let (len, len_max) = (
+                    message.len(),
+                    limits.fold(transport.payload_len_max(), usize::min),
+                );
                 if len > len_max {
                     self.mesh
                         .faults
                         .oversized
                         .store(Some(Arc::new((Instant::now(), len, len_max))));
+                    continue;
                 }
                 match transport.publish(&subject, message).await {
                     // It is sent again once the connection is back.

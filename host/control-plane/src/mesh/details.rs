@@ -69,6 +69,12 @@ pub struct Details {
     /// The controller's store, if this host refuses its records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuses: Option<String>,
+    /// The longest message that its NATS server accepts. Versions up to 0.3 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_payload: Option<usize>,
+    /// Whether it will stop soon, and serves only until other hosts have taken its actors.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopping: bool,
 }
 
 /// A store whose identity differs from its record.

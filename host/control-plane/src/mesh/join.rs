@@ -5,7 +5,7 @@
 //! [`Participant`] updates the member list and publishes this host's details. The transport restores a lost connection,
 //! and the host stays joined.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -278,7 +278,8 @@ impl Mesh {
             address.clone(),
             &self.place().region,
             settings.controller,
-            self.details(links).to_bytes(),
+            self.details(links, payload_len_max([&control, &calls, &bulk]))
+                .to_bytes(),
         )
         .await?;
         let joined = Arc::new(Joined {
@@ -312,6 +313,7 @@ impl Mesh {
             serving,
             is_new: true,
             has_name_conflict: false,
+            lost: BTreeSet::new(),
         };
         *self.participant.lock() = Some(participant);
         Ok(())
@@ -419,7 +421,7 @@ impl Mesh {
             .await
     }
 
-    fn details(&self, links: &JoinContext) -> Details {
+    fn details(&self, links: &JoinContext, max_payload: usize) -> Details {
         // This is read first, because a host must not report an original folder with the index of earlier records.
         let is_copy = links.provenance.may_be_copy();
         let progress = links.progress.borrow();
@@ -449,6 +451,8 @@ impl Mesh {
                 .map(|status| status.home)
                 .filter(|home| !home.is_empty()),
             is_copy,
+            max_payload: Some(max_payload),
+            is_stopping: *self.is_stopping.borrow(),
             mount_id: links.provenance.mount_id().to_owned(),
             level: Release::CURRENT.level(),
             utilization: Some(links.utilization.percent()),
@@ -471,12 +475,15 @@ pub(super) struct Participant {
     is_new: bool,
     /// Whether another host has this one's name.
     has_name_conflict: bool,
+    /// The members that count as gone, although no host of their region can report that.
+    lost: BTreeSet<Address>,
 }
 
 impl Participant {
     async fn run(mut self, links: &JoinContext, stop: &CancellationToken) {
         let mut changes = self.joined.membership.changes();
-        let mut details = self.mesh.details(links);
+        let mut details = Details::default();
+        let mut stopping = self.mesh.is_stopping.subscribe();
         let mut progress = links.progress.clone();
         let mut again = tokio::time::interval(DETAILS_EACH.get());
         self.refresh();
@@ -493,9 +500,14 @@ impl Participant {
                     Err(broadcast::error::RecvError::Closed) => break,
                 },
                 _ = again.tick() => self.mesh.clients.continuations.sweep(),
+                _ = stopping.changed() => {}
                 moved = progress.changed() => if moved.is_err() { break },
             }
-            let now = self.mesh.details(links);
+            let [_, calls, _] = &self.joined.transports;
+            self.joined.server.set_reply_len_max(calls.payload_len_max());
+            let now = self
+                .mesh
+                .details(links, payload_len_max(self.joined.transports.each_ref()));
             if now != details {
                 if let Err(error) = self.joined.membership.set_details(now.to_bytes()) {
                     tracing::warn!(
@@ -533,9 +545,31 @@ impl Participant {
     fn changed(&self, member: &weft_lattice::membership::Member) {
         self.joined.client.set_standing(&member.address, member.standing);
         if member.standing == Standing::Gone {
-            self.joined.server.peer_gone(&member.address);
-            self.joined.streams.peer_gone(&member.address);
-            self.mesh.providers().provider_user_gone(&member.address);
+            self.end_work_of(&member.address);
+        }
+    }
+
+    /// Ends the calls, streams and sessions of a host that is gone.
+    fn end_work_of(&self, host: &Address) {
+        self.joined.server.peer_gone(host);
+        self.joined.streams.peer_gone(host);
+        self.mesh.providers().provider_user_gone(host);
+    }
+
+    /// Treats the members that are lost as gone, until they are heard from again.
+    fn update_lost(&mut self, members: &[Member]) {
+        let before = std::mem::take(&mut self.lost);
+        for member in members {
+            let address = &member.host.address;
+            if member.is_lost() {
+                self.joined.client.set_standing(address, Standing::Gone);
+                if !before.contains(address) {
+                    self.end_work_of(address);
+                }
+                self.lost.insert(address.clone());
+            } else if before.contains(address) {
+                self.joined.client.set_standing(address, member.standing);
+            }
         }
     }
 
@@ -572,6 +606,10 @@ impl Participant {
         });
         let mut members: Vec<Member> = members.collect();
         members.sort_by(|a, b| (&a.host.name, &a.host.address).cmp(&(&b.host.name, &b.host.address)));
+        let limit = |member: &Member| Some((member.host.address.clone(), member.details.max_payload?));
+        self.joined
+            .client
+            .set_payload_limits(members.iter().filter_map(limit).collect());
         let same = before.len() == members.len()
             && std::iter::zip(before.iter(), &members).all(|(a, b)| {
                 a.host == b.host
@@ -596,7 +634,7 @@ impl Participant {
                 .filter(|member| member.host.address != *own && member.standing != Standing::Leaving)
                 .filter(has_store);
             let are_all_impaired = with_store.clone().all(|member| member.details.is_impaired);
-            let controllers: std::collections::BTreeSet<HostName> = with_store
+            let controllers: BTreeSet<HostName> = with_store
                 .filter(|member| are_all_impaired || !member.details.is_impaired)
                 .filter_map(|member| member.host.name.parse().ok())
                 .collect();
@@ -612,6 +650,7 @@ impl Participant {
                 .then(|| self.mesh.group(HOST_NAMESPACE, Some(Arc::new(controllers))));
             *self.mesh.roster.controller.lock() = group;
         }
+        self.update_lost(&members);
         self.mesh.roster.losses.lock().update(&before, &members);
         self.mesh.roster.remember_mount_ids(&members);
         self.mesh.roster.members.store(Arc::new(members));
@@ -631,6 +670,8 @@ impl Participant {
 
     /// Reports that this host has gone, and closes its connections.
     async fn leave(self) {
+        // Other hosts reset this host's streams when they get the report, so it must not overtake the last frames.
+        tokio::time::sleep(Duration::from_millis(100)).await;
         self.joined.membership.set_standing(Standing::Gone);
         // The heartbeat that reports it must be sent before the connection is closed.
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -644,6 +685,14 @@ impl Participant {
             transport.close().await;
         }
     }
+}
+
+/// The longest message that all of a host's connections receive.
+fn payload_len_max(transports: [&NatsTransport; 3]) -> usize {
+    transports
+        .map(Transport::payload_len_max)
+        .into_iter()
+        .fold(usize::MAX, usize::min)
 }
 
 fn rand_u64() -> u64 {

@@ -124,7 +124,7 @@ impl LatticeMonitor<'_> {
         Some(NatsFacts {
             version: joined.for_messages().server_version(),
             is_open: joined.exposure(&self.mesh.settings) != Exposure::Nobody,
-            max_payload: self.mesh.message_len_max(),
+            max_payload: joined.client().payload_len_max(),
             servers: self.mesh.settings.servers.len(),
             servers_heard,
             slow_consumers: stats.iter().map(|stats| stats.slow_consumers).sum(),

@@ -19,7 +19,7 @@ use weft_ingress::body::RequestBody;
 use weft_ingress::invoke::{GuestTasks, answer};
 use weft_ingress::invoker::{Invoker, Purpose, SCHEDULE};
 use weft_ingress::lattice_http::{
-    HTTP, HostBody, IncomingRequest, PartialBody, request_of, response_of, send_body,
+    HTTP, HostBody, IncomingRequest, PartialBody, ResponseStream, request_of, response_of,
 };
 use weft_lattice::control::{ControlStore, Index, replica};
 use weft_lattice::envelope::{Failure, FailureKind, RecordsRequest};
@@ -181,7 +181,7 @@ impl HostService {
             return Err(refused(FailureKind::Unavailable, reason));
         }
         let now = tokio::time::Instant::now();
-        let len_max = self.mesh.message_len_max();
+        let len_max = invocation.reply_len_max;
         let answer = |until| replica::answer(&*self.control, &invocation.body, until, len_max);
         let waited = answer((now + replica::FOLLOW_WAIT).min(invocation.deadline));
         // A drain does not wait for a change that may not come.
@@ -223,7 +223,8 @@ impl HostService {
         }
         let came = request_of(&invocation.body, invocation.stream)?;
         let response = api(came.request, &invocation.caller).await;
-        self.respond(response, came.writer, came.stream).await
+        self.respond(response, came.stream, invocation.reply_len_max)
+            .await
     }
 
     /// Finds the called actor, which must run here.
@@ -300,7 +301,6 @@ impl HostService {
         let IncomingRequest {
             request,
             secure,
-            writer,
             stream,
         } = request_of(&invocation.body, invocation.stream.take())?;
         let call = self.call_of(state, at, &invocation, Name::request(request.method()));
@@ -310,51 +310,30 @@ impl HostService {
         let answered = answer(&self.tasks, &call, scheme, Box::new(request)).await;
         let response = answered.map_err(|error| failure_of(&error))?;
         call.span.respond(response.status().as_u16(), Instant::now());
-        self.respond(response, writer, stream).await
+        self.respond(response, stream, invocation.reply_len_max).await
     }
 
     /// Sends a response: the body with the head if it is short and complete soon, else over the stream.
     async fn respond<B>(
         &self,
         response: Response<B>,
-        writer: Option<weft_lattice::stream::Writer>,
-        stream: Option<weft_lattice::stream::Offer>,
+        stream: ResponseStream,
+        reply_len_max: usize,
     ) -> Result<Bytes, Failure>
     where
         B: http_body::Body<Data = Bytes, Error = wasmtime_wasi_http::Error> + Send + Unpin + 'static,
     {
         let (head, body) = response.into_parts();
-        let broken = |detail: String| Failure::started(FailureKind::Unavailable, detail);
-        let mut begun = PartialBody::of(body)
-            .await
-            .map_err(|error| broken(error.to_string()))?;
-        if let Some(body) = begun.take_whole() {
+        let mut begun = PartialBody::of(body).await;
+        if let Some(body) = begun.take_whole(reply_len_max) {
+            stream.close();
             return Ok(response_of(&head, Some(body)));
         }
-        let (reader, writer) = match (writer, stream) {
-            (Some(writer), _) => (None, writer),
-            (None, Some(stream)) => {
-                let accepted = stream.accept().map_err(|error| broken(error.to_string()))?;
-                (Some(accepted.reader), accepted.writer)
-            }
-            (None, None) => {
-                return Err(broken(
-                    "the response body must be streamed, but the calling host did not offer a stream"
-                        .to_owned(),
-                ));
-            }
-        };
-        let abort = self.tasks.abort.clone();
-        let sent = async move {
-            send_body(writer, begun).await;
-            if let Some(mut reader) = reader {
-                // The other side finishes its direction when it has read this one.
-                while let Ok(Some(_)) = reader.read().await {}
-            }
-        };
-        let sent = async move {
-            let _ = abort.run_until_cancelled(sent).await;
-        };
+        let sent = self
+            .tasks
+            .abort
+            .clone()
+            .run_until_cancelled_owned(stream.send(begun)?);
         self.tasks.tracker.spawn_on(sent, &self.tasks.shared);
         Ok(response_of(&head, None))
     }

@@ -15,7 +15,8 @@ use serde::de::DeserializeOwned;
 use weft_api::{Diagnostics, HostFacts};
 use weft_compose::HostName;
 use weft_compose::record::CommandRecord;
-use weft_compose::release::Requirement;
+use weft_compose::release::{Feature, Requirement};
+use weft_providers::OlderHosts;
 
 use super::homes::Homes;
 use super::{Member, Mesh};
@@ -91,6 +92,20 @@ impl dyn LatticeView {
                 && !member.details.http.is_empty()
         });
         old.map(|member| member.host.name.clone())
+    }
+
+    /// Tells whether a host is present that stores data on NATS, and numbers the pages of listings, in the earlier way.
+    pub(crate) fn older_hosts(self: Arc<Self>) -> OlderHosts {
+        let view = Arc::downgrade(&self);
+        OlderHosts::new(move || {
+            let view = view.upgrade()?;
+            if view.older_host(Feature::StorePromises).is_some() {
+                return Some(true);
+            }
+            // An empty HTTP address means that the member's version has not arrived yet.
+            let is_unknown = |member: &Member| member.is_available() && member.details.http.is_empty();
+            (view.serving_hosts().is_some() && !view.members().iter().any(is_unknown)).then_some(false)
+        })
     }
 
     /// Whether this host knows that no running host would start `command`.

@@ -18,6 +18,7 @@ use weft_providers::health::HealthState;
 use weft_runtime::snapshot::Snapshot;
 
 use super::abandoned::Abandoned;
+use super::server_checks::ServerChecks;
 use super::{RecordingStore, link_subject, store_conditions};
 use crate::command::ProviderProcesses;
 use crate::condition::{Condition, ConditionKind};
@@ -37,6 +38,7 @@ pub(super) struct LiveConditions {
     pub(super) started: u64,
     pub(super) confirmer: Option<Arc<Confirmer>>,
     pub(super) abandoned: Abandoned,
+    pub(super) server_checks: ServerChecks,
     pub(super) newest_backups: NewestBackups,
 }
 
@@ -189,6 +191,7 @@ impl ConditionSource for LiveConditions {
         conditions.extend(self.of_providers(mesh.as_deref(), progress));
         let abandoned = self.abandoned.iter().filter(|(path, _)| has_data(path));
         conditions.extend(abandoned.map(|(_, condition)| condition.clone()));
+        conditions.extend(self.server_checks.values().filter_map(|check| check.condition()));
         conditions.extend(progress.breaches.iter().cloned());
         conditions
     }

@@ -10,7 +10,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use weft_capabilities::error_chain;
 use weft_compose::deploy::rollout::Canary;
+use weft_compose::journal::GroupRecord;
 use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderRecord};
 use weft_ingress::invoker::Invoker;
 use weft_runtime::actor::Actor;
@@ -22,6 +24,7 @@ use super::probes::probe;
 use super::servers::NewServers;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
+use crate::groups::{self, OpenGroup};
 use crate::progress::CanaryStatus;
 
 /// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
@@ -204,6 +207,12 @@ impl Reconciler {
                     .status
                     .set_waiting("the static files of the new revision are not loaded".to_owned());
             }
+            if let Err(reason) = self.create_upcoming_groups(app, desired).await {
+                (running.is_loaded, running.probes) = (false, None);
+                running.status.set_waiting(reason.clone());
+                let condition = Condition::in_app(ConditionKind::Subscription, app.clone(), app, reason);
+                found.push(condition.in_revision(running.canary.revision));
+            }
             for (name, actor) in &mut running.revision.actors {
                 actor.hosts = if desired.actors.contains_key(name) {
                     self.placing.hosts(name)
@@ -234,10 +243,29 @@ impl Reconciler {
         self.rollouts.canaries = canaries;
     }
 
+    /// Makes new providers store the messages that the new revision of `app` publishes for its own subscriptions.
+    async fn create_upcoming_groups(&self, app: &AppName, desired: &Desired) -> Result<(), String> {
+        for GroupRecord { subscription, .. } in groups::upcoming(app, desired) {
+            let open = self.providers.get(&subscription.provider);
+            let broker = open.and_then(|(_, open)| open.guard.broker.clone());
+            let broker =
+                broker.ok_or_else(|| format!("the provider {} is not open", subscription.provider))?;
+            let group = OpenGroup::new(&subscription, broker);
+            if let Some(stored) = group.groups() {
+                let created = stored.create(&group.scope, &group.listen).await;
+                created.map_err(|error| {
+                    format!("failed to prepare the {subscription}: {}", error_chain(&error))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Connects to the servers that new revisions use and the current ones do not.
     pub(super) async fn open_new_servers(&mut self, desired: &Desired) {
         // Backends for objects clean their folder when they are opened, so they must not share the current one.
         let folder = self.provider_folder.join("_rollouts");
+        let older_hosts = self.older_hosts();
         for (app, running) in &mut self.rollouts.canaries {
             let is_new = |new: &&ProviderRecord| {
                 let rollout = desired.rollouts.get(app);
@@ -259,9 +287,15 @@ impl Reconciler {
                 {
                     continue;
                 }
-                Ok(new) => NewServers::open(new, &folder, running.status.clone(), &self.invoker.tasks.shared)
-                    .await
-                    .map_err(|reason| running.status.lock().failed = Some(reason)),
+                Ok(new) => NewServers::open(
+                    new,
+                    &folder,
+                    older_hosts.clone(),
+                    running.status.clone(),
+                    &self.invoker.tasks.shared,
+                )
+                .await
+                .map_err(|reason| running.status.lock().failed = Some(reason)),
                 Err(reason) => {
                     running.status.lock().untried = Some(reason);
                     Err(())

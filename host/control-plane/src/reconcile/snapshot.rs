@@ -256,7 +256,11 @@ impl Reconciler {
         for (variable, text) in &record.env {
             match self.secrets.expand(&name.app_name(), text) {
                 Ok(value) => links.env.push((variable.clone(), value)),
-                Err(fault) => found.push(failed(ConditionKind::Secrets, fault)),
+                Err(fault) => {
+                    let variable = variable.clone();
+                    links.missing_secret = Some(weft_runtime::link::MissingSecret { variable });
+                    found.push(failed(ConditionKind::Secrets, fault));
+                }
             }
         }
         links.args = command::arguments(record, &actor.component.description);

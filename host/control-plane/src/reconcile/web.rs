@@ -197,6 +197,7 @@ impl Reconciler {
             .filter_map(|(digest, until)| Some((self.web.site(digest)?, until)))
             .collect();
         Some(FileServer {
+            app: route.app.clone(),
             // As with actors, the previous revision serves while the new one cannot be loaded.
             site: self
                 .web

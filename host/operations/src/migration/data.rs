@@ -11,7 +11,7 @@ use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
 use weft_control_plane::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};
-use weft_control_plane::copy::{PAUSE_TIMEOUT, ROUNDS_MAX, objects};
+use weft_control_plane::copy::{ROUNDS_MAX, objects};
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
@@ -23,8 +23,6 @@ use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema};
 const CHECK_WAIT: Duration = Duration::from_secs(15);
 /// A round with at most this many keys is the last before writes are paused. Copying that many takes milliseconds.
 const PAUSED_KEYS_MAX: usize = 200;
-/// The number of keys that are checked again during the pause if the new store does not tell whether it has lost any.
-const SAMPLED_KEYS_MAX: usize = 10_000;
 
 /// The old and the new store.
 enum Stores {
@@ -301,40 +299,37 @@ impl Migrator {
         Ok(())
     }
 
-    /// Checks every key again if the new store may have lost one. The hosts have copied their tracked writes, so any
-    /// difference is a loss.
+    /// Checks every key again, unless the new store says that it has lost none. The hosts have copied their tracked
+    /// writes, so a difference is a loss, or an expiry that cannot be told from a loss.
     async fn check_losses(
         &self,
         record: &MigrationRecord,
         from: &dyn KeyValue,
         to: &dyn KeyValue,
-        pass: &mut Pass,
+        pass: &Pass,
     ) -> Result<(), DriveError> {
         let Some(Watched { before, began }) = &pass.watched else {
             return Ok(());
         };
-        let keys_max = match (before, &to.losses().await) {
-            (None, None) => {
-                pass.compared.push(format!(
-                    "the Redis server does not answer INFO, so at most {SAMPLED_KEYS_MAX} keys were checked for evictions"
-                ));
-                SAMPLED_KEYS_MAX
-            }
-            (before, now) if before == now => return Ok(()),
-            _ => usize::MAX,
-        };
-        let ttl = record
-            .to
-            .config
-            .get("ttlSeconds")
-            .and_then(|seconds| seconds.parse().ok());
-        if ttl.is_some_and(|seconds| began.elapsed() + PAUSE_TIMEOUT > Duration::from_secs(seconds)) {
-            let note = "the Redis server may have lost keys during the copy, which cannot be told from keys whose ttlSeconds \
-                has passed";
-            pass.compared.push(note.to_owned());
+        if before.is_some() && *before == to.losses().await {
             return Ok(());
         }
-        Ok(check_all(from, to, &self.scopes(&record.provider), keys_max).await?)
+        let checked = check_all(from, to, &self.scopes(&record.provider)).await;
+        let ttl = record.to.config.get("ttlSeconds");
+        let ttl = ttl
+            .and_then(|seconds| seconds.parse().ok())
+            .map(Duration::from_secs);
+        match checked {
+            Err(keys::CopyError::Differs { bucket, key, .. })
+                if before.is_none() && ttl.is_some_and(|ttl| began.elapsed() > ttl) =>
+            {
+                Err(DriveError::Refused(format!(
+                    "the key {key:?} in the bucket {bucket} has expired or was evicted in the new backend, and the Redis \
+                     server does not say which: allow the provider's user to run INFO, and copy again"
+                )))
+            }
+            checked => Ok(checked?),
+        }
     }
 }
 

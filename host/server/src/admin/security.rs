@@ -4,6 +4,7 @@ pub(super) mod access;
 pub(super) mod confinement;
 pub(super) mod policies;
 pub(super) mod quotas;
+pub(super) mod revocation;
 pub(super) mod rights;
 pub(super) mod scope;
 pub(super) mod secrets;

@@ -147,7 +147,7 @@ impl ControlPlane {
         let backups = Backups::start(
             data.host_id(),
             data.providers(),
-            lattice,
+            lattice.clone(),
             newest_backups,
             replacements,
             shutdown,
@@ -175,6 +175,7 @@ impl ControlPlane {
             mesh: view,
             invoker: guests.invoker.clone(),
             runs: Arc::default(),
+            lattice: Arc::new(lattice),
         };
         let migrator = Migrator {
             control: records.control(),

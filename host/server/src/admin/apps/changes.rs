@@ -169,6 +169,9 @@ async fn push(
         digest,
         bytes,
     };
+    let component = component.within_limits();
+    let component = component
+        .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "component", error.to_string()))?;
     let loaded = admin.services.deployer.components().add(component).await;
     let len = loaded
         .map(|loaded| loaded.description.len)

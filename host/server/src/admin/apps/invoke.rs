@@ -106,7 +106,7 @@ pub(crate) async fn call(
         .start(parent, Kind::Server, &actor.info.caller, function, arrived);
     let mut call = Invocation::root(state.clone(), at, span);
     if let Some(call) = Arc::get_mut(&mut call) {
-        call.deadline = due;
+        call.answer_due = due;
     }
     tracing::debug!(by = sender.with_note(None), actor = name.as_str(), invocation = %call.id, function = request.function, "an operator called a function");
     let result = within_deadline(&admin, &call, position, step).await;
@@ -214,6 +214,33 @@ async fn export(
         })
 }
 
+/// The most values in the arguments of a call. Each takes about 100 bytes while it is parsed.
+const VALUES_MAX: usize = 3_000_000;
+
+/// Counts the values in WAVE text without parsing it: each follows a comma or an opening bracket.
+fn count_values(mut text: &str) -> usize {
+    let mut count = 1;
+    while let Some(at) = text.find([',', '[', '(', '{', '"', '\'', '/']) {
+        let rest = &text[at..];
+        let (opening, closing) = match rest.as_bytes()[0] {
+            b'"' if rest.starts_with("\"\"\"") => (3, "\"\"\""),
+            b'"' => (1, "\""),
+            b'\'' => (1, "'"),
+            b'/' => (1, "\n"),
+            _ => (1, ""),
+        };
+        count += usize::from(closing.is_empty());
+        let mut inner = rest[opening..].chars();
+        while !inner.as_str().is_empty() && !inner.as_str().starts_with(closing) {
+            if inner.next() == Some('\\') && closing != "\n" {
+                inner.next();
+            }
+        }
+        text = inner.as_str().strip_prefix(closing).unwrap_or_default();
+    }
+    count
+}
+
 /// Parses the arguments. Trailing options may be left out.
 fn arguments(export: &ComponentFunc, function: &str, text: &str) -> Result<Vec<Val>, Problem> {
     let refused = |code, detail| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, code, detail);
@@ -221,6 +248,12 @@ fn arguments(export: &ComponentFunc, function: &str, text: &str) -> Result<Vec<V
         .map_err(|error| refused("type", format!("`{function}` can't be called: {error}")))?;
     let types: Vec<Type> = export.params().map(|(_, ty)| ty).collect();
     let text = text.trim();
+    if count_values(text) > VALUES_MAX {
+        let detail = format!(
+            "the arguments have more than {VALUES_MAX} values: pass large data as a string, or in an HTTP request"
+        );
+        return Err(refused("arguments", detail));
+    }
     let bare = format!("f({text})");
     let parsed = if text.starts_with('(') && text.ends_with(')') {
         // The parentheses enclose either the whole argument list or a single tuple argument.
@@ -279,4 +312,21 @@ fn failed(error: &CallError, call: &Invocation) -> Problem {
         document.may_have_started = Some(error.may_have_started);
         document.invocation = Some(call.id.to_string());
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commas_in_strings_characters_and_comments_are_no_values() {
+        for (text, values) in [
+            ("[1, 2, 3], {a: 1}", 6),
+            (r#""a,\",b", ',', '\'', 1"#, 4),
+            ("\"\"\"\na \" , ,\n\"\"\", 1", 2),
+            ("1 // , \" \\\n, 2", 2),
+        ] {
+            assert_eq!(count_values(text), values, "{text}");
+        }
+    }
 }

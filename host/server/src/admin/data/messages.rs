@@ -1,7 +1,6 @@
 //! Lists and retries the dead messages of subscriptions.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -11,12 +10,14 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use weft_api::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
 use weft_capabilities::messaging::DeadLetter;
-use weft_capabilities::{Listen, Messaging, error_chain};
-use weft_compose::{ActorName, ProviderName, SubscriptionRecord, Trigger};
+use weft_capabilities::{MessagingError, error_chain};
+use weft_compose::journal::GroupRecord;
+use weft_compose::{ActorName, SubscriptionRecord};
 use weft_control_plane::events;
+use weft_control_plane::groups::{self, NO_HEIR, OpenGroup};
+use weft_control_plane::progress::Progress;
 use weft_runtime::bindings::messaging::parent_of;
 use weft_runtime::error::ErrorKind;
-use weft_runtime::link::scope_of;
 use weft_runtime::spy::json_of_bytes;
 
 use crate::admin::Admin;
@@ -30,54 +31,107 @@ use crate::admin::transport::problem::{Checked, JsonBody, Problem, up_to};
 const MESSAGES_MAX: usize = 1_000;
 /// Time limit for a listing. It is shorter than the CLI's timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of ids that each former stream has.
+const ID_SPAN: u64 = 1 << 36;
 /// Subscriptions that are read at once, so that a slow one does not take the time of all.
 const SOURCES_AT_ONCE: usize = 16;
 
 /// A subscription with its provider.
 struct Source {
-    record: SubscriptionRecord,
-    broker: Arc<dyn Messaging>,
-    scope: weft_capabilities::Scope,
-    listen: Listen,
+    group: OpenGroup,
+    is_former: bool,
+    /// Is added to the ids of a stream that no deployed provider uses, because another stream of the provider has the same ids.
+    id_base: u64,
 }
 
-/// Returns the subscriptions of `actor`, or of all actors. A subscription whose provider is not open yields an error.
-fn sources(
-    admin: &Admin,
-    scope: &Scope,
-    actor: Option<&ActorName>,
-    provider: Option<&ProviderName>,
-) -> Vec<Result<Source, String>> {
-    let progress = admin.progress(scope);
-    let records = progress
-        .desired
-        .triggers
-        .values()
-        .filter_map(|trigger| match &**trigger {
-            Trigger::Subscription(record) if actor.is_none_or(|actor| *actor == record.actor) => Some(record),
-            _ => None,
-        });
-    let source = |record: &SubscriptionRecord| {
-        let broker = progress
-            .guards
-            .get(&record.provider)
-            .and_then(|guard| guard.broker.clone());
-        Ok(Source {
-            broker: broker.ok_or_else(|| {
-                format!(
-                    "the provider {} is not open on {}: see `weft get conditions`",
-                    record.provider, admin.status.host_id
-                )
-            })?,
-            scope: scope_of(&record.actor, record.shared),
-            listen: Listen::to(&record.subject).in_group(&record.group),
-            record: record.clone(),
+/// A subscription whose provider is not open.
+struct Unopened {
+    reason: String,
+    is_former: bool,
+}
+
+/// The lowest id of the stream that `group` has used. Such ids have at most 52 bits, so they survive as numbers in JavaScript.
+fn id_base(group: &GroupRecord) -> u64 {
+    let place = GroupRecord::place_of(&group.provider);
+    let hash = place
+        .bytes()
+        .fold(0, |hash, byte| (hash * 257 + u64::from(byte)) % 65_521);
+    (hash + 1) * ID_SPAN
+}
+
+/// The subscriptions that a request may see.
+struct Subscriptions {
+    progress: Progress,
+    /// The subscriptions that are not deployed any more, and may still have dead messages.
+    former: Vec<GroupRecord>,
+    /// Why the former subscriptions are unknown.
+    error: Option<String>,
+}
+
+impl Subscriptions {
+    async fn read(admin: &Admin, scope: &Scope) -> Self {
+        // A subscription may use a provider of another namespace.
+        let progress = admin.progress(&Scope::default());
+        let read = groups::former(admin.services.deployer.control(), &progress.desired).await;
+        let error = read
+            .as_ref()
+            .err()
+            .map(|error| format!("former subscriptions: {}", error_chain(error)));
+        let mut former = read.unwrap_or_default();
+        former.retain(|group| scope.has(group.subscription.actor.namespace()));
+        Self {
+            progress,
+            former,
+            error,
+        }
+    }
+
+    fn former_records(&self) -> impl Iterator<Item = &SubscriptionRecord> + Clone {
+        self.former.iter().map(|group| &group.subscription)
+    }
+
+    /// Completes the name of a deployed actor, or of an actor with a former subscription.
+    fn actor(&self, admin: &Admin, scope: &Scope, name: &str) -> Result<ActorName, Problem> {
+        let desired = admin.progress(scope).desired;
+        let former = self.former_records().map(|record| &record.actor);
+        let deployed = scope.complete("actor", name, desired.actors.keys());
+        deployed.or_else(|problem| {
+            scope
+                .complete("actor", name, BTreeSet::from_iter(former).iter().copied())
+                .map_err(|_| problem)
         })
-    };
-    records
-        .filter(|record| provider.is_none_or(|provider| *provider == record.provider))
-        .map(source)
-        .collect()
+    }
+
+    /// Opens the subscriptions that `is_wanted` selects. A subscription whose provider is not open yields an error.
+    async fn open(
+        &self,
+        admin: &Admin,
+        scope: &Scope,
+        is_wanted: impl Fn(&SubscriptionRecord) -> bool,
+    ) -> Vec<Result<Source, Unopened>> {
+        let source = |group: Result<_, _>, is_former, id_base| {
+            let source = group.map(|group| Source {
+                group,
+                is_former,
+                id_base,
+            });
+            source.map_err(|reason| Unopened { reason, is_former })
+        };
+        let mut sources = Vec::new();
+        for record in groups::subscriptions(&self.progress.desired) {
+            if scope.has(record.actor.namespace()) && is_wanted(record) {
+                sources.push(source(OpenGroup::deployed(record, &self.progress), false, 0));
+            }
+        }
+        for record in &self.former {
+            if is_wanted(&record.subscription) {
+                let group = OpenGroup::former(record, &self.progress, &admin.services.deployer).await;
+                let has_place = groups::has_place(record, &self.progress.desired);
+                sources.push(source(group, true, if has_place { 0 } else { id_base(record) }));
+            }
+        }
+        sources
+    }
 }
 
 pub(crate) async fn list(
@@ -88,11 +142,11 @@ pub(crate) async fn list(
     Checked(Query(query)): Checked<Query<DeadMessageQuery>>,
 ) -> Result<Json<DeadMessages>, Problem> {
     let limit = up_to("limit", query.limit.unwrap_or(50), MESSAGES_MAX)?;
-    let desired = admin.progress(&scope).desired;
+    let subscriptions = Subscriptions::read(&admin, &scope).await;
     let actor = query
         .name
         .as_ref()
-        .map(|name| scope.complete("actor", name, desired.actors.keys()))
+        .map(|name| subscriptions.actor(&admin, &scope, name))
         .transpose()?;
     if query.payloads {
         let unnamed = || {
@@ -112,17 +166,30 @@ pub(crate) async fn list(
             .await?;
     }
     let (mut listed, deadline) = (DeadMessages::default(), Instant::now() + LIST_TIMEOUT);
-    let read = |source: Result<Source, String>| async {
+    let read = |source: Result<Source, Unopened>| async {
         let mut found = Vec::new();
-        let ended = async { source?.read(&query, limit + 1, deadline, &mut found).await }.await;
-        (found, ended.err())
+        let (ended, is_former) = match source {
+            Ok(source) => (
+                source.read(&query, limit + 1, deadline, &mut found).await,
+                source.is_former,
+            ),
+            Err(Unopened { reason, is_former }) => (Err(reason), is_former),
+        };
+        (found, ended.err(), is_former)
     };
-    let mut all = stream::iter(sources(&admin, &scope, actor.as_ref(), None))
+    listed.warnings.extend(subscriptions.error.clone());
+    let is_wanted = |record: &SubscriptionRecord| actor.as_ref().is_none_or(|actor| *actor == record.actor);
+    let mut all = stream::iter(subscriptions.open(&admin, &scope, is_wanted).await)
         .map(read)
         .buffer_unordered(SOURCES_AT_ONCE);
-    while let Some((found, error)) = all.next().await {
+    while let Some((found, error, is_former)) = all.next().await {
         listed.messages.extend(found);
-        listed.errors.extend(error);
+        if is_former {
+            &mut listed.warnings
+        } else {
+            &mut listed.errors
+        }
+        .extend(error);
         listed.messages.sort_by_key(|message| message.id);
         listed.is_truncated |= listed.messages.len() > limit;
         listed.messages.truncate(limit);
@@ -136,7 +203,8 @@ pub(crate) async fn list(
             ErrorKind::MemoryExhausted,
             ErrorKind::Unavailable,
         ];
-        let is_returned = |reason: &str| !kinds.iter().any(|kind| kind.as_str() == reason);
+        let is_returned =
+            |reason: &str| reason != NO_HEIR && !kinds.iter().any(|kind| kind.as_str() == reason);
         for message in listed
             .messages
             .iter_mut()
@@ -156,42 +224,48 @@ pub(crate) async fn retry(
 ) -> Result<Json<Retried>, Problem> {
     admin.refuse_when_draining()?;
     up_to("the number of ids", request.ids.len(), MESSAGES_MAX)?;
-    let actor = scope.complete(
-        "actor",
-        &request.actor,
-        admin.progress(&scope).desired.actors.keys(),
-    )?;
+    let subscriptions = Subscriptions::read(&admin, &scope).await;
+    let actor = subscriptions.actor(&admin, &scope, &request.actor)?;
     let (ids, mut retried) = (BTreeSet::from_iter(request.ids), BTreeSet::new());
     let desired = admin.progress(&scope).desired;
+    let former = subscriptions.former_records().map(|record| &record.provider);
+    let providers = BTreeSet::from_iter(desired.providers.keys().chain(former));
     let provider = request
         .provider
-        .map(|name| scope.complete("provider", &name, desired.providers.keys()));
-    let sources = sources(&admin, &scope, Some(&actor), provider.transpose()?.as_ref());
+        .map(|name| scope.complete("provider", &name, providers.iter().copied()));
+    let provider = provider.transpose()?;
+    let is_wanted = |record: &SubscriptionRecord| {
+        record.actor == actor
+            && provider
+                .as_ref()
+                .is_none_or(|provider| *provider == record.provider)
+    };
+    let sources = subscriptions.open(&admin, &scope, is_wanted).await;
     let durable = sources
         .iter()
         .flatten()
-        .filter(|source| source.broker.dead_letters().is_some());
-    if BTreeSet::from_iter(durable.map(|source| &source.record.provider)).len() > 1 {
+        .filter(|source| source.group.broker.dead_letters().is_some() && source.id_base == 0);
+    if BTreeSet::from_iter(durable.map(|source| &source.group.record.provider)).len() > 1 {
         let detail = format!(
             "{actor} subscribes through several providers, and each has its own message ids: choose a \
             provider with --provider"
         );
         return Err(Problem::new(StatusCode::BAD_REQUEST, "request", detail));
     }
-    let retry_all = async {
-        for source in sources {
-            let source = source?;
-            let Some(letters) = source.broker.dead_letters() else {
-                continue;
-            };
-            for id in &ids {
-                let is_known = letters.retry(&source.scope, &source.listen, *id).await;
-                retried.extend(is_known.map_err(|error| source.failed(&error))?.then_some(*id));
+    let mut error = subscriptions.error.clone();
+    for source in sources {
+        let ended = match source {
+            Ok(source) => {
+                source
+                    .retry_all(&subscriptions.progress, &ids, &mut retried)
+                    .await
             }
-        }
-        Ok::<_, String>(())
-    };
-    let ended = retry_all.await;
+            Err(Unopened { reason, .. }) => Err(reason),
+        };
+        error = error.or(ended.err());
+    }
+    // The failure of one subscription does not matter if the messages belong to others.
+    let ended = error.filter(|_| retried != ids).map_or(Ok(()), Err);
     if !retried.is_empty() {
         let message = format!("retried {} of the dead messages of {actor}", retried.len());
         events::record(
@@ -217,6 +291,50 @@ pub(crate) async fn retry(
 }
 
 impl Source {
+    /// Retries the subscription's messages among `ids`, and adds their ids to `retried`. A message that no subscription covers is
+    /// an error, but does not stop the others.
+    async fn retry_all(
+        &self,
+        progress: &Progress,
+        ids: &BTreeSet<u64>,
+        retried: &mut BTreeSet<u64>,
+    ) -> Result<(), String> {
+        let OpenGroup {
+            record,
+            broker,
+            scope,
+            listen,
+        } = &self.group;
+        let Some(letters) = broker.dead_letters() else {
+            return Ok(());
+        };
+        let heirs = self
+            .is_former
+            .then(|| groups::heirs(record, progress))
+            .transpose()?;
+        let mut uncovered = Ok(());
+        let own = ids
+            .range(self.id_base..self.id_base + ID_SPAN)
+            .filter(|id| !retried.contains(id));
+        for id in Vec::from_iter(own.copied()) {
+            let is_known = match &heirs {
+                Some(heirs) => self.group.retry_for(heirs, id - self.id_base).await,
+                None => letters.retry(scope, listen, id).await,
+            };
+            match is_known {
+                Ok(is_known) => retried.extend(is_known.then_some(id)),
+                Err(MessagingError::NoResponders { subject }) if self.is_former => {
+                    uncovered = Err(format!(
+                        "no subscription covers `{subject}` for {}: deploy one with `shared: {}`, and with that actor or `group: {}`",
+                        record.actor, record.shared, record.group
+                    ));
+                }
+                Err(error) => return Err(self.failed(&error)),
+            }
+        }
+        uncovered
+    }
+
     /// Adds its first `limit` messages to `found`.
     async fn read(
         &self,
@@ -225,13 +343,16 @@ impl Source {
         deadline: Instant,
         found: &mut Vec<DeadMessage>,
     ) -> Result<(), String> {
-        let (Some(letters), mut after) = (self.broker.dead_letters(), query.after.unwrap_or_default()) else {
+        let (Some(letters), mut after) = (
+            self.group.broker.dead_letters(),
+            query.after.unwrap_or_default().saturating_sub(self.id_base),
+        ) else {
             return Ok(());
         };
         for _ in 0..limit {
             let next = timeout_at(
                 deadline,
-                letters.next(&self.scope, &self.listen, after.saturating_add(1)),
+                letters.next(&self.group.scope, &self.group.listen, after.saturating_add(1)),
             )
             .await;
             let Some(letter) = next
@@ -255,9 +376,9 @@ impl Source {
             message,
         } = letter;
         DeadMessage {
-            id,
-            actor: self.record.actor.to_string(),
-            provider: self.record.provider.to_string(),
+            id: self.id_base + id,
+            actor: self.group.record.actor.to_string(),
+            provider: self.group.record.provider.to_string(),
             at,
             attempts,
             reason,
@@ -271,8 +392,8 @@ impl Source {
     fn failed(&self, error: &dyn std::error::Error) -> String {
         format!(
             "{} of {}: {}",
-            self.record.subject,
-            self.record.provider,
+            self.group.record.subject,
+            self.group.record.provider,
             error_chain(error)
         )
     }

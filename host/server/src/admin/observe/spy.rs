@@ -22,7 +22,7 @@ use crate::admin::{Admin, with_query};
 
 /// Maximum invocations per second. Nobody can read more than this.
 const RATE_MAX: u64 = 100;
-/// Permissions are checked only at the start, so this limits how long a revoked token can keep watching.
+/// The longest capture, so that a forgotten one ends.
 const DURATION_MAX_S: u64 = 3_600;
 /// Maximum length of a line in bytes. It is half of the limit that hosts and the CLI accept.
 const LINE_LEN_MAX: usize = 512 << 10;

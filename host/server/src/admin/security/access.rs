@@ -15,9 +15,11 @@ use tokio::net::unix::UCred;
 use weft_compose::encoding::decode;
 use weft_compose::key;
 use weft_compose::token::{self, Expiry, Role, TokenRecord};
+use weft_control_plane::mesh::Mesh;
 use weft_engine::digest::Digest;
 use weft_lattice::control::ControlStore;
 
+use super::revocation::{self, UsedToken};
 use super::rights::Rights;
 use super::scope;
 use crate::admin::transport::problem::Problem;
@@ -96,6 +98,8 @@ pub(crate) struct Guard {
     pub(crate) token: String,
     /// The source of named tokens. The reconciler's view is not used, because it is stale while components compile.
     pub(crate) control: Arc<dyn ControlStore>,
+    /// Knows whether the records in `control` are out of date.
+    pub(crate) mesh: Option<Arc<Mesh>>,
     /// Whether requests arrive over TLS. A web page then can't reach the API under its own name.
     pub(crate) is_encrypted: bool,
 }
@@ -105,17 +109,39 @@ pub(crate) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let (sender, role, rights) = guard.check(request.headers()).await?;
-    scope::restrict(&mut request, &role, rights)?;
+    let (sender, token) = guard.check(request.headers()).await?;
+    let mut rights = token.as_ref().map_or(Rights::ALL, Rights::of);
+    scope::restrict(
+        &mut request,
+        token.as_ref().map_or(&Role::Admin, |token| &token.role),
+        rights,
+    )?;
+    let used = token
+        .zip(sender.0.strip_prefix("token:"))
+        .map(|(token, name)| UsedToken {
+            name: name.to_owned(),
+            created: token.at,
+        });
+    if let Some(used) = &used {
+        used.add_to(request.headers_mut());
+        if let Some(reason) = guard.mesh.as_ref().and_then(|mesh| mesh.staleness()) {
+            revocation::check_on_stale_host(&request, &reason)?;
+            rights = Rights::default();
+        }
+    }
     // The request may be forwarded to another host, and the token must not travel over NATS.
     request.headers_mut().remove(AUTHORIZATION);
     request.extensions_mut().insert(Some(sender));
     request.extensions_mut().insert(rights);
-    Ok(next.run(request).await)
+    let response = next.run(request).await;
+    Ok(match used {
+        Some(used) => used.end_with_revocation(guard.control.clone(), response),
+        None => response,
+    })
 }
 
 impl Guard {
-    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Role, Rights), Problem> {
+    async fn check(&self, headers: &HeaderMap) -> Result<(Sender, Option<TokenRecord>), Problem> {
         // A web page that rebinds its own name to this address still sends that name. Addresses can't be rebound.
         let host = headers
             .get(HOST)
@@ -145,7 +171,7 @@ impl Guard {
             Problem::new(StatusCode::UNAUTHORIZED, "token", detail)
         })?;
         let Some(token) = token else {
-            return Ok((sender, Role::Admin, Rights::ALL));
+            return Ok((sender, None));
         };
         if let Some(Expiry { at, .. }) = token.expiry.as_ref().filter(|expiry| expiry.has_passed()) {
             let detail = format!(
@@ -153,8 +179,7 @@ impl Guard {
             );
             return Err(Problem::new(StatusCode::UNAUTHORIZED, "token", detail));
         }
-        let rights = Rights::of(&token);
-        Ok((sender, token.role, rights))
+        Ok((sender, Some(token)))
     }
 
     /// Finds the sender, and its named token. The token in the data folder has no record.
@@ -189,6 +214,7 @@ mod tests {
             .collect();
         Guard {
             control: Arc::new(weft_lattice::control::Replica::default()),
+            mesh: None,
             token: "secret".to_owned(),
             is_encrypted: false,
         }

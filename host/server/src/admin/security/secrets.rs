@@ -1,11 +1,13 @@
 //! Secrets: returns names and versions, takes sealed values, and never returns a value.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use jiff::Timestamp;
+use tokio::time::{Instant, sleep};
 use weft_api::{ByName, Changed, DeleteSecret, PutSecret, SealKey, Secret, Secrets};
 use weft_compose::encoding::VERSION;
 use weft_compose::{SecretName, SecretRecord, SecretSource};
@@ -16,7 +18,11 @@ use super::access::Sender;
 use super::scope::Scope;
 use crate::admin::Admin;
 use crate::admin::apps::changes::finish;
+use crate::admin::transport::other_hosts::{self, FROM_MEMORY};
 use crate::admin::transport::problem::{Checked, JsonBody, Problem};
+
+/// How long a reseal waits for the other hosts to read a key file that has just been copied.
+const KEY_WAIT: Duration = Duration::from_secs(8);
 
 type Answer = Result<Json<Changed>, Problem>;
 
@@ -151,6 +157,7 @@ pub(crate) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
         let vault = admin.services.vault.clone();
         let reload = tokio::task::spawn_blocking(move || vault.reload());
         reload.await.map_err(failed)?;
+        check_keys_of_hosts(&admin, &scope, &sender).await?;
         let resealed = admin
             .services
             .deployer
@@ -159,6 +166,36 @@ pub(crate) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
         resealed.map_err(|error| Problem::of_change(&error, ""))
     };
     finish(&scope, &by, "resealing of secrets", resealed.await)
+}
+
+/// Checks that every other host with a root key has this host's newest one. A host without any key opens no secret anyway.
+async fn check_keys_of_hosts(admin: &Admin, scope: &Scope, sender: &Sender) -> Result<(), Problem> {
+    let (Some(mesh), Some(newest)) = (&admin.status.mesh, admin.services.vault.recipient()) else {
+        return Ok(());
+    };
+    let (newest, until) = (newest.id().to_string(), Instant::now() + KEY_WAIT);
+    loop {
+        let answers =
+            other_hosts::ask::<Secrets>(mesh, (scope, sender.as_str()), "/v1/secrets", FROM_MEMORY).await;
+        let lacks_key = |answer: &Secrets| answer.key.as_ref().is_some_and(|key| key.id != newest);
+        let behind = answers
+            .into_iter()
+            .filter(|(_, answer)| answer.as_ref().is_none_or(lacks_key));
+        let mut hosts = Vec::from_iter(behind.map(|(host, _)| host));
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= until {
+            hosts.sort();
+            let detail = format!(
+                "nothing was resealed, because these hosts have not confirmed that their newest root key is {newest}: {}; copy the key \
+                 file to them, and try again",
+                hosts.join(", ")
+            );
+            return Err(Problem::new(StatusCode::CONFLICT, "seal", detail));
+        }
+        sleep(KEY_WAIT / 16).await;
+    }
 }
 
 fn failed(error: tokio::task::JoinError) -> Problem {

@@ -29,6 +29,7 @@ use super::lattice::{CONTROLLER, FORWARDED, FORWARDS_MAX, forward_to, unanswered
 use super::problem::Problem;
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;
+use crate::admin::security::revocation;
 use crate::admin::security::scope::Scope;
 
 /// How long a change is retried after the leader stops responding. This covers several elections.
@@ -55,6 +56,10 @@ pub fn is_for_another_host(problem: &[u8]) -> bool {
 
 /// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
 pub(crate) async fn handle_locally(admin: &Admin, request: Request, next: Next) -> Response {
+    let control = &*admin.services.migrator.control;
+    if let Err(problem) = revocation::check_on_leader(control, request.headers()).await {
+        return problem.into_response();
+    }
     let id = RequestId::of(request.headers());
     let Some(id) = id.filter(|_| is_deduplicated(&request)) else {
         return next.run(request).await;

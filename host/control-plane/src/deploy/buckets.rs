@@ -1,0 +1,61 @@
+//! Checks before a deploy that the app's key-value providers on NATS get the buckets that they ask for.
+
+use futures::future::join_all;
+use weft_compose::{Manifest, ProviderRecord};
+use weft_providers::bucket::{Differences, compare, has_bucket};
+
+use super::schema::record;
+use super::{DeployError, Deployer};
+use crate::desired::Desired;
+use crate::secret::opened::Expanded;
+
+impl Deployer {
+    /// Rejects a new or changed provider whose bucket would lose its data. Returns warnings about all other differences.
+    pub(super) async fn check_buckets(
+        &self,
+        manifest: &Manifest,
+        desired: &Desired,
+    ) -> Result<Vec<String>, DeployError> {
+        let records = manifest.providers.values().map(|provider| ProviderRecord {
+            capability: provider.capability,
+            ..record(
+                provider.name.value.clone(),
+                &provider.backend.value,
+                provider.config.clone(),
+            )
+        });
+        let records: Vec<_> = records.filter(has_bucket).collect();
+        let found = join_all(records.iter().map(|record| self.compare_bucket(record, desired))).await;
+        let mut warnings = Vec::new();
+        for (record, found) in records.iter().zip(found) {
+            let (name, Differences { dangerous, harmless }) = (&record.name, found.unwrap_or_default());
+            let deployed = desired.providers.get(name);
+            let is_unchanged =
+                deployed.is_some_and(|deployed| has_bucket(deployed) && deployed.config == record.config);
+            if !dangerous.is_empty() {
+                let message = format!(
+                    "the provider {name} cannot keep its data as it asks, because {}: set `bucket` to a name that no other app uses{}",
+                    dangerous.join(", and "),
+                    if deployed.is_some() {
+                        ", and deploy with --copy"
+                    } else {
+                        ""
+                    }
+                );
+                if !is_unchanged {
+                    return Err(DeployError::refused(message));
+                }
+                warnings.push(message);
+            }
+            warnings.extend(harmless.iter().map(|clause| format!("provider {name}: {clause}")));
+        }
+        Ok(warnings)
+    }
+
+    /// Returns `None` if the bucket cannot be read now. Each host then compares it later, and reports a condition.
+    async fn compare_bucket(&self, record: &ProviderRecord, desired: &Desired) -> Option<Differences> {
+        let expanded = Expanded::new(record, &self.secrets_of(record, desired).await.ok()?).ok()?;
+        let deployed: Vec<_> = desired.providers.values().map(|other| &**other).collect();
+        compare(expanded.record(), &deployed).await
+    }
+}

@@ -1,0 +1,62 @@
+//! Converts the members of the lattice and the desired state to the input of the planner.
+
+use std::collections::BTreeMap;
+
+use weft_compose::placement::Placement;
+use weft_compose::placement::planner::{Host, HostState, Wanted};
+use weft_compose::{ActorName, HostName};
+use weft_lattice::envelope::Standing;
+
+use super::Member;
+use crate::desired::Desired;
+
+/// Converts the serving hosts to the planner's input.
+pub(crate) fn hosts_to_plan(
+    serving: &BTreeMap<HostName, Member>,
+    desired: &Desired,
+) -> BTreeMap<HostName, Host> {
+    let hosts = serving.iter().map(|(name, member)| {
+        let state = match desired.cordons.get(name) {
+            _ if member.details.is_stopping => HostState::Drained,
+            Some(cordon) if cordon.drain => HostState::Drained,
+            Some(_) => HostState::Cordoned,
+            None if member.standing == Standing::Alive => HostState::Ready,
+            None => HostState::Suspect,
+        };
+        (
+            name.clone(),
+            Host {
+                labels: member.details.labels.clone(),
+                state,
+            },
+        )
+    });
+    hosts.collect()
+}
+
+/// The actors with a placement. A revision that is being rolled out runs where the current one does, except for its new
+/// actors.
+pub(crate) fn actors_to_plan(desired: &Desired) -> Vec<Wanted<'_>> {
+    let of_canaries = desired
+        .canaries
+        .values()
+        .flat_map(|canary| canary.actors.values());
+    let new = of_canaries
+        .map(|(record, _)| record)
+        .filter(|record| !desired.actors.contains_key(&record.name));
+    let all = desired.actors.values().map(|record| &**record).chain(new);
+    all.filter_map(|record| Some(wanted(desired, &record.name, record.placement.as_ref()?)))
+        .collect()
+}
+
+pub(crate) fn wanted<'a>(desired: &'a Desired, actor: &'a ActorName, placement: &'a Placement) -> Wanted<'a> {
+    let current = desired
+        .plans
+        .get(actor)
+        .map(|plan| (&plan.hosts, plan.unmet.as_deref()));
+    Wanted {
+        actor,
+        placement,
+        current,
+    }
+}

@@ -1,0 +1,93 @@
+//! Keeps a host that is told to stop serving until other hosts have taken the actors that only it runs.
+//!
+//! The host announces that it stops, and the leader then plans as if the host were drained. The reconciler ends an actor here
+//! once the other hosts have had time to learn of its replacement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::time::{Instant, sleep};
+use weft_compose::placement::planner::{self, HostState};
+use weft_compose::release::Feature;
+use weft_compose::{ActorName, HostName};
+use weft_lattice::timer::Timer;
+use weft_runtime::snapshot::Snapshot;
+
+use super::Mesh;
+use super::planning::{actors_to_plan, hosts_to_plan};
+use crate::desired::Desired;
+
+/// How long it takes until this host knows that another host stops too: a heartbeat and a digest.
+const NOTICE_MAX: Timer = Timer::from_millis(2_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The other hosts of each actor that ran here when the host began to wait.
+type Companions = BTreeMap<ActorName, BTreeSet<HostName>>;
+
+impl Mesh {
+    /// Announces that this host stops. Returns when no actor needs it any more, or when no other host can take its actors.
+    pub async fn hand_over_actors(&self, applied: impl Fn() -> Arc<Desired>, state: &ArcSwap<Snapshot>) {
+        self.is_stopping.send_replace(true);
+        let (began, desired) = (Instant::now(), applied());
+        let own = desired
+            .plans_in_effect()
+            .filter(|(_, plan)| plan.hosts.contains(&self.name));
+        let mut companions: Companions = own
+            .map(|(actor, plan)| (actor.clone(), &plan.hosts - &BTreeSet::from([self.name.clone()])))
+            .collect();
+        loop {
+            companions.retain(|actor, _| state.load().find(actor).is_some());
+            let desired = applied();
+            let is_informed = began.elapsed() > NOTICE_MAX.get();
+            if companions.is_empty()
+                || !self.can_replan()
+                || !self.awaits_replacement(&companions, &desired, is_informed)
+            {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether there probably is a leader that knows what the announcement means.
+    fn can_replan(&self) -> bool {
+        let members = self.members();
+        let controllers = || {
+            members
+                .iter()
+                .filter(|member| member.is_available() && member.details.is_member)
+        };
+        let voters = controllers().filter_map(|member| member.details.voters).max();
+        voters.is_some_and(|voters| controllers().count() > voters / 2)
+            && controllers().all(|member| Feature::StoppingHosts.is_known_at(member.details.level))
+    }
+
+    /// Whether another host will take an actor that would otherwise run nowhere. Until this host `is_informed`, any other host
+    /// of the actor may be stopping too.
+    fn awaits_replacement(&self, companions: &Companions, desired: &Desired, is_informed: bool) -> bool {
+        let Some(serving) = self.serving_hosts() else {
+            return false;
+        };
+        let mut hosts = hosts_to_plan(&serving, desired);
+        if let Some(own) = hosts.get_mut(&self.name) {
+            own.state = HostState::Drained;
+        }
+        let stays = |host: &HostName| {
+            *host != self.name
+                && serving
+                    .get(host)
+                    .is_some_and(|member| !member.details.is_stopping)
+        };
+        let choices = planner::plan(&hosts, &actors_to_plan(desired), false).into_iter();
+        let choices: BTreeMap<_, _> = choices.map(|choice| (choice.actor, choice.hosts)).collect();
+        companions.iter().any(|(actor, others)| {
+            let next = choices
+                .get(actor)
+                .or_else(|| Some(&desired.plans.get(actor)?.hosts));
+            let has_successor = next.is_some_and(|next| next.difference(others).any(stays));
+            has_successor && !(is_informed && others.iter().any(stays))
+        })
+    }
+}
