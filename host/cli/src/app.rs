@@ -9,3 +9,4 @@ pub(crate) mod preview1;
 pub(crate) mod provider_world;
 pub(crate) mod schema_files;
 pub(crate) mod source;
+pub(crate) mod wit_limits;

@@ -226,6 +226,12 @@ enum Command {
 static ALLOCATOR: weft_engine::memory::Allocator = weft_engine::memory::Allocator;
 
 fn main() -> ExitCode {
+    let code = run_command();
+    weft_observability::logs::queue::flush();
+    code
+}
+
+fn run_command() -> ExitCode {
     weft_control_plane::build::set_commit(env!("WEFT_COMMIT"));
     weft_os::platform::disable_huge_pages();
     let Cli { output, command } = match parse() {
@@ -237,6 +243,7 @@ fn main() -> ExitCode {
         }
         Err(error) => error.exit(),
     };
+    output::set_format(output);
     if let Err(failure) = args::read_artifact_limit() {
         return report_failure(&failure, output);
     }

@@ -1,11 +1,17 @@
 //! Writes results to stdout, and progress and errors to stderr. With `--output json`, results and errors are JSON.
+//!
+//! Text may come from actors, components and stores, so its control characters are replaced here, even if the output is redirected.
+//! JSON, stored values and generated files keep their bytes.
 
+use std::borrow::Cow;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use weft_observability::logs::queue;
 
 use crate::failure::{Exit, Failure};
 
@@ -18,15 +24,50 @@ pub(crate) enum Output {
     Json,
 }
 
+static OUTPUT: OnceLock<Output> = OnceLock::new();
+
+/// Sets the format of this process's results.
+pub(crate) fn set_format(output: Output) {
+    OUTPUT.get_or_init(|| output);
+}
+
+/// Replaces each control character but line breaks and tabs with a space, because it could move the cursor.
+fn cleaned(text: &str) -> Cow<'_, str> {
+    let is_replaced = |c: char| c.is_control() && c != '\n' && c != '\t';
+    if text.contains(is_replaced) {
+        text.replace("\r\n", "\n").replace(is_replaced, " ").into()
+    } else {
+        text.into()
+    }
+}
+
+/// Indents the further lines of a message, so that a name with a line break cannot forge a message. Items of a list stay as they
+/// are, and so do lines that begin with `FILE:LINE:`, which editors read.
+fn indented(message: &str) -> String {
+    let is_position = |line: &str| {
+        line.split(' ').next().is_some_and(|word| {
+            word.split(':')
+                .nth(1)
+                .is_some_and(|line| line.parse::<u32>().is_ok())
+                && word.ends_with(':')
+        })
+    };
+    let lines = message.split('\n').enumerate().map(|(at, line)| {
+        let stays = at == 0 || line.is_empty() || line.starts_with([' ', '-']) || is_position(line);
+        format!("{}{line}", if stays { "" } else { "  " })
+    });
+    Vec::from_iter(lines).join("\n")
+}
+
 /// Prints the error of a failed command and returns its exit code.
 pub(crate) fn report_failure(failure: &Failure, output: Output) -> ExitCode {
     match output {
-        Output::Text => print_stderr(&format!("weft: {}", failure.message)),
+        Output::Text => print_stderr(&format!("weft: {}", indented(&failure.message))),
         Output::Json => {
             let error = serde_json::json!({
                 "error": { "code": failure.exit as u8, "message": failure.message }
             });
-            print_stderr(&error.to_string());
+            queue::write(&format!("{error}\n"));
         }
     }
     ExitCode::from(failure.exit as u8)
@@ -34,8 +75,7 @@ pub(crate) fn report_failure(failure: &Failure, output: Output) -> ExitCode {
 
 /// Writes a line to stderr. Errors are ignored: if stderr is closed or full, the exit code still tells the result.
 pub(crate) fn print_stderr(text: &str) {
-    use std::io::Write as _;
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    queue::write(&format!("{}\n", cleaned(text)));
 }
 
 /// Runs `work`, and reports on stderr every few seconds that it is still running. With JSON output it reports nothing.
@@ -62,6 +102,24 @@ pub(crate) fn with_progress<T>(what: &str, output: Output, work: impl FnOnce() -
 
 /// Writes a result to stdout.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_verbatim(&shown(text))
+}
+
+/// Like [`print`], for a command that must end when its reader has left.
+pub(crate) fn print_line(text: &str) -> std::io::Result<()> {
+    use std::io::Write as _;
+    writeln!(std::io::stdout(), "{}", shown(text))
+}
+
+fn shown(text: &str) -> Cow<'_, str> {
+    match OUTPUT.get() {
+        Some(Output::Json) => text.into(),
+        _ => cleaned(text),
+    }
+}
+
+/// Writes JSON or a generated file to stdout.
+pub(crate) fn print_verbatim(text: &str) -> Result<(), Failure> {
     print_bytes(&[text.as_bytes(), b"\n"].concat())
 }
 
@@ -79,5 +137,5 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
 
 pub(crate) fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(value).map_err(|error| Failure::new(Exit::Failed, &error))?;
-    print(&text)
+    print_verbatim(&text)
 }

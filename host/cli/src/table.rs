@@ -57,7 +57,7 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
         .map(|column| width(column).unwrap_or(0).min(WIDTH_MAX))
         .collect();
     let lines = rows.iter().map(|row| {
-        let cells = std::iter::zip(row, &widths).map(|(cell, &width)| format!("{cell:width$}"));
+        let cells = std::iter::zip(row, &widths).map(|(cell, &width)| format!("{:width$}", text(cell)));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     });
     lines.collect::<Vec<_>>().join("\n")

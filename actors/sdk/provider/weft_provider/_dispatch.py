@@ -6,7 +6,7 @@ import inspect
 import logging
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 import cbor2
@@ -33,7 +33,20 @@ UNHEALTHY = "the health check of the process fails"
 log = logging.getLogger("weft_provider")
 
 
-async def invoke(threads: ThreadPoolExecutor, function: Callable[..., Any], *args: Any) -> Any:
+class Threads(ThreadPoolExecutor):
+    """Threads that know the calls which still run although their callers have stopped waiting."""
+
+    def __init__(self, count: int) -> None:
+        super().__init__(count)
+        self.count = count
+        self.abandoned: set[Future[Any]] = set()
+
+    def are_stuck(self) -> bool:
+        self.abandoned = {running for running in self.abandoned if not running.done()}
+        return len(self.abandoned) >= self.count
+
+
+async def invoke(threads: Threads, function: Callable[..., Any], *args: Any) -> Any:
     """Awaits an `async` function, or runs a plain function in a thread."""
     if inspect.iscoroutinefunction(function):
         return await function(*args)
@@ -45,7 +58,13 @@ async def invoke(threads: ThreadPoolExecutor, function: Callable[..., Any], *arg
             # A future cannot hold this exception, and would never complete.
             raise RuntimeError("the function raised StopIteration") from error
 
-    result = await asyncio.get_running_loop().run_in_executor(threads, call)
+    running = threads.submit(call)
+    try:
+        result = await asyncio.wrap_future(running)
+    except asyncio.CancelledError:
+        if not running.cancel():
+            threads.abandoned.add(running)
+        raise
     return await result if inspect.isawaitable(result) else result
 
 
@@ -56,7 +75,7 @@ class Dispatcher:
         # When the last request was accepted that gave a host a lease.
         self.leased = float("-inf")
         self.is_serving = False
-        self._threads = ThreadPoolExecutor(THREADS_MAX)
+        self.threads = Threads(THREADS_MAX)
         self._running = 0
         self._ids: set[bytes] = set()
         self._expiries: list[tuple[float, bytes]] = []
@@ -131,7 +150,7 @@ class Dispatcher:
     async def _run(self, function: Function, handler: Callable[..., Any], *args: Any) -> bytes:
         try:
             try:
-                value = await invoke(self._threads, handler, *args)
+                value = await invoke(self.threads, handler, *args)
             except Err as error:
                 if not function.raises:
                     raise

@@ -10,7 +10,6 @@ import ssl
 import sys
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import nats.errors
@@ -19,7 +18,7 @@ from nats.aio.subscription import Subscription
 
 from . import wit
 from ._context import Context, Lattice
-from ._dispatch import PROCESS, UNHEALTHY, Dispatcher, invoke, log
+from ._dispatch import PROCESS, UNHEALTHY, Dispatcher, Threads, invoke, log
 
 # How long a stopping process waits for its calls and for its tasks. A host kills the process after 35 s.
 DRAIN_WAIT_S = 32
@@ -78,7 +77,7 @@ class Process(wit.Exports):
         self._dispatcher = Dispatcher(self._lattice)
         self._check = check
         # Health checks have their own threads, so that they do not wait behind slow calls.
-        self._check_threads = ThreadPoolExecutor(8)
+        self._check_threads = Threads(8)
         self._check_error: str | None = None
         self._shared: Subscription | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -186,8 +185,11 @@ class Process(wit.Exports):
     async def _is_healthy(self) -> bool:
         reason = None
         try:
-            if self._check and await asyncio.wait_for(invoke(self._check_threads, self._check), CHECK_WAIT_S) is False:
-                reason = "it returned False"
+            if self._dispatcher.threads.are_stuck():
+                reason = "all threads run calls that have timed out: give the provider's own requests a timeout"
+            elif self._check:
+                result = await asyncio.wait_for(invoke(self._check_threads, self._check), CHECK_WAIT_S)
+                reason = "it returned False" if result is False else None
         except Exception as error:
             reason = f"{type(error).__name__}: {error}"
         if reason != self._check_error:

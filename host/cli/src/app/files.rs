@@ -1,10 +1,12 @@
 //! Reads the files that commands deploy: manifests with their components, and components without a manifest.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io::Read as _;
 use std::iter;
 use std::path::{Path, PathBuf};
 
-use weft_compose::fault::Collector;
+use weft_compose::TEXT_LEN_MAX;
+use weft_compose::fault::{Collector, FAULTS_MAX, Faults};
 use weft_compose::manifest::{ComponentRef, Manifest, decode_text, parse};
 use weft_compose::mount::{Mount, key_of_files};
 use weft_compose::name::DEFAULT_NAMESPACE;
@@ -248,7 +250,7 @@ pub(crate) fn with_components(
             match packing::pack(folder, &actor.files, registries) {
                 Ok(packed) => drop(files.insert(key_of_files(name), packed)),
                 Err(packing::PackError { span, reason }) => {
-                    faults.push(manifest.fault(span, FaultKind::Found(reason)).render(text))
+                    faults.push(manifest.fault(span, FaultKind::Found(reason)))
                 }
             }
         }
@@ -274,7 +276,7 @@ pub(crate) fn with_components(
             Ok(component) => drop(files.insert(name.clone(), component)),
             Err(reason) => {
                 let kind = FaultKind::Found(reason);
-                faults.push(manifest.fault(actor.component.span, kind).render(text));
+                faults.push(manifest.fault(actor.component.span, kind));
             }
         }
     }
@@ -284,7 +286,7 @@ pub(crate) fn with_components(
     {
         match packing::pack_static(folder, of_route, registries) {
             Ok(packed) => drop(files.insert(of_route.key(), packed)),
-            Err(reason) => faults.push(manifest.fault(span, FaultKind::Found(reason)).render(text)),
+            Err(reason) => faults.push(manifest.fault(span, FaultKind::Found(reason))),
         }
     }
     let mut migrations = BTreeMap::new();
@@ -294,11 +296,7 @@ pub(crate) fn with_components(
         };
         match schema_files::read(&folder.join(&named.value), &provider.backend.value) {
             Ok(files) => drop(migrations.insert(name.clone(), files)),
-            Err(failure) => faults.push(
-                manifest
-                    .fault(named.span, FaultKind::Found(failure.message))
-                    .render(text),
-            ),
+            Err(failure) => faults.push(manifest.fault(named.span, FaultKind::Found(failure.message))),
         }
     }
     let mut unreadable = Vec::new();
@@ -314,7 +312,7 @@ pub(crate) fn with_components(
     faults.extend(
         unreadable
             .into_iter()
-            .map(|(span, kind)| manifest.fault(span, kind).render(text)),
+            .map(|(span, kind)| manifest.fault(span, kind)),
     );
     if faults.is_empty() {
         Ok(Deployment {
@@ -324,23 +322,78 @@ pub(crate) fn with_components(
             by: BY_MANIFEST,
         })
     } else {
-        Err(Failure::text(Exit::Input, faults.join("\n")))
+        let more = faults.len().saturating_sub(FAULTS_MAX);
+        faults.truncate(FAULTS_MAX);
+        Err(Failure::text(
+            Exit::Input,
+            Faults { listed: faults, more }.render(text),
+        ))
     }
 }
 
+/// The largest file that is read as text or as a key, in bytes.
+pub(crate) const FILE_LEN_MAX: u64 = 128 << 20;
+
 /// Reads the text of a manifest.
 pub(crate) fn text(file: &Path) -> Result<String, Failure> {
-    text_of("the manifest", file)
+    // The limit applies to UTF-8, and UTF-16 takes up to twice the bytes and a mark.
+    read_text(
+        "the manifest",
+        file,
+        2 * TEXT_LEN_MAX as u64 + 2,
+        TEXT_LEN_MAX as u64,
+    )
 }
 
 /// Reads a text file. Error messages refer to the file as `what`.
 pub(crate) fn text_of(what: &str, file: &Path) -> Result<String, Failure> {
+    read_text(what, file, FILE_LEN_MAX, FILE_LEN_MAX)
+}
+
+pub(crate) fn read_text(
+    what: &str,
+    file: &Path,
+    file_len_max: u64,
+    text_len_max: u64,
+) -> Result<String, Failure> {
     let refused = |why: String| {
         let text = format!("failed to read {what} {}: {why}", file.display());
         Failure::text(Exit::Input, text)
     };
-    let bytes = std::fs::read(file).map_err(|error| refused(error.to_string()))?;
+    let bytes = read_within(file, file_len_max).map_err(|error| refused(error.to_string()))?;
+    let bytes = bytes.ok_or_else(|| refused(too_large(text_len_max)))?;
     decode_text(bytes).ok_or_else(|| refused("it is neither UTF-8 nor UTF-16: save it as UTF-8".to_owned()))
+}
+
+/// Reads a file of at most [`FILE_LEN_MAX`] bytes.
+pub(crate) fn bytes_of(file: &Path) -> std::io::Result<Vec<u8>> {
+    read_within(file, FILE_LEN_MAX)?.ok_or_else(|| std::io::Error::other(too_large(FILE_LEN_MAX)))
+}
+
+pub(crate) fn too_large(len_max: u64) -> String {
+    format!(
+        "it is larger than the limit of {} MiB: check that it is the right file",
+        len_max >> 20
+    )
+}
+
+/// Returns `None` for a file of more than `len_max` bytes. A device or a pipe has no length, and may never end.
+pub(crate) fn read_within(file: &Path, len_max: u64) -> std::io::Result<Option<Vec<u8>>> {
+    let file = std::fs::File::open(file)?;
+    let metadata = file.metadata()?;
+    // Growing the buffer would leave its earlier copies in memory.
+    let len = if metadata.is_file() {
+        metadata.len()
+    } else {
+        len_max
+    };
+    if len > len_max {
+        return Ok(None);
+    }
+    let mut bytes = Vec::with_capacity(len as usize);
+    let mut limited = file.take(len_max);
+    limited.read_to_end(&mut bytes)?;
+    Ok((limited.into_inner().read(&mut [0])? == 0).then_some(bytes))
 }
 
 /// Reads a manifest without its components. Returns it with its text.

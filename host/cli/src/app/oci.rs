@@ -239,11 +239,9 @@ async fn try_pull(reference: &Reference, registries: &Registries) -> Result<Comp
     let size = usize::try_from(layer.size).unwrap_or(usize::MAX);
     let bytes = registry.blob(&layer.digest, size).await?;
     let digest = check(&layer.digest, &bytes)?;
-    Ok(ComponentBytes {
-        path: reference.to_string().into(),
-        bytes,
-        digest,
-    })
+    let path = reference.to_string().into();
+    let component = ComponentBytes { path, bytes, digest }.within_limits();
+    component.map_err(|error| Problem::Unexpected(error.to_string()))
 }
 
 fn check(wanted: &str, bytes: &[u8]) -> Result<Digest, Problem> {

@@ -1,7 +1,7 @@
 //! Packs the files that the `files` of an actor or of a route name into one artifact. Identical files produce an identical
 //! digest on any machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use globset::{GlobBuilder, GlobMatcher};
@@ -18,6 +18,10 @@ use weft_web::files::is_hidden;
 
 use super::oci::Registries;
 use super::source::{self, is_reference};
+use crate::output::print_stderr;
+
+/// The longest chain of symbolic links that Linux follows.
+const LINKS_MAX: usize = 40;
 
 /// Whether a file or folder typically contains secrets or history. It is then packed only if an entry names it
 /// explicitly.
@@ -36,6 +40,10 @@ struct Packer {
     is_public: bool,
     /// The local files that were found, if they are only listed and not read.
     listed: Option<Vec<PathBuf>>,
+    /// The symbolic links that lead out of the folder of their entry.
+    leaving: BTreeSet<PathBuf>,
+    /// The names in the sources of all entries, which are packed even if they are private.
+    named: BTreeSet<String>,
 }
 
 /// The files of an actor can't be packed.
@@ -53,6 +61,9 @@ pub(crate) fn pack(
 ) -> Result<ComponentBytes, PackError> {
     let mut packer = Packer::default();
     for Spanned { value, span } in mounts {
+        if let Mount::Source { source, .. } = value {
+            packer.named.extend(source.split('/').map(str::to_owned));
+        }
         if let Mount::Exclude(pattern) = value {
             packer
                 .excluded
@@ -72,6 +83,14 @@ pub(crate) fn pack(
             span: *span,
             reason: format!("failed to pack {source}: {text}"),
         })?;
+    }
+    for link in &packer.leaving {
+        let target = std::fs::read_link(link).unwrap_or_default();
+        print_stderr(&crate::table::text(&format!(
+            "weft: warning: the symbolic link {} leads out of its folder to {}, which the actor can then read",
+            link.display(),
+            target.display()
+        )));
     }
     packer.finish().map_err(|reason| PackError {
         span: mounts.first().map(|mount| mount.span).unwrap_or_default(),
@@ -103,6 +122,7 @@ pub(crate) fn pack_static(
         },
         &files.source,
     );
+    packer.named.extend(source.split('/').map(str::to_owned));
     let added = if is_reference(source) {
         packer.add_artifact(source, "", registries)
     } else if folder.join(source).is_dir() {
@@ -240,6 +260,8 @@ impl Packer {
                      leave it out with `!`"
                 ));
             }
+            let target = real(file)?;
+            self.check_links(folder, file, &target, &allowed)?;
             self.make_room(entry.metadata().map_or(0, |about| about.len()))?;
             let path = Some(joined([to.unwrap_or(base), below])).filter(|path| !path.is_empty());
             let content = std::fs::read(file).map_err(|error| format!("{shown}: {error}"))?;
@@ -251,6 +273,57 @@ impl Packer {
         has_found
             .then_some(())
             .ok_or_else(|| "no file matches: correct or remove this entry of `files`".to_owned())
+    }
+
+    /// Checks the symbolic links between the app's `folder` and `file`, whose real path is `target`. `app` and `entry` are the
+    /// real paths of that folder and of the entry.
+    fn check_links(
+        &mut self,
+        folder: &Path,
+        file: &Path,
+        target: &Path,
+        [app, entry]: &[PathBuf; 2],
+    ) -> Result<(), String> {
+        let own = file
+            .ancestors()
+            .take_while(|path| *path != folder && path.starts_with(folder));
+        let links = Vec::from_iter(own.filter(|path| path.is_symlink()));
+        let Some(outermost) = links.last() else {
+            return Ok(());
+        };
+        // A link may lead to a private file that is a link itself, so each step counts.
+        let next = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+        let steps = links.iter().flat_map(|link| {
+            std::iter::successors(Some(link.to_path_buf()), next)
+                .skip(1)
+                .take(LINKS_MAX)
+        });
+        let mut names = Vec::from_iter(steps.filter_map(|step| step.file_name().map(ToOwned::to_owned)));
+        let shared_len = std::iter::zip(target, app)
+            .take_while(|(own, app)| own == app)
+            .count();
+        names.extend(target.iter().skip(shared_len).map(ToOwned::to_owned));
+        let in_app = target.strip_prefix(app).ok();
+        let names_entry = |name: &str| entry.iter().any(|own| own == name);
+        let is_skipped = names.iter().map(|name| name.to_string_lossy()).find(|name| {
+            // Kubernetes mounts files as links into the folder `..data`.
+            let is_hidden =
+                self.is_public && is_hidden(name) && !name.starts_with("..") && !names_entry(name);
+            (is_private(name) || is_hidden) && !self.named.contains(&**name)
+        });
+        let is_excluded = in_app.filter(|path| self.excludes(&path.to_string_lossy()));
+        if let Some(skipped) = is_skipped.or(is_excluded.map(Path::to_string_lossy)) {
+            return Err(format!(
+                "a symbolic link leads from {} to {skipped}, which is left out of `files`: remove the link, or leave it out with `!`",
+                file.display()
+            ));
+        }
+        if !target.starts_with(entry) {
+            self.leaving.insert(links[0].to_path_buf());
+        } else if in_app.is_none() && outermost.canonicalize().is_ok_and(|real| !real.starts_with(app)) {
+            self.leaving.insert(outermost.to_path_buf());
+        }
+        Ok(())
     }
 
     fn add_artifact(&mut self, reference: &str, to: &str, registries: &Registries) -> Result<(), String> {

@@ -14,14 +14,16 @@ use wit_component::ComponentEncoder;
 
 /// Reads a component. A core module is converted if it is a command or if it embeds a description of its interfaces.
 pub(crate) fn read(path: &Path) -> Result<ComponentBytes, ComponentError> {
-    ComponentBytes::read(path).or_else(|error| match error {
-        ComponentError::CoreModule { .. } => adapted(path).ok_or(error),
-        error => Err(error),
-    })
+    ComponentBytes::read(path)
+        .and_then(ComponentBytes::within_limits)
+        .or_else(|error| match error {
+            ComponentError::CoreModule { .. } => adapted(path).ok_or(error),
+            error => Err(error),
+        })
 }
 
 fn adapted(path: &Path) -> Option<ComponentBytes> {
-    let module = std::fs::read(path).ok()?;
+    let module = super::files::read_within(path, weft_engine::settings::artifact_len_max()).ok()??;
     let adapter =
         Parser::new(0)
             .parse_all(&module)

@@ -29,20 +29,19 @@ impl ProviderWorld {
             return Ok(Self::default());
         };
         let mut resolve = Resolve::new();
-        let world = resolve
-            .push_path(folder.join(&wit.value))
-            .and_then(|(package, _)| {
-                let default = format!("{}-provider", provider.name.value.name());
-                let worlds = &resolve.packages[package].worlds;
-                match (&provider.project.world, worlds.get(&default)) {
-                    (Some(name), _) => resolve.select_world(&[package], Some(name)),
-                    (None, Some(world)) => Ok(*world),
-                    (None, None) if worlds.len() == 1 => Ok(worlds[0]),
-                    (None, None) => anyhow::bail!(
-                        "there is no world `{default}`: add it, or name another world in `world`"
-                    ),
+        let world = super::wit_limits::push(&mut resolve, &folder.join(&wit.value)).and_then(|package| {
+            let default = format!("{}-provider", provider.name.value.name());
+            let worlds = &resolve.packages[package].worlds;
+            match (&provider.project.world, worlds.get(&default)) {
+                (Some(name), _) => resolve.select_world(&[package], Some(name)),
+                (None, Some(world)) => Ok(*world),
+                (None, None) if worlds.len() == 1 => Ok(worlds[0]),
+                (None, None) => {
+                    anyhow::bail!("there is no world `{default}`: add it, or name another world in `world`")
                 }
-            });
+            }
+        });
+        let world = world.and_then(|world| super::wit_limits::check_world(&resolve, world).map(|()| world));
         let world = world.map_err(|error| {
             let reason = resolve.render_error(&error);
             let remedy = if reason.contains("valid UTF-8") {

@@ -91,19 +91,13 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
     let mut client = deploy.host.client()?;
     // A rollout is not part of this trace, because the leader traces each of its steps separately.
     let (changed, app) = client.traced("weft deploy", output, |client| apply(client, deploy, output))?;
-    let Changed {
-        rollout,
-        index,
-        conditions,
-        ..
-    } = changed;
+    let Changed { rollout, index, .. } = changed;
     match rollout {
         _ if deploy.dry_run || deploy.detach => Ok(()),
         Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
         None => {
             wait_until_applied(&client, index, output)?;
-            super::hosts::report_failed_loads(&client, app.as_str(), &conditions);
-            Ok(())
+            super::hosts::check_loads(&client, app.as_str())
         }
     }
 }

@@ -79,13 +79,10 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
             plan::show(&planned)
         }
         _ if rollback.dry_run => apply::show(&changed, output),
-        Changed {
-            index, conditions, ..
-        } => {
+        Changed { index, .. } => {
             apply::show(&changed, output)?;
             wait_until_applied(&client, index, output)?;
-            super::hosts::report_failed_loads(&client, &rollback.app, &conditions);
-            Ok(())
+            super::hosts::check_loads(&client, &rollback.app)
         }
     }
 }

@@ -7,7 +7,7 @@ use weft_compose::{spin, wadm};
 
 use crate::app::files;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print, print_json, print_stderr};
+use crate::output::{Output, print_json, print_stderr, print_verbatim};
 use crate::table::text;
 
 #[derive(Debug, clap::Args)]
@@ -40,5 +40,5 @@ pub(crate) fn run(import: &Import, output: Output) -> Result<(), Failure> {
         print_stderr(&line);
         comments += &format!("# {line}\n");
     }
-    print((comments + &manifest.to_yaml()).trim_end())
+    print_verbatim((comments + &manifest.to_yaml()).trim_end())
 }

@@ -1,13 +1,12 @@
 //! `weft events`: lists the changes that users made, and the automatic actions of the lattice.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use weft_api::{Event, Events};
 
 use crate::client::admin::{HostArgs, percent_encoded};
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print_stderr};
+use crate::output::{Output, print_line, print_stderr};
 use crate::table::{moment, or_dash, sender, text};
 
 /// The interval at which the host is polled for new events.
@@ -45,7 +44,7 @@ pub(crate) fn run(args: &EventsArgs, output: Output) -> Result<(), Failure> {
     }
     loop {
         let mut lines = known.events.iter().map(|event| line(event, output));
-        match lines.try_for_each(|line| writeln!(std::io::stdout(), "{line}")) {
+        match lines.try_for_each(|line| print_line(&line)) {
             Ok(()) if args.follow => std::thread::sleep(POLL_INTERVAL),
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
                 return Err(Failure::new(Exit::Failed, &error));

@@ -21,7 +21,7 @@ use crate::client::admin::{Answer, HostArgs, percent_encoded};
 use crate::commands::operate::provider::progress;
 use crate::commands::operate::{fault, jobs, policy};
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print, print_json, print_stderr};
+use crate::output::{Output, print_json, print_stderr, print_verbatim};
 use crate::table::{
     Column, joined, moment, or_dash, print_table, print_unanswered, sender, text, whole_seconds,
 };
@@ -355,7 +355,7 @@ fn manifest(get: &Get, output: Output) -> Result<(), Failure> {
     let answer: Answer<DeployedManifest> = get.host.client()?.get_state(&path)?;
     match output {
         Output::Json => print_json(&answer.json),
-        Output::Text => print(answer.read()?.manifest.trim_end()),
+        Output::Text => print_verbatim(answer.read()?.manifest.trim_end()),
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod reader;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -14,7 +14,7 @@ use self::reader::Reader;
 use super::trace;
 use crate::client::admin::HostArgs;
 use crate::failure::Failure;
-use crate::output::{Output, print, print_stderr};
+use crate::output::{Output, print, print_line, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -85,7 +85,7 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         if !args.follow {
             return Ok(());
         }
-        return reader.follow(|line| writeln!(std::io::stdout(), "{}", formatted(line)));
+        return reader.follow(|line| print_line(&formatted(line)));
     };
     let (trace, mut lines) = (trace::gather(&client, id)?, Vec::new());
     client.lines(&path, |line| {
@@ -173,7 +173,8 @@ fn readable(line: &str) -> String {
             value.as_str().map_or_else(|| value.to_string(), str::to_owned)
         ));
     }
-    text
+    // The further lines of a value are indented, so that they can't pass for log lines.
+    text.replace('\n', "\n    ")
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `weft spy`: prints the invocations of an actor with their payloads.
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -10,7 +9,7 @@ use weft_observability::trace::service_name;
 
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print_stderr};
+use crate::output::{Output, print_line, print_stderr};
 use crate::table::{micros, text};
 
 #[derive(Debug, clap::Args)]
@@ -64,7 +63,7 @@ pub(crate) fn run(args: &SpyArgs, output: Output) -> Result<(), Failure> {
         } else {
             &readable(&call)
         };
-        match writeln!(std::io::stdout(), "{shown}") {
+        match print_line(shown) {
             Ok(()) if left > 0 => Ok(()),
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
                 Err(Failure::new(Exit::Failed, &error))

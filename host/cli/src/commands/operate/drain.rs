@@ -85,6 +85,18 @@ struct Other {
 type Labels = BTreeMap<String, String>;
 
 impl Others {
+    /// Removes the hosts that have been cordoned since the list was made.
+    fn keep_available(&mut self, client: &AdminClient) -> Result<(), Failure> {
+        let Hosts { hosts, .. } = client.get_with_retries("/v1/hosts")?;
+        for host in hosts
+            .iter()
+            .filter(|host| host.seen.as_ref().is_some_and(|seen| seen.cordoned))
+        {
+            self.hosts.remove(&host.host);
+        }
+        Ok(())
+    }
+
     /// Chooses a host that has the `required` labels. It prefers a host that is not among `avoided`, then the region of the
     /// drained host, and then the host with the fewest placed actors and stores.
     fn choose(&mut self, what: &str, required: &Labels, avoided: &[String]) -> Result<String, String> {
@@ -142,6 +154,8 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
         move_planned_actors(&client, &drain.name, &mut drained)?;
     }
     if drained.reasons.is_empty() {
+        // Another host may be drained at the same time. Of two drains, the one that cordons last sees the other's cordon.
+        others.keep_available(&client)?;
         move_actors(&client, own, &mut others, &mut drained)?;
         for (name, to) in moves {
             let wanted = MoveToHost {
@@ -339,6 +353,15 @@ fn move_actors(
                 continue;
             };
             place(client, Method::PUT, &actor, &to)?;
+            // A drain of that host may have listed its actors before this one arrived.
+            others.keep_available(client)?;
+            if !others.hosts.contains_key(&to) {
+                place(client, Method::DELETE, &actor, &to)?;
+                drained.reasons.push(format!(
+                    "{to} was cordoned while {actor} moved there: run `weft drain {own}` again"
+                ));
+                continue;
+            }
             left.insert(to);
         }
         wait_until_it_runs(client, &actor)?;

@@ -45,7 +45,7 @@ pub(crate) enum Command {
             value_delimiter = ','
         )]
         servers: Vec<Server>,
-        /// Name of a host; may be repeated. The first three hosts are controllers, or only the first if there are fewer.
+        /// Name of a host; may be repeated. Three hosts are controllers, in as many regions as possible, or only the first if there are fewer.
         #[arg(
             long = "host",
             value_name = "[REGION=]NAME",
@@ -127,7 +127,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             hosts,
             root_key,
         } => {
-            let controllers = if hosts.len() >= 3 { 3 } else { 1 };
+            let controllers = controllers(&hosts);
             let hosts = hosts.iter().enumerate().map(|(at, text)| {
                 let (region, name) = text
                     .split_once('=')
@@ -141,7 +141,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                     name,
                     HostOptions {
                         region,
-                        controller: at < controllers,
+                        controller: controllers.contains(&at),
                         ..HostOptions::default()
                     },
                 )
@@ -185,4 +185,33 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         format!("{}  {}", paths.collect::<String>(), group[0].next)
     });
     print(&groups.collect::<Vec<_>>().join("\n"))
+}
+
+/// The positions of the controllers among `hosts`. The first host of each region is chosen before the second host of any.
+fn controllers(hosts: &[String]) -> Vec<usize> {
+    let region = |at: usize| {
+        hosts[at]
+            .split_once('=')
+            .map(|(region, _)| region.to_ascii_lowercase())
+    };
+    let mut chosen = Vec::from_iter(0..hosts.len());
+    chosen.sort_by_cached_key(|&at| (0..at).filter(|&before| region(before) == region(at)).count());
+    chosen.truncate(if hosts.len() >= 3 { 3 } else { 1 });
+    chosen
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn controllers_are_spread_over_the_regions() {
+        for (hosts, controllers) in [
+            ("eu=a,eu=b,eu=c,us=d,us=e,ap=f", &[0, 3, 5][..]),
+            ("eu=a,eu=b,eu=c,us=d", &[0, 3, 1]),
+            ("a,b,c,d", &[0, 1, 2]),
+            ("eu=a,us=b", &[0]),
+        ] {
+            let hosts = Vec::from_iter(hosts.split(',').map(str::to_owned));
+            assert_eq!(super::controllers(&hosts), controllers, "{hosts:?}");
+        }
+    }
 }

@@ -55,7 +55,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     } else {
         [(provider.clone(), ids.iter().copied().collect())].into()
     };
-    let mut total = Retried::default();
+    let (mut total, mut failed) = (Retried::default(), None);
     for (provider, ids) in ids {
         for page in Vec::from_iter(ids).chunks(PAGE_LEN) {
             let request = RetryMessages {
@@ -63,11 +63,17 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
                 provider: provider.clone(),
                 ids: page.to_vec(),
             };
-            let Retried { retried, unknown } = client.send(Method::POST, "/v1/messages/retry", &request)?;
-            total.retried.extend(retried);
-            total.unknown.extend(unknown);
+            match client.send(Method::POST, "/v1/messages/retry", &request) {
+                Ok(Retried { retried, unknown }) => {
+                    total.retried.extend(retried);
+                    total.unknown.extend(unknown);
+                }
+                // Messages that cannot be retried must not block the later pages.
+                Err(failure) => failed = failed.or(Some(failure)),
+            }
         }
     }
+    failed.map_or(Ok(()), Err)?;
     match output {
         Output::Json => print_json(&total)?,
         Output::Text => print(&format!("messages delivered again: {}", total.retried.len()))?,
@@ -137,6 +143,11 @@ pub(crate) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) ->
 }
 
 fn check(listed: &DeadMessages) -> Result<(), Failure> {
+    for warning in &listed.warnings {
+        print_stderr(&text(&format!(
+            "warning: failed to read the dead messages of a former subscription: {warning}"
+        )));
+    }
     if listed.errors.is_empty() {
         Ok(())
     } else {

@@ -79,7 +79,8 @@ impl Rules {
                     format!("failed to read the public key {rule}: {why}"),
                 )
             };
-            let bytes = std::fs::read(rule).map_err(|error| failed(error.to_string()))?;
+            let bytes =
+                crate::app::files::bytes_of(rule.as_ref()).map_err(|error| failed(error.to_string()))?;
             // The key is checked here, so that a private key is not sent by mistake.
             Kind::Signer
                 .normalized(

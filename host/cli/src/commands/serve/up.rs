@@ -26,7 +26,7 @@ use super::serving::Serving;
 use crate::app::files;
 use crate::args::{allow, bytes, duration};
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print};
+use crate::output::{Output, print, print_verbatim};
 
 /// The maximum number of threads for blocking work, such as reading files and flushing telemetry.
 const BLOCKING_THREADS_MAX: usize = 32;
@@ -242,7 +242,7 @@ fn print_manifest(deployments: Vec<Deployment>) -> Result<(), Failure> {
         );
         Failure::text(failure.exit, text)
     })?;
-    print(text.trim_end())
+    print_verbatim(text.trim_end())
 }
 
 fn ready_line(status: &HostStatus, output: Output) -> String {

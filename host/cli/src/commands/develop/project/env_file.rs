@@ -3,6 +3,7 @@
 //! The values are secrets, so an unquoted value is taken exactly as it is typed. The common libraries treat it as a shell
 //! would, which silently changes `pa$word1` to `pa`. Errors name a line and never contain a value.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::str::Chars;
 
@@ -22,7 +23,16 @@ const ESCAPE: &str = r#"between double quotes, a backslash must be followed by n
 const UNDEFINED: &str = "between double quotes, `$` refers to a variable, but that variable is not set: for a \
     literal `$`, use single quotes, or write `\\$`";
 
+const TOO_LONG: &str =
+    "the references up to this line expand to more than 64 MiB: for a literal `$`, use single quotes";
+/// The largest file, in bytes. Parsing takes up to four times as much memory.
+pub(super) const LEN_MAX: u64 = 48 << 20;
+/// The most bytes that all references together stand for.
+const EXPANDED_LEN_MAX: usize = 64 << 20;
+
 type Variables = BTreeMap<String, String>;
+/// Appends the value of a variable.
+type Lookup<'a> = dyn Fn(&str, &mut String) -> Result<(), &'static str> + 'a;
 
 /// Returns the variables of a file. `environment` resolves names that double-quoted values refer to.
 pub(super) fn parse(
@@ -34,6 +44,7 @@ pub(super) fn parse(
         .replace("\r\n", "\n")
         .replace('\r', "\n");
     let (mut variables, mut rest) = (Variables::new(), text.trim_start());
+    let expanded_len = Cell::new(0);
     while !rest.is_empty() {
         let failed = |expected| LineError {
             line: text[..text.len() - rest.len()].matches('\n').count() + 1,
@@ -49,7 +60,14 @@ pub(super) fn parse(
             [name] | ["export", name] if is_name(name) => name,
             _ => return Err(failed(NAME)),
         };
-        let lookup = |name: &str| environment(name).or_else(|| variables.get(name).cloned());
+        let lookup = |name: &str, value: &mut String| {
+            let outer = environment(name);
+            let found = outer.as_ref().or_else(|| variables.get(name)).ok_or(UNDEFINED)?;
+            expanded_len.set(expanded_len.get() + found.len());
+            (expanded_len.get() <= EXPANDED_LEN_MAX)
+                .then(|| value.push_str(found))
+                .ok_or(TOO_LONG)
+        };
         let (value, next) = value(&rest[before.len() + 1..], &lookup).map_err(failed)?;
         variables.insert(name.to_owned(), value);
         rest = next.trim_start();
@@ -69,10 +87,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Reads the value that `text` begins with, and returns it with the lines after it.
-fn value<'t>(
-    text: &'t str,
-    lookup: &impl Fn(&str) -> Option<String>,
-) -> Result<(String, &'t str), &'static str> {
+fn value<'t>(text: &'t str, lookup: &Lookup<'_>) -> Result<(String, &'t str), &'static str> {
     let mut rest = text.trim_start_matches([' ', '\t']);
     if !rest.starts_with(['\'', '"']) {
         let (line, next) = first_line(text);
@@ -107,7 +122,7 @@ fn value<'t>(
 /// Appends the text up to the closing quote to `value`, and returns what follows the quote.
 fn double_quoted<'t>(
     text: &'t str,
-    lookup: &impl Fn(&str) -> Option<String>,
+    lookup: &Lookup<'_>,
     value: &mut String,
 ) -> Result<&'t str, &'static str> {
     let mut chars = text.chars();
@@ -122,7 +137,7 @@ fn double_quoted<'t>(
                 _ => return Err(ESCAPE),
             }),
             '$' => match reference(&mut chars) {
-                Some(name) => value.push_str(&lookup(name).ok_or(UNDEFINED)?),
+                Some(name) => lookup(name, value)?,
                 None => value.push('$'),
             },
             other => value.push(other),

@@ -312,7 +312,7 @@ fn replace_actor(
             bytes,
         }
     } else {
-        ComponentBytes::read(file)?
+        ComponentBytes::read(file)?.within_limits()?
     };
     if let Some(actor) = manifest.actors.get_mut(name) {
         let digest = ComponentRef::Digest(component.digest.to_string());
@@ -372,7 +372,7 @@ fn write_objects(
                 file.display()
             ))
         })?;
-        let value = STANDARD.encode(std::fs::read(&file).map_err(Failure::io("read", &file))?);
+        let value = STANDARD.encode(files::bytes_of(&file).map_err(Failure::io("read", &file))?);
         write(
             container.to_owned(),
             StoreOperation::PutObject {

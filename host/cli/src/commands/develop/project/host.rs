@@ -313,7 +313,12 @@ pub(super) fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Fa
     if !file.is_file() {
         return Ok(BTreeMap::new());
     }
-    let text = files::text_of("the file", &file)?;
+    let text = files::read_text(
+        "the file",
+        &file,
+        super::env_file::LEN_MAX,
+        super::env_file::LEN_MAX,
+    )?;
     super::env_file::parse(&text, |name| std::env::var(name).ok()).map_err(|error| {
         Failure::text(
             Exit::Input,

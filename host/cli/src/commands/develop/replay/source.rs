@@ -27,7 +27,6 @@ pub(super) const SUFFIX: &str = ".recording.json";
 pub(super) const ARTIFACTS: &str = "artifacts";
 const STOPPED_HOST: &str =
     "\nif the host has stopped, pass a file from the folder `recordings` in its data folder instead of an id";
-const FILE_LEN_MAX: u64 = 128 << 20;
 /// A host stores a recording shortly after it has sent the response.
 const RETRIES: [Duration; 3] = [
     Duration::from_millis(200),
@@ -57,7 +56,7 @@ pub(crate) fn saved_in(folder: &Path) -> Vec<PathBuf> {
 fn is_foreign(file: &Path) -> bool {
     let fits = file
         .metadata()
-        .is_ok_and(|metadata| metadata.len() <= FILE_LEN_MAX);
+        .is_ok_and(|metadata| metadata.len() <= files::FILE_LEN_MAX);
     let content = fits.then(|| files::text_of("the file", file).ok()).flatten();
     let document = content.and_then(|content| serde_json::from_str::<Json>(&content).ok());
     document.is_some_and(|document| !(document["version"].is_u64() && document["recordings"].is_array()))
@@ -188,9 +187,12 @@ impl<'a> Source<'a> {
         };
         if file
             .metadata()
-            .is_ok_and(|metadata| metadata.len() > FILE_LEN_MAX)
+            .is_ok_and(|metadata| metadata.len() > files::FILE_LEN_MAX)
         {
-            return Err(refused(format!("it is larger than {} MiB", FILE_LEN_MAX >> 20)));
+            return Err(refused(format!(
+                "it is larger than {} MiB",
+                files::FILE_LEN_MAX >> 20
+            )));
         }
         if file.extension().is_some_and(|extension| {
             ["gz", "tgz", "zip", "zst", "xz"]

@@ -30,8 +30,9 @@ impl Worlds {
     pub(super) fn read(project: &Project, actor: &str) -> Result<Self, Failure> {
         let mut resolve = Resolve::new();
         let read = (|| {
-            let (package, _) = resolve.push_dir(project.path("wit"))?;
+            let package = crate::app::wit_limits::push(&mut resolve, &project.path("wit"))?;
             let own = resolve.select_world(&[package], Some(&format!("{actor}-actor")))?;
+            crate::app::wit_limits::check_world(&resolve, own)?;
             for (name, text) in wit::packages_of_compiled_sdks() {
                 if !resolve
                     .package_names
