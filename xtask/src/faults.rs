@@ -45,13 +45,13 @@ pub(crate) struct Args {
     /// Number of seeds for each simulation; the slowest simulations run every tenth seed
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
-    /// The seed of the part `chaos`. Runs with different seeds can share a machine
+    /// The seed of the part `chaos`, and the first seed of `backends`. Runs with different seeds can share a machine
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Run these rounds in the part `chaos`, as a failed run has printed them, instead of the rounds of the seed
     #[arg(long, value_name = "LIST")]
     rounds: Option<chaos::Plan>,
-    /// Make `chaos` run 5 rounds instead of 20. Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
+    /// Make `chaos` run 5 rounds instead of 20, and `backends` 3 seeds. Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
     #[arg(long)]
     quick: bool,
     /// Use `weft`, `weft-load` and `postgres-server` in this folder instead of building them
@@ -72,6 +72,8 @@ enum Part {
     Releases,
     /// Random failures, deploys, copies, moves and restores under load, checked against a model
     Chaos,
+    /// Random operations on every backend while its server fails, checked against a model: 20 seeds from `--seed` on
+    Backends,
     /// Eight faults in the console, `top`, `doctor`, traces and alerts, and export to the Collector's OTLP receiver
     Signals,
     /// 10,000 transactions with durable calls, on SQLite and on Postgres, while hosts are killed at random
@@ -86,6 +88,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
         Some(Part::Signals) => return test::signals(project),
         Some(Part::Jobs) => return test::jobs(project),
+        Some(Part::Backends) => return backends(project, args),
         Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => test::faults(project, args.seeds, &args.args)?,
@@ -99,8 +102,13 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     }
     let has_missed = args.only.is_none() && chaos(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && test::signals(project)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none() && backends(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && test::jobs(project)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
+}
+
+fn backends(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
+    test::backends(project, args.seed, if args.quick { 3 } else { 20 }, &args.args)
 }
 
 fn chaos(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {

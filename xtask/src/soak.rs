@@ -78,6 +78,10 @@ enum Part {
     Foreign,
     /// A call of over two minutes in a secured lattice, and signatures; needs cosign 2.6 or later
     Access,
+    /// 10,000 exchanges on one host and on two, and sparse slow calls for 15 minutes
+    Mesh,
+    /// An app that exhausts each shared budget in turn, beside a second app; prints the latency of that app
+    Neighbours,
 }
 
 /// The programs and folders that the parts use.
@@ -120,6 +124,8 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         Some(Part::Sdk) => return test::sdk(project),
         Some(Part::Conduit) => return test::conduit(project),
         Some(Part::Access) => return test::access(project),
+        Some(Part::Mesh) => return test::mesh(project),
+        Some(Part::Neighbours) => return test::neighbours(project),
         Some(Part::Simulation) => return test::simulations(project, args.seeds),
         Some(
             Part::Overload
@@ -171,6 +177,24 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             Part::Conduit => {
                 let passed = test::conduit(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("Conduit", "2 tests", "both pass", passed)]
+            }
+            Part::Mesh => {
+                let passed = test::mesh(project)? == ExitCode::SUCCESS;
+                vec![Finding::new(
+                    "calls between hosts",
+                    "2 tests",
+                    "both pass",
+                    passed,
+                )]
+            }
+            Part::Neighbours => {
+                let passed = test::neighbours(project)? == ExitCode::SUCCESS;
+                vec![Finding::new(
+                    "a second app beside a greedy one",
+                    "1 test",
+                    "it passes",
+                    passed,
+                )]
             }
             Part::Foreign => vec![foreign::run(project)?],
             Part::Access => {

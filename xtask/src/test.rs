@@ -23,6 +23,11 @@ const MACOS: &str = "aarch64-apple-darwin";
 /// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the
 /// project's tests, the guests' own tests are skipped.
 pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode> {
+    run_with(project, args, &[])
+}
+
+/// Like [`run`], with environment variables for the tests.
+fn run_with(project: &Project, args: &[String], env: &[(&str, String)]) -> anyhow::Result<ExitCode> {
     // This releases the lock on the cache before the tests start, because they may run xtask.
     setup::run(
         project,
@@ -46,7 +51,7 @@ pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode
         None => cargo.arg("test"),
     };
     // A smaller selection of packages would have other features, and compile the dependencies again.
-    cargo.arg("--workspace");
+    cargo.arg("--workspace").envs(env.iter().cloned());
     if std::env::var_os(TEST_THREADS).is_none() {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         cargo.env(
@@ -92,6 +97,27 @@ pub(crate) fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "mesh::jobs::"].map(str::to_owned))
 }
 
+/// Runs the long form of the model of backends with `count` seeds from `first` on. `names` select backends by the start of their tests' names.
+pub(crate) fn backends(
+    project: &Project,
+    first: u64,
+    count: u64,
+    names: &[String],
+) -> anyhow::Result<ExitCode> {
+    let mut args = Vec::from(["--", "--ignored"].map(str::to_owned));
+    let all = [String::new()];
+    args.extend(
+        if names.is_empty() { &all } else { names }
+            .iter()
+            .map(|name| format!("mesh::model::{name}")),
+    );
+    run_with(
+        project,
+        &args,
+        &[("WEFT_MODEL_SEEDS", format!("{first} {count}"))],
+    )
+}
+
 /// Runs the tests of secured lattices that take minutes or need cosign.
 pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
     run(
@@ -103,6 +129,28 @@ pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
 /// Runs the long test of the SDKs for JavaScript and Python.
 pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "project::sdk::"].map(str::to_owned))
+}
+
+/// Compares 10,000 exchanges on one host and on two, and makes sparse calls for 15 minutes.
+pub(crate) fn mesh(project: &Project) -> anyhow::Result<ExitCode> {
+    run(
+        project,
+        &[
+            "--",
+            "--ignored",
+            "mesh::comparison::ten_thousand",
+            "mesh::timeouts::",
+        ]
+        .map(str::to_owned),
+    )
+}
+
+/// Lets an app exhaust each shared budget, and prints the latency of a second app.
+pub(crate) fn neighbours(project: &Project) -> anyhow::Result<ExitCode> {
+    run(
+        project,
+        &["--", "--ignored", "--nocapture", "neighbours::"].map(str::to_owned),
+    )
 }
 
 /// Runs the long tests of the SDKs for C++ and Zig, and of the templates for providers.

@@ -504,7 +504,7 @@ fn host() -> Vec<Vec<Panel>> {
                 "ops",
                 "{{weft_signal}} {{weft_outcome}}",
                 &rate("weft_signal, weft_outcome", "weft_telemetry_items_total{HOST}"),
-                "If items are dropped, check the OTLP receiver, or lower the sampling rate.",
+                "If items are dropped, check the OTLP receiver, or lower the sampling rate. For the signal `stderr`, check the reader of the log.",
             ),
         ],
         vec![

@@ -10,7 +10,7 @@ use std::time::Instant;
 use test::call::echo::{self, Colour, Everything, Point, Rights, Shape};
 use wasip2::exports::http::incoming_handler::Guest;
 use wasip2::http::types::{IncomingRequest, Method, ResponseOutparam};
-use weft_guest_support::{Body, Target, respond};
+use weft_guest_support::{Body, Target, respond, sleep};
 
 wasip2::http::proxy::export!(Caller);
 
@@ -23,6 +23,12 @@ impl Guest for Caller {
         let answer = match (request.method(), target.path.as_str()) {
             (Method::Post, "/bytes") => {
                 return respond_bytes(response_out, &echo::bytes(&sent(&request)));
+            }
+            (Method::Get, "/stream") => {
+                let mut body = Body::start(response_out, 200, &[]);
+                sleep(target.millis("after", 0));
+                let _ = body.write(echo::wait(number("ms")).to_string().as_bytes());
+                return body.finish(None);
             }
             (Method::Post, "/text") => match String::from_utf8(sent(&request)) {
                 Ok(text) => echo::text(&text),

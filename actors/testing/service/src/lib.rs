@@ -75,6 +75,13 @@ async fn answer(request: &Request, name: &str, argument: String) -> Result<Strin
             }
             REQUESTS.load(Relaxed).to_string()
         }
+        "print" => {
+            let (mut writer, reader) = wasip3::wit_stream::new();
+            let written = wasip3::cli::stdout::write_via_stream(reader);
+            writer.write_all(b"a line of WASI 0.3\n".to_vec()).await;
+            drop(writer);
+            format!("{:?}", written.await)
+        }
         "later" => {
             spawn_local(async {
                 sleep(50).await;
@@ -90,6 +97,7 @@ async fn answer(request: &Request, name: &str, argument: String) -> Result<Strin
         "call-burn" => format!("{:?}", echo::burn().await),
         "fetch" => system::fetch(&argument).await?,
         "file" => system::file(argument).await?,
+        "list" => system::list(number).await?,
         "tcp" => system::tcp(&argument).await?,
         "env" => format!(
             "{:?} {:?}",

@@ -44,6 +44,19 @@ pub(crate) async fn file(path: String) -> Text {
     Ok(text_of(file.read_via_stream(0).0).await)
 }
 
+/// Lists the root folder, after leaving `unread` listings of it open.
+pub(crate) async fn list(unread: u32) -> Text {
+    let (root, _) = get_directories().pop().ok_or("no files")?;
+    let _unread: Vec<_> = (0..unread).map(|_| root.read_directory()).collect();
+    let entries = root.read_directory().0.collect().await;
+    let mut names: Vec<_> = entries
+        .iter()
+        .map(|entry| format!("{} {:?}", entry.name, entry.type_))
+        .collect();
+    names.sort();
+    Ok(names.join(", "))
+}
+
 /// Returns what `HOST:PORT` sends.
 pub(crate) async fn tcp(target: &str) -> Text {
     let (host, port) = target.split_once(':').ok_or("no port")?;

@@ -15,7 +15,7 @@ use std::net::{Shutdown, TcpListener};
 
 use crate::apps::secrets::put;
 use crate::support::guests::SERVICE;
-use crate::support::{AppFile, Weft, guest};
+use crate::support::{AppFile, Weft, assert_has, guest};
 
 /// An app whose actor `web` runs a guest at `/`, with these `keys`. `rest` follows it.
 fn manifest(name: &str, keys: &str, rest: &str) -> String {
@@ -67,4 +67,39 @@ fn greeter() -> u16 {
         })
     });
     port
+}
+
+#[tokio::test]
+async fn most_specific_list_alone_decides_about_a_request() {
+    let ports = [greeter(), greeter()];
+    let [own, other] = ports.map(|port| format!("{{ allow: ['http://127.0.0.1:{port}'] }}"));
+    for (links, allows_other) in [
+        (format!("wasi:http/client: {own}, wasi:http: {other}"), false),
+        (
+            format!("wasi:http/client: {own}, wasi:http/outgoing-handler: {other}"),
+            false,
+        ),
+        (format!("wasi:http: {own}, wasi:sockets: {other}"), false),
+        (
+            format!("wasi:http/outgoing-handler: {own}, wasi:sockets: {other}"),
+            true,
+        ),
+    ] {
+        let weft = serve(&service("", &links));
+        for (port, is_allowed) in ports.into_iter().zip([true, allows_other]) {
+            let answer = ask(&weft, &format!("/fetch/127.0.0.1:{port}/"), "").await;
+            assert_eq!(!answer.contains("Denied"), is_allowed, "{links}: {answer}");
+        }
+        if !allows_other {
+            let key = links.split_once(": ").unwrap().0;
+            weft.wait_for_log(&format!("with a link of {key}: ")).await;
+            weft.cli(&["link", "delete", "web", key]).await;
+            for port in ports {
+                assert_has(
+                    &ask(&weft, &format!("/fetch/127.0.0.1:{port}/"), "").await,
+                    "Denied",
+                );
+            }
+        }
+    }
 }

@@ -48,6 +48,7 @@ pub(crate) mod guests {
     pub(crate) const FETCH: &str = "fetch";
     pub(crate) const FOREIGN_JS: &str = "foreign-js";
     pub(crate) const FOREIGN_PYTHON: &str = "foreign-python";
+    pub(crate) const GREEDY: &str = "greedy";
     pub(crate) const HELLO: &str = "hello";
     pub(crate) const HELLO_ASYNC: &str = "hello-async";
     pub(crate) const HELLO_JS: &str = "hello-js";
@@ -68,6 +69,7 @@ pub(crate) mod guests {
     pub(crate) const REPLY: &str = "reply";
     pub(crate) const RAFFLE: &str = "raffle";
     pub(crate) const RESILIENT: &str = "resilient";
+    pub(crate) const SCRIPTED: &str = "scripted";
     pub(crate) const SECRET: &str = "secret";
     pub(crate) const SERVICE: &str = "service";
     pub(crate) const SPIN_ASYNC: &str = "spin-async";
@@ -128,7 +130,9 @@ pub(crate) const REAL_TIMERS: &[(&str, &str)] = &[(SPEED_VARIABLE, "1")];
 /// `weft` with a cache of compiled code that the tests share and that is separate from the user's. The timers of its
 /// lattice run twice as fast as in a release build.
 pub(crate) fn command() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_weft"));
+    // Another build shows whether a test finds the faults of a released version.
+    let program = std::env::var_os("WEFT_TEST_PROGRAM");
+    let mut command = Command::new(program.unwrap_or_else(|| env!("CARGO_BIN_EXE_weft").into()));
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
     command.env(SPEED_VARIABLE, "2");
     command
@@ -261,6 +265,16 @@ impl Weft {
         self.stderr.lock().clone()
     }
 
+    /// Stops reading the host's standard error until the result is dropped.
+    pub(crate) fn stall_log(&self) -> impl Sized + use<> {
+        let (log, (stalled, released)) = (self.stderr.clone(), std::sync::mpsc::channel::<()>());
+        std::thread::spawn(move || {
+            let _log = log.lock();
+            let _ = released.recv();
+        });
+        stalled
+    }
+
     /// Waits until the log contains `text`.
     pub(crate) async fn wait_for_log(&self, text: &str) {
         eventually(&format!("the log has `{text}`"), async || {
@@ -350,6 +364,10 @@ impl Weft {
             .status()
             .unwrap();
         assert!(done.success());
+    }
+
+    pub(crate) fn has_exited(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
     }
 
     /// Waits until the process has exited.
@@ -619,7 +637,7 @@ pub(crate) async fn try_get(address: SocketAddr, path: &str) -> Option<Reply> {
 }
 
 /// The complete response, or the error that ended the connection before.
-async fn try_send(address: SocketAddr, request: Request<Body>) -> std::io::Result<Reply> {
+pub(crate) async fn try_send(address: SocketAddr, request: Request<Body>) -> std::io::Result<Reply> {
     let answer = async {
         let mut connection = try_http1(address).await?;
         let answer = async {

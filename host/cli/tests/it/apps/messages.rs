@@ -101,6 +101,21 @@ async fn messages_over_nats_reach_subscribers_on_another_host_also_after_a_serve
 }
 
 #[tokio::test]
+async fn host_starts_while_its_broker_is_unavailable_and_subscribes_later() {
+    let mut server = Nats::start_with_jetstream("");
+    let on_server = format!("backend: jetstream, config: {{ url: \"{}\" }}", server.url());
+    let app = post(&[("reader", "{}")], &["subject: orders.*, actor: reader"]);
+    server.kill();
+    let weft = Weft::app(&AppFile::new(&app.replace("backend: lattice", &on_server)), &[]);
+    weft.cli_until(&["get", "conditions"], "subscription").await;
+    server.restart();
+    eventually("the handler answers", async || {
+        request(&weft, "orders.get", "hello").await.0 == 200
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn messages_reach_matching_subscriptions_and_requests_get_replies() {
     let app = with(
         &[("reader", "{}"), ("worker", "{}")],

@@ -39,6 +39,45 @@ async fn variables_have_secrets_that_no_command_shows() {
 }
 
 #[tokio::test]
+async fn link_that_leaves_its_folder_is_named_and_one_to_a_skipped_file_is_refused() {
+    let weft = Weft::start(&[], &[]);
+    for (files, target, code, said) in [
+        ("site", "a.txt", 0, ""),
+        (
+            "site",
+            "../top.txt",
+            0,
+            "site/link leads out of its folder to ../top.txt",
+        ),
+        ("site", "../.env", 3, "to .env, which is left out"),
+        ("site/link", "../.env", 3, "to .env, which is left out"),
+        ("site, .env", "../.env", 0, "site/link leads out of its folder"),
+        ("site", ".env.local", 3, "to .env.local, which is left out"),
+        ("site", "../.git", 3, "to .git, which is left out"),
+        ("site/link", "../.git", 3, "to .git, which is left out"),
+        ("site", "b.psd", 3, "to site/b.psd, which is left out"),
+    ] {
+        let app = app(&format!("{files}, '!**/*.psd'"));
+        symlink("top.txt", app.path().with_file_name(".env")).unwrap();
+        app.beside(".git/config", "");
+        symlink(target, app.path().with_file_name("site/link")).unwrap();
+        let told = weft.cli_fails(code, &["deploy", &app.arg()]).await;
+        assert_has(&told, said);
+        assert_eq!(told.contains("symbolic link"), !said.is_empty(), "{told}");
+    }
+}
+
+#[tokio::test]
+async fn unread_listings_of_a_folder_block_no_threads() {
+    let weft = Weft::app(&app("site, top.txt, 'site/*:/'"), &[]);
+    let listed = futures::future::join_all((0..4).map(|_| ask(&weft, "/list/200", ""))).await;
+    assert_has(
+        &listed[3],
+        "b.psd DescriptorType::RegularFile, site DescriptorType::Directory, top.txt",
+    );
+}
+
+#[tokio::test]
 async fn entries_select_and_place_files() {
     let all = app("./site/, '!**/*.psd', 'site/*.txt:/flat', 'top.txt:/etc/x', '*.txt'");
     symlink("nothing", all.path().with_file_name("site/dangling.psd")).unwrap();

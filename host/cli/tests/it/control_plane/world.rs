@@ -260,7 +260,7 @@ impl World {
                 drain: stop.clone(),
                 host: None,
                 closed: Notify::new(),
-                lattice: Arc::new(identity),
+                lattice: Arc::new(identity.clone()),
             }),
             commands: None,
             mesh: None,
@@ -296,6 +296,7 @@ impl World {
             mesh: Some(lattice.clone()),
             invoker,
             runs: Arc::default(),
+            lattice: Arc::new(identity),
         };
         tasks.spawn(async move { leader.run().await });
         Self {

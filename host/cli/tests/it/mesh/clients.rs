@@ -225,6 +225,7 @@ fn sum() -> Request {
         sent_ms: 0,
         from: None,
         echo_ms: None,
+        reply_len_max: None,
         stream: None,
         hops: 0,
         trace: None,

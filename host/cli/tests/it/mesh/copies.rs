@@ -135,6 +135,7 @@ async fn shared_keys_of_another_app_are_not_replaced() {
 #[tokio::test]
 async fn keys_pass_through_every_backend_and_replace_what_it_had() {
     let (redis, nats) = (Redis::start(), Nats::start_with_jetstream(""));
+    let without_info = Redis::start_with(&["--rename-command", "INFO", "hidden"]);
     let (on_redis, on_nats) = (store(&at("redis", &redis.url())), store(&at("nats", &nats.url())));
     let host = Weft::app(&on_nats, &[]);
     host.send("PUT", "/tokens/revoked", "valid").await;
@@ -153,6 +154,11 @@ async fn keys_pass_through_every_backend_and_replace_what_it_had() {
         &String::from_utf8_lossy(&output.stderr),
         "read back and compared the values and TTLs of 1 key,",
     );
+    let expiring = format!(
+        "redis, config: {{ url: '{}', ttlSeconds: 3600 }}",
+        without_info.url()
+    );
+    host.cli(&["deploy", &store(&expiring).arg(), "--copy"]).await;
     host.cli(&["deploy", &store("memory").arg(), "--copy"]).await;
     assert_eq!(host.get("/b/k").await.text(), "kept");
     assert_eq!(host.get("/tokens/revoked").await.status, 404);
@@ -281,6 +287,28 @@ async fn copy_that_would_leave_parts_of_postgres_behind_is_refused_with_their_na
         (
             "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
             "the function one",
+        ),
+        (
+            "CREATE PUBLICATION changes FOR ALL TABLES",
+            "the publication changes",
+        ),
+        ("CREATE PUBLICATION nothing", "the publication nothing"),
+        (
+            "CREATE CAST (uuid AS bytea) WITH INOUT AS IMPLICIT",
+            "the cast from uuid to bytea",
+        ),
+        ("CREATE COLLATION bytes FROM \"C\"", "the collation bytes"),
+        (
+            "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
+            "the text search configuration words",
+        ),
+        (
+            "CREATE FUNCTION notice() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
+            "the function notice",
+        ),
+        (
+            "CREATE EVENT TRIGGER dropped ON sql_drop EXECUTE FUNCTION notice()",
+            "the event trigger dropped",
         ),
     ];
     execute(&server.url(), &parts.map(|(statement, _)| statement)).await;

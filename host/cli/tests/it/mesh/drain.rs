@@ -169,3 +169,24 @@ async fn new_data_avoids_cordoned_hosts_and_never_goes_to_a_drained_host() {
     first.cli(&["uncordon", "h2"]).await;
     first.cli(&move_data).await;
 }
+
+#[tokio::test]
+async fn simultaneous_drains_of_both_hosts_of_an_actor_leave_it_on_a_third() {
+    let lattice = Lattice::of(3).await;
+    let app = AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: site, actors: {{ web: {{ component: {} }} }}, routes: [{{ actor: web }}] }}",
+        component(CONFIG)
+    ));
+    lattice.deploy(&app).await;
+    lattice.place("web", "h2").await;
+    lattice.place("web", "h3").await;
+    let drain = async |name: &str| lattice.hosts[0].try_cli(&["drain", name]).await.status.success();
+    assert_eq!(
+        futures::future::join_all(["h2", "h3"].map(drain)).await,
+        [true, true]
+    );
+    assert_eq!(
+        lattice.json(&["get", "actors"])["actors"][0]["placed_on"],
+        serde_json::json!(["h1"])
+    );
+}

@@ -82,8 +82,9 @@ async fn a_dead_host_is_replaced_in_its_zone_and_listed_until_it_is_forgotten() 
 async fn hosts_that_vanish_together_keep_their_actors_and_others_are_added() {
     let mut lattice = Lattice::in_zones(&["a", "b"]).await;
     lattice.deploy(&placed("hosts: 1, prefer: { zone: a }")).await;
-    lattice.hosts.pop().unwrap().stop();
-    lattice.hosts.pop().unwrap().stop();
+    // A host that is stopped in order would hand its actor over.
+    lattice.hosts.pop().unwrap().kill();
+    lattice.hosts.pop().unwrap().kill();
     lattice.wait_until_placed_on(&["h1", "h2"]).await;
     assert_eq!(lattice.hosts[0].get("/").await.status, 200);
     lattice.add_host("a").await;

@@ -23,9 +23,10 @@ async fn other_hosts_initialize_the_actor_themselves_or_report_their_size_limit(
     };
     let deployed = first.try_cli(&["deploy", &app.arg()]).await;
     let told = String::from_utf8_lossy(&deployed.stderr);
-    assert!(deployed.status.success(), "{told}");
-    assert_eq!(told.matches("weft: condition").count(), 1, "{told}");
-    assert!(told.contains("weft: condition on h3: actor "), "{told}");
+    assert_eq!(deployed.status.code(), Some(1), "{told}");
+    assert!(told.contains("the change stays in effect"), "{told}");
+    assert_eq!(told.matches("\n- on ").count(), 1, "{told}");
+    assert!(told.contains("- on h3: actor "), "{told}");
     small
         .cli_until(
             &["get", "conditions"],

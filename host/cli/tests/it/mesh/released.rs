@@ -81,7 +81,8 @@ async fn three_controllers_agree(release: &std::path::Path) {
     // Any of them may fail.
     lattice.hosts.remove(0).kill();
     lattice.cli(&["quota", "delete", "press"]);
-    lattice.settle().await;
+    // The killed host is the home of the stores, so conditions appear as soon as it counts as gone.
+    lattice.settle_with(u64::MAX).await;
     for host in &lattice.hosts {
         assert!(!host.cli(&["get", "quotas"]).await.contains("press"));
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::{Lattice, Weft};
 use crate::apps::secrets::{put_by, secret_app};
-use crate::support::weft;
+use crate::support::guests::SERVICE;
+use crate::support::{AppFile, assert_has, weft};
 
 const VALUE: &str = "s3cret-of-the-lattice";
 
@@ -93,4 +94,55 @@ async fn host_without_the_root_key_reports_a_condition_until_it_gets_the_key() {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     assert_eq!(bare.get("/password").await.text(), format!("string: {VALUE}"));
+}
+
+#[tokio::test]
+async fn host_that_lacks_the_newest_key_stops_a_reseal_and_runs_no_actor_without_its_variable() {
+    let mut lattice = Lattice::of(1).await;
+    let (url, data) = (lattice.nats.url(), Arc::new(tempfile::tempdir().unwrap()));
+    for folder in [lattice.hosts[0].data.path(), data.path()] {
+        assert!(
+            weft(&["secret", "key", "new", "--data", folder.to_str().unwrap()])
+                .status
+                .success()
+        );
+    }
+    lattice.hosts.push(Weft::host(&url, "h2", &[], data));
+    lattice.wait_for_members(2).await;
+    let [first, second] = &lattice.hosts[..] else {
+        unreachable!()
+    };
+    assert_has(
+        &first.cli_fails(3, &["secret", "reseal"]).await,
+        ": h2; copy the key file",
+    );
+
+    assert!(
+        crate::apps::secrets::put(first, "app/key", VALUE)
+            .await
+            .status
+            .success()
+    );
+    let app = AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: app, routes: [{{ actor: web }}],
+           actors: {{ web: {{ component: {}, env: {{ KEY: '${{secret:key}}' }}, links: {{ test:call: {{ actor: web }} }} }} }} }}",
+        super::component(SERVICE)
+    ));
+    lattice.cli(&["deploy", &app.arg()]);
+    assert_has(first.get("/env").await.text(), VALUE);
+    assert_eq!(
+        second.get("/env").await.problem(),
+        (503, "unavailable".to_owned())
+    );
+
+    std::fs::copy(
+        first.data.path().join("root.key"),
+        second.data.path().join("root.key"),
+    )
+    .unwrap();
+    first.cli(&["secret", "reseal"]).await;
+    weft_servers::eventually("the actor runs", async || {
+        second.get("/env").await.text().contains(VALUE)
+    })
+    .await;
 }

@@ -185,3 +185,56 @@ async fn the_deployer_of_a_namespace_sees_only_its_problems() {
     let own = problems(&token).await;
     assert!(own.contains("shop-2") && !own.contains("blog"), "{own}");
 }
+
+#[tokio::test]
+async fn leader_refuses_the_change_of_a_token_that_only_the_receiving_host_still_knows() {
+    let (lattice, _) = Lattice::with_token("admin").await;
+    let created = lattice.json(&["token", "list"])["tokens"][0]["at"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    // The token of the data folder has no record, so the host forwards the header unchanged, like a stale host.
+    let own = std::fs::read_to_string(lattice.hosts[1].data.path().join("admin.token")).unwrap();
+    let delete = async |app: &str| {
+        let request = crate::support::request("DELETE", &format!("/v1/apps/{app}"))
+            .header("authorization", format!("Bearer {}", own.trim()))
+            .header("weft-token", format!("ci {created}"));
+        let mut request = request.body(empty()).unwrap();
+        request.headers_mut().insert("host", "localhost".parse().unwrap());
+        let address = lattice.admin_tcp().trim_start_matches("http://");
+        send(address.parse().unwrap(), request).await.status
+    };
+    assert_eq!(delete("team/shop-2").await, 200);
+    lattice.cli(&["token", "revoke", "ci"]);
+    assert_eq!(delete("other/blog").await, 401);
+    lattice.cli(&["token", "create", "ci", "--role", "admin"]);
+    assert_eq!(delete("other/blog").await, 401);
+}
+
+#[tokio::test]
+async fn stream_ends_with_its_token_and_a_host_that_is_cut_off_returns_no_data() {
+    let (mut lattice, token) = Lattice::with_token("admin").await;
+    let other = lattice.cli(&["token", "create", "other", "--role", "admin"]);
+    let mut spy = command();
+    spy.args(["spy", "other/blog/blog", "--server", lattice.admin_tcp()])
+        .env("WEFT_TOKEN", &token);
+    let mut spy = spy.stderr(Stdio::piped()).spawn().unwrap();
+    let mut told = BufReader::new(spy.stderr.take().unwrap()).lines();
+    assert_has(&told.next().unwrap().unwrap(), "watching");
+    lattice.cli(&["token", "revoke", "ci"]);
+    eventually("the capture has ended", async || {
+        spy.try_wait().unwrap().is_some()
+    })
+    .await;
+    assert!(!spy.wait().unwrap().success());
+
+    lattice.nats.kill();
+    eventually("the host refuses to run a call", async || {
+        let told = lattice
+            .by_token(&other, &["call", "other/blog/blog", "a:b/c.d"])
+            .unwrap_err();
+        told.contains("cannot tell whether the token was revoked")
+    })
+    .await;
+    assert_has(&lattice.by_token(&other, &["get", "apps"]).unwrap(), "blog");
+}
