@@ -44,8 +44,20 @@ pub struct TokenRecord {
     pub expiry: Option<Expiry>,
     /// The user who created the token.
     pub by: String,
+    /// The member that created the token, or that created the token which did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<Member>,
     /// The time of creation, in RFC 3339 format.
     pub at: String,
+}
+
+/// A member of a lattice that has proven its NATS credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its name, such as `operators/ada`.
+    pub name: String,
+    /// The public key of its credentials, which tells it from a later member with the same name.
+    pub key: String,
 }
 
 /// The end of a token's validity.

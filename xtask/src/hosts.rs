@@ -63,11 +63,15 @@ pub(crate) struct Host {
 impl Host {
     /// Starts a host and waits until it is ready.
     pub(crate) fn start(launch: Launch<'_>) -> anyhow::Result<Self> {
-        Self::start_at(None, launch)
+        Self::start_at(None, &[], launch)
     }
 
-    /// Like [`Self::start`], but serves HTTP at the address `http` if there is one.
-    pub(crate) fn start_at(http: Option<SocketAddr>, launch: Launch<'_>) -> anyhow::Result<Self> {
+    /// Like [`Self::start`], but serves HTTP at the address `http` if there is one, and passes further `flags`.
+    pub(crate) fn start_at(
+        http: Option<SocketAddr>,
+        flags: &[&str],
+        launch: Launch<'_>,
+    ) -> anyhow::Result<Self> {
         let http = http
             .unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into())
             .to_string();
@@ -85,7 +89,7 @@ impl Host {
         if is_controller {
             command.arg("--controller");
         }
-        command.arg("--data").arg(data);
+        command.args(flags).arg("--data").arg(data);
         // Use the text format, because errors quote the log.
         command.env("WEFT_LOG_FORMAT", "text");
         let output = data.with_extension("ready");

@@ -85,10 +85,24 @@ fn step(
 
 /// Runs a program quietly and returns what it printed to stdout.
 pub(crate) fn read(limit: Duration, command: &mut Command) -> anyhow::Result<String> {
+    Ok(read_both(limit, command)?.stdout)
+}
+
+/// The output of a program that has succeeded.
+pub(crate) struct Printed {
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+/// Like [`read`], but also returns the program's warnings.
+pub(crate) fn read_both(limit: Duration, command: &mut Command) -> anyhow::Result<Printed> {
     let (stdout, stderr) = (Log::create()?, Log::create()?);
     let child = spawn(command, stdout.stdio()?, stderr.stdio()?)?;
     match wait(child, |elapsed| elapsed > limit, || ())? {
-        Some(status) if status.success() => Ok(stdout.text()),
+        Some(status) if status.success() => Ok(Printed {
+            stdout: stdout.text(),
+            stderr: stderr.text(),
+        }),
         Some(status) => bail!("{} ended with {status}:\n{}", name(command), tail(&stderr.text())),
         None => bail!("{} was stopped after {}", name(command), seconds(limit)),
     }

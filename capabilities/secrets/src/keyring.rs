@@ -171,8 +171,19 @@ impl Keyring {
     /// # Errors
     /// [`SealError`]
     pub fn open(&self, context: &Context<'_>, sealed: &Sealed) -> Result<Secret, SealError> {
+        self.key_of(sealed)?.open(context, sealed)
+    }
+
+    /// Opens the result of [`Recipient::seal_bytes`](crate::Recipient::seal_bytes).
+    ///
+    /// # Errors
+    /// [`SealError`]
+    pub fn open_bytes(&self, context: &Context<'_>, sealed: &Sealed) -> Result<Vec<u8>, SealError> {
+        self.key_of(sealed)?.open_bytes(context, sealed)
+    }
+
+    fn key_of(&self, sealed: &Sealed) -> Result<&RootKey, SealError> {
         let key = self.0.iter().find(|key| key.id() == sealed.key);
-        let key = key.ok_or_else(|| SealError::UnknownKey(sealed.key.clone()))?;
-        key.open(context, sealed)
+        key.ok_or_else(|| SealError::UnknownKey(sealed.key.clone()))
     }
 }

@@ -106,12 +106,20 @@ impl Recipient {
     /// # Errors
     /// [`SealError::Recipient`]
     pub fn seal(&self, context: &Context<'_>, secret: &Secret) -> Result<Sealed, SealError> {
+        self.seal_bytes(context, secret.reveal())
+    }
+
+    /// Like [`Self::seal`], for data of any length.
+    ///
+    /// # Errors
+    /// [`SealError::Recipient`]
+    pub fn seal_bytes(&self, context: &Context<'_>, data: &[u8]) -> Result<Sealed, SealError> {
         let public = PublicKey::from_bytes(&self.0).map_err(|_| SealError::Recipient)?;
         let (encapped, sealed) = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519HkdfSha256>(
             &OpModeS::Base,
             &public,
             INFO,
-            secret.reveal(),
+            data,
             &context.bytes(),
         )
         .map_err(|_| SealError::Recipient)?;
@@ -160,6 +168,11 @@ impl RootKey {
         if sealed.text.len() > (SECRET_LEN_MAX + OVERHEAD) * 2 {
             return Err(SealError::NotThis);
         }
+        Secret::new(self.open_bytes(context, sealed)?).map_err(|_| SealError::NotThis)
+    }
+
+    /// Opens data of any length that was sealed with this key.
+    pub(crate) fn open_bytes(&self, context: &Context<'_>, sealed: &Sealed) -> Result<Vec<u8>, SealError> {
         let bytes = STANDARD.decode(&sealed.text).map_err(|_| SealError::NotThis)?;
         let (encapped, sealed) = bytes.split_at_checked(KEY_LEN).ok_or(SealError::NotThis)?;
         let encapped = Encapped::from_bytes(encapped).map_err(|_| SealError::NotThis)?;
@@ -171,8 +184,7 @@ impl RootKey {
             sealed,
             &context.bytes(),
         );
-        let opened = opened.map_err(|_: HpkeError| SealError::NotThis)?;
-        Secret::new(opened).map_err(|_| SealError::NotThis)
+        opened.map_err(|_: HpkeError| SealError::NotThis)
     }
 }
 

@@ -213,6 +213,12 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Tl
     parse(path, &read(path)?)
 }
 
+/// When a certificate expires, in seconds since 1970. Returns `None` if it is malformed.
+pub fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or_default())
+}
+
 /// Reads a PEM file for a client that trusts only the certificates in it, and parses them itself.
 ///
 /// # Errors

@@ -182,4 +182,7 @@ pub struct Applied {
     pub pending: Vec<String>,
     /// Hosts that cannot receive changes. Their conditions give the reason.
     pub unable: Vec<String>,
+    /// Hosts that have fallen silent, and may still run. Versions up to 0.3 do not report them.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
 }

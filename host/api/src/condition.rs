@@ -20,6 +20,8 @@ pub enum ConditionKind {
     Lattice,
     /// NATS accepts clients from the network without a login.
     NatsLogin,
+    /// A certificate or the credentials of the host's lattice expire soon, or have expired.
+    Expiry,
     /// A host runs a version that ignores placements.
     Placements,
     /// The host has not applied a change in time.
@@ -72,6 +74,8 @@ pub enum ConditionKind {
     Links,
     /// An actor's secrets can't be read.
     Secrets,
+    /// An actor does not run on the host, because the secret of an environment variable can't be read.
+    ActorLacksSecret,
     /// The circuit breaker of a link is open.
     Circuit,
     /// A fault is injected into a link.
@@ -104,6 +108,7 @@ impl ConditionKind {
         match self {
             Self::Nats | Self::Election | Self::Lattice => "lattice",
             Self::NatsLogin => "NATS login",
+            Self::Expiry => "expiry of",
             Self::Placements => "placements",
             Self::Host => "host",
             Self::Recordings => "recordings",
@@ -123,7 +128,7 @@ impl ConditionKind {
             Self::TooFewHosts | Self::NoEligibleHost => "placement of",
             Self::Link | Self::LinkDown => "link",
             Self::Links => "links of",
-            Self::Secrets => "secrets of",
+            Self::Secrets | Self::ActorLacksSecret => "secrets of",
             Self::Circuit => "circuit",
             Self::Fault => "fault",
             Self::Queue => "jobs of",

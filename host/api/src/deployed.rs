@@ -255,3 +255,13 @@ lists! {
     /// The watches of actors on keys.
     Watches { watches: Watch }
 }
+
+/// Which apps to list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AppQuery {
+    /// Only the app with this name. A short name works if it is unique.
+    pub name: Option<String>,
+    /// Count the conditions of all hosts in the lattice.
+    #[serde(default)]
+    pub hosts: bool,
+}

@@ -50,8 +50,15 @@ pub struct HostFacts {
     pub disk_available_bytes: Option<u64>,
     /// Whether its memory may be swapped out.
     pub may_swap: Option<bool>,
-    /// Expiry time of the certificate for each server name, in seconds since 1970.
+    /// Expiry time of the certificate for each server name, in seconds since 1970. The names that begin with `NATS` stand for the
+    /// certificates and the credentials of the connection to NATS.
     pub certificates: std::collections::BTreeMap<String, u64>,
+    /// Digests of the certificates that the host has loaded. Null like `running_jobs`.
+    #[serde(default)]
+    pub certificate_digests: Option<Vec<String>>,
+    /// Public key of the host's NATS credentials, if it has a credentials file.
+    #[serde(default)]
+    pub login: Option<String>,
     /// The actors whose scheduled runs the host is executing or waiting for. Stopping the host would end those runs.
     #[serde(default)]
     pub scheduled_runs: Vec<String>,

@@ -58,8 +58,8 @@ pub use change::{
 pub use condition::{Cause, Condition, ConditionKind, ConditionQuery, Conditions};
 pub use controller::{Controller, ControllerName, Controllers, ReplaceController};
 pub use deployed::{
-    Actor, ActorLink, Actors, App, Apps, Link, Links, Route, Subscription, Subscriptions, Target, Watch,
-    Watches,
+    Actor, ActorLink, Actors, App, AppQuery, Apps, Link, Links, Route, Subscription, Subscriptions, Target,
+    Watch, Watches,
 };
 pub use diagnostics::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts, UsableQueue};
 pub use document::document;

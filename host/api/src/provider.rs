@@ -40,6 +40,10 @@ pub struct Provider {
     /// The hosts on which a process of the provider takes calls. Only requests with `hosts=true` get this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_on: Vec<String>,
+    /// The hosts that should run the provider's process, and whose newest process is not healthy. Only requests with
+    /// `hosts=true` get this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starting_on: Vec<String>,
     /// Configuration from the manifest, without passwords in addresses.
     pub config: BTreeMap<String, String>,
     /// Whether this host has opened the provider as deployed.

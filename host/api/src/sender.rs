@@ -6,7 +6,7 @@
 /// Rewrites the value of a field `by` for people: `lattice:uid:0 by NATS at b` becomes `root via NATS (host b)`.
 ///
 /// The sender's note and any value in an unknown form stay as they are. A client with permissions for one namespace
-/// chooses its name freely, so the result always shows that namespace.
+/// may choose its name freely, so the result always shows that namespace.
 pub fn describe_sender(by: &str) -> String {
     // A note in parentheses or the revision of a rollback may follow the sender.
     let end = [" (", ", "].iter().filter_map(|mark| by.find(mark)).min();
@@ -26,7 +26,8 @@ pub fn describe_sender(by: &str) -> String {
         .collect();
 
     let mut text = describe_name(name.strip_suffix(" by NATS").unwrap_or(name));
-    if name.ends_with(" by NATS") || client.is_some() || details.is_empty() {
+    if !name.starts_with("member:") && (name.ends_with(" by NATS") || client.is_some() || details.is_empty())
+    {
         text += " via NATS";
     }
     if !details.is_empty() {
@@ -40,6 +41,7 @@ fn describe_name(name: &str) -> String {
         Some(("uid", "0")) => "root".to_owned(),
         // The user may be on another machine, where the number stands for another name.
         Some(("uid", user)) => format!("user {user}"),
+        Some(("member", member)) => format!("member {member}"),
         Some(("token", token)) => format!("token {token}"),
         None if name == "token" => "admin token".to_owned(),
         _ => name.to_owned(),

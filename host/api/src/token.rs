@@ -18,6 +18,13 @@ pub struct Token {
     pub stores: bool,
     /// The sender that created the token.
     pub by: String,
+    /// The member of the lattice that created the token, directly or with another token. Null if the creator proved no
+    /// NATS credentials, and for tokens of Weft 0.3 and older.
+    #[serde(default)]
+    pub member: Option<String>,
+    /// Public key of that member's credentials.
+    #[serde(default)]
+    pub member_key: Option<String>,
     /// When the token was created, as in RFC 3339.
     pub at: String,
     /// When the token expires, as in RFC 3339; null if it does not.

@@ -304,6 +304,18 @@ impl Deployer {
                 placements::add_home_labels(manifest, &desired, &mut change);
             }
             size::check(&change, by)?;
+            if change.rollout.is_some() {
+                // The promotion writes the records that a deploy without a rollout would write.
+                let promoted = NewRevision {
+                    needs_rollout: false,
+                    is_paused: false,
+                    ..revision
+                };
+                if let Ok(mut promotion) = promoted.plan(current, foreign) {
+                    self.add_plans(manifest, &desired, &mut promotion)?;
+                    size::check(&promotion, by)?;
+                }
+            }
             Ok(change)
         };
         if !options.migrations.is_empty() {

@@ -21,6 +21,7 @@ mod control_store;
 mod controllers;
 mod copies;
 mod details;
+mod expiries;
 pub mod homes;
 mod identity;
 mod join;
@@ -52,7 +53,7 @@ use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
 use weft_lattice::rpc::{Client, Locality, Targets};
 use weft_lattice::timer::Timer;
-use weft_lattice::transport::nats::Exposure;
+use weft_lattice::transport::nats::{Exposure, NatsTransport};
 use weft_remote::LatticeMessaging;
 use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
 
@@ -69,6 +70,7 @@ use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub use self::controllers::silence;
 pub use self::details::{Details, UnrecordedStore};
+pub use self::expiries::Expiries;
 use self::homes::Homes;
 pub use self::identity::DuplicateHost;
 use self::identity::{Identity, IdentityState};
@@ -82,7 +84,7 @@ use self::providers::SharedProviders;
 pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_name};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
-pub use self::stand_in::follow_while_impaired;
+pub use self::stand_in::{CurrentRecords, follow_while_behind};
 pub use self::view::LatticeView;
 use crate::condition::ConditionKind;
 use crate::desired::Desired;
@@ -150,6 +152,8 @@ pub struct Mesh {
     providers: Providers,
     clients: ClientTraffic,
     faults: Faults,
+    /// When the certificates and the credentials of the lattice expire.
+    pub expiries: Expiries,
     /// The number of deployed components that have no known copy on a second host.
     single_copies: AtomicU64,
     /// Whether this host has been told to stop, and wants other hosts to take its actors.
@@ -226,6 +230,7 @@ impl Mesh {
             providers: Providers::default(),
             clients: ClientTraffic::default(),
             faults: Faults::default(),
+            expiries: Expiries::default(),
             single_copies: AtomicU64::new(0),
             is_stopping: watch::Sender::default(),
         })
@@ -467,7 +472,7 @@ impl Mesh {
 
     /// Describes the current problem with the control store, if there is one.
     fn control_fault(&self) -> Option<String> {
-        if self.settings.controller {
+        if self.controllers().store().is_some() {
             return self
                 .controllers()
                 .controllers_fault()
@@ -538,7 +543,14 @@ impl Mesh {
             Some(joined) if joined.is_connected() => {
                 self.name_conflict(&joined).or_else(|| self.control_fault())
             }
-            Some(_) => Some("the connection to NATS is lost: reconnecting".to_owned()),
+            Some(joined) => {
+                let cause = self
+                    .expiries
+                    .expired()
+                    .or_else(|| joined.transports.iter().find_map(NatsTransport::refusal));
+                let cause = cause.map(|cause| format!(", but {cause}")).unwrap_or_default();
+                Some(format!("the connection to NATS is lost: reconnecting{cause}"))
+            }
             None => Some(
                 self.faults
                     .join

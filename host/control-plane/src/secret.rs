@@ -100,6 +100,11 @@ impl Vault {
         self.keys.load_full()
     }
 
+    /// The file of the root keys.
+    pub fn key_file(&self) -> &std::path::Path {
+        &self.key_file
+    }
+
     /// Decrypts a sealed value. If the key is unknown, rereads the key file (which blocks) in case the key was added.
     ///
     /// # Errors

@@ -182,6 +182,17 @@ impl Certificates {
         loaded.certificates.iter().flat_map(each).collect()
     }
 
+    /// The digest of each certificate that is served.
+    pub fn digests(&self) -> Vec<String> {
+        let loaded = self.loaded.load();
+        let own = loaded
+            .certificates
+            .iter()
+            .filter_map(|certificate| certificate.key.cert.first());
+        own.map(|certificate| weft_engine::digest::Digest::of(certificate).to_string())
+            .collect()
+    }
+
     /// Reloads changed certificates. Returns whether there were any.
     fn reload(&self) -> bool {
         let loaded = self.loaded.load();

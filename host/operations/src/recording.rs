@@ -1,7 +1,7 @@
 //! Stores the recordings of this host, and replays them (`docs/build/replay.md`).
 //!
 //! The runtime hands over finished tapes. [`collect`] joins them with the tapes of nested calls on other hosts, [`hidden`]
-//! removes secrets and credentials, and [`disk`] stores the result on the host where the call entered its app. [`replay`]
+//! removes secrets and credentials, and [`disk`] stores the result, [`sealed`], on the host where the call entered its app. [`replay`]
 //! runs a recording again, [`verdict`] compares it with the original, and [`rehearsal`] does both for a new revision.
 //!
 //! No invocation waits for this module.
@@ -11,6 +11,7 @@ mod disk;
 pub mod hidden;
 pub(crate) mod rehearsal;
 pub mod replay;
+pub mod sealed;
 pub mod verdict;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -34,11 +35,12 @@ use weft_observability::metrics::Readings;
 use weft_observability::metrics::catalog::{RECORDINGS, RECORDINGS_SIZE, REHEARSED};
 use weft_runtime::tape::format::Recording;
 use weft_runtime::tape::{Finished, Sink};
-use weft_secrets::{KeyFileError, Keyring, Recipient};
+use weft_secrets::{KeyFileError, Keyring};
 
 pub use self::collect::is_outdated;
-use self::disk::Disk;
+use self::disk::{Disk, Stored};
 use self::replay::Replayer;
+use self::sealed::SealingKey;
 
 /// The most bytes of tapes that wait for the disk. The limit also applies to the tapes that are held for other hosts.
 const QUEUE_LEN_MAX: usize = 32 << 20;
@@ -52,7 +54,7 @@ pub struct Recordings {
     host: String,
     pub disk: Disk,
     vault: Arc<Vault>,
-    /// Seals credentials on a host without a root key.
+    /// Seals recordings on a host without a root key.
     own_key: PathBuf,
     replayer: Replayer,
     /// Rehearsals take turns, so that they use one processor at most.
@@ -184,26 +186,53 @@ impl Recordings {
     });
     }
 
-    /// The key that credentials are sealed to. Blocks.
-    fn recipient(&self) -> io::Result<Recipient> {
+    /// The key that recordings are sealed with. Blocks.
+    fn sealing_key(&self) -> io::Result<SealingKey> {
         if let Some(recipient) = self.vault.recipient() {
-            return Ok(recipient);
+            let file = std::path::absolute(self.vault.key_file())?;
+            return Ok(SealingKey { recipient, file });
         }
         let keys = match Keyring::read(&self.own_key) {
-            Err(KeyFileError::Missing(_)) => Keyring::add(&self.own_key),
+            Err(KeyFileError::Missing(_)) => Keyring::add(&self.own_key).inspect(|_| {
+                tracing::warn!(
+                    file = %self.own_key.display(),
+                    "this host has no root key, so it seals recordings with a key in its data folder: that protects only \
+                     copies of the folder `recordings`; pass --root-key with a file on another disk"
+                );
+            }),
             read => read,
         };
         let keys = keys.map_err(io::Error::other)?;
-        Ok(keys.newest().ok_or(io::ErrorKind::NotFound)?.recipient().clone())
+        Ok(SealingKey {
+            recipient: keys.newest().ok_or(io::ErrorKind::NotFound)?.recipient().clone(),
+            file: std::path::absolute(&self.own_key)?,
+        })
     }
 
-    /// Reads a recording of this host. With `opens`, its credentials are opened if the host still has their key.
+    /// The keys in `recordings.key`. Blocks.
+    fn own_keys(&self) -> Keyring {
+        Keyring::read(&self.own_key).unwrap_or_default()
+    }
+
+    /// Reads a recording of this host. With `opens`, its credentials are opened too.
     pub async fn read(self: &Arc<Self>, id: &str, opens: bool) -> io::Result<Recording> {
         let (this, id) = (self.clone(), id.to_owned());
         let read = move || {
-            let mut recording = this.disk.read(&id)?;
-            if opens && !hidden::open(&mut recording, &this.vault.keys()) {
-                hidden::open(&mut recording, &Keyring::read(&this.own_key).unwrap_or_default());
+            let (root, own) = (this.vault.keys(), this.own_keys());
+            let Stored {
+                mut recording,
+                was_sealed,
+            } = this.disk.read(&id, &[&root, &own])?;
+            let open = |recording: &mut Recording| {
+                hidden::open(recording, &root) || hidden::open(recording, &this.own_keys())
+            };
+            // Weft 0.3 has searched only the HTTP calls of its recordings.
+            if !was_sealed && open(&mut recording) {
+                hidden::take_credentials(&mut recording);
+                hidden::seal(&mut recording, &this.sealing_key()?.recipient);
+            }
+            if opens {
+                open(&mut recording);
             }
             Ok(recording)
         };

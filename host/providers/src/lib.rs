@@ -40,6 +40,7 @@ use weft_capabilities::{
 };
 use weft_compose::capability::{LATTICE, is_single_host};
 use weft_compose::record::ProviderRecord;
+use weft_compose::secret::Template;
 use weft_compose::{Capability, ProviderName, SecretSource};
 pub use weft_nats::OlderHosts;
 use weft_nats::{JetStreamMessaging, NatsBlobStore, NatsKeyValue, NatsMessaging};
@@ -600,6 +601,71 @@ fn health_check_container(name: &ProviderName) -> Option<Container> {
 fn spawned(health_checks: BoxFuture<'static, ()>) -> Arc<AbortOnDropHandle<()>> {
     Arc::new(AbortOnDropHandle::new(Handle::current().spawn(health_checks)))
 }
+
+/// Checks the options of `record` as far as that needs neither a server, nor a host's files, nor the values of secrets.
+///
+/// # Errors
+/// Why no host can open the provider.
+pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
+    let has_secret = |text: &str| {
+        text.parse::<Template>()
+            .is_ok_and(|text| text.sources().next().is_some())
+    };
+    let mut record = record.clone();
+    // The values of all other options are only passed on.
+    let parsed = [
+        "addressing",
+        "deployment",
+        "isolation",
+        "layout",
+        "maxBytes",
+        "storage",
+    ];
+    record
+        .config
+        .retain(|key, text| !(parsed.contains(&key.as_str()) && has_secret(text)));
+    let connection = || nats::options(&record, OlderHosts::default());
+    let schemes: &[&str] = match (record.capability, record.backend.as_str()) {
+        (_, "redis") => redis_options(&record).map(|_| {
+            &[
+                "redis",
+                "rediss",
+                "valkey",
+                "valkeys",
+                "unix",
+                "redis+unix",
+                "valkey+unix",
+            ]
+        })?,
+        (_, "postgres") => postgres_options(&record).map(|_| &["postgres", "postgresql"])?,
+        (_, "s3" | "gcs" | "azure") => return cloud_options(&record).map(drop),
+        (Capability::KeyValue, "nats") => connection().and(nats::bucket(&record)).map(|_| &NATS_SCHEMES)?,
+        (Capability::BlobStore, "nats") => connection().and(nats::objects(&record)).map(|_| &NATS_SCHEMES)?,
+        (_, "nats") => connection().map(|_| &NATS_SCHEMES)?,
+        (_, "jetstream") => connection().and(nats::stream(&record)).map(|_| &NATS_SCHEMES)?,
+        _ => return Ok(()),
+    };
+    let url = url(&record)?.trim();
+    let scheme = url
+        .split_once("://")
+        .map(|(scheme, _)| scheme.to_ascii_lowercase());
+    // An ORM may name its driver after a plus sign.
+    let is_known = |scheme: &str| {
+        schemes
+            .iter()
+            .any(|known| scheme.split('+').next() == known.split('+').next())
+    };
+    match scheme.filter(|scheme| scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+')) {
+        _ if url.is_empty() => Err("url is empty: set it to the address of the server".to_owned()),
+        Some(scheme) if !is_known(&scheme) => Err(format!(
+            "url begins with `{scheme}://`, expected {}://",
+            schemes[0]
+        )),
+        _ => Ok(()),
+    }
+}
+
+const NATS_SCHEMES: [&str; 4] = ["nats", "tls", "ws", "wss"];
 
 /// Opens the backend of `record`, and gives it to `adjustable` if its options can change.
 fn open(

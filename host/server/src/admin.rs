@@ -48,6 +48,7 @@ use self::data::{backups, jobs, messages, migrations, stores};
 use self::members::{archive, controller, controllers, hosts};
 use self::observe::{conditions, diagnostics, events, logs, profile, recordings, spy, stats, traces};
 use self::security::access::{Guard, authorize};
+pub use self::security::member::MEMBER;
 use self::security::{confinement, policies, quotas, rights, scope, secrets, tokens};
 use self::transport::problem::Problem;
 use self::transport::server::Listener;
@@ -186,7 +187,7 @@ pub(crate) fn serve_admin(
         let guard = Arc::new(Guard {
             token,
             control,
-            mesh,
+            mesh: mesh.clone(),
             is_encrypted: tls.is_some(),
         });
         let over_tcp = router
@@ -198,7 +199,7 @@ pub(crate) fn serve_admin(
         };
         server::serve(listener, over_tcp, shutdown);
     }
-    Ok(lattice::served(router))
+    Ok(lattice::served(router, mesh))
 }
 
 /// The state that the handlers of the admin API share.

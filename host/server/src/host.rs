@@ -423,9 +423,6 @@ fn start_services(
     clients: &ClientListeners,
 ) -> Arc<Services> {
     let certificates = clients.https.as_ref().map(|https| https.certificates.clone());
-    if let Some(certificates) = &certificates {
-        metrics::observe_certificates(setup.metrics(), certificates.clone());
-    }
     let monitoring = Monitoring::new(
         status.clone(),
         plane.deployer.clone(),

@@ -187,7 +187,11 @@ impl Monitoring {
             if let Some(mesh) = &self.status.mesh {
                 let facts = mesh.monitor().nats_facts(None);
                 // A missing server is checked at each tick, so that its finding ends soon after its return.
-                if is_round || measured.servers_heard < facts.as_ref().map(|facts| facts.servers) {
+                let is_in_doubt = mesh.is_isolated() || facts.is_none() || mesh.expiries.has_near();
+                if is_round
+                    || is_in_doubt
+                    || measured.servers_heard < facts.as_ref().map(|facts| facts.servers)
+                {
                     measured.servers_heard = Some(mesh.monitor().servers_heard().await);
                 }
                 if let Some(facts) = facts.filter(|_| is_round) {
@@ -239,10 +243,24 @@ impl Monitoring {
         Some(facts)
     }
 
+    /// When each certificate in use expires, in seconds since 1970, by its name.
+    pub(crate) fn expiries(&self) -> BTreeMap<String, u64> {
+        let mut all = self
+            .status
+            .mesh
+            .as_ref()
+            .map(|mesh| mesh.expiries.all())
+            .unwrap_or_default();
+        for (name, ends) in self.certificates.iter().flat_map(|all| all.expiries()) {
+            let first = all.entry(name).or_insert(u64::MAX);
+            *first = unix_seconds(ends).min(*first);
+        }
+        all
+    }
+
     /// Returns this host's report about its environment, for diagnostics.
     pub(crate) fn facts(&self) -> HostFacts {
         let disk = Disk::of(&self.data);
-        let certificates = self.certificates.iter().flat_map(|all| all.expiries());
         let system = SystemFacts::read();
         let processors_used = self.measured.lock().processors_used;
         HostFacts {
@@ -257,9 +275,14 @@ impl Monitoring {
             disk_bytes: disk.map(Disk::size),
             disk_available_bytes: disk.map(|disk| disk.available),
             may_swap: may_swap(),
-            certificates: certificates
-                .map(|(name, ends)| (name, unix_seconds(ends)))
-                .collect(),
+            certificates: self.expiries(),
+            certificate_digests: Some(self.certificates.iter().flat_map(|all| all.digests()).collect()),
+            login: self
+                .status
+                .mesh
+                .as_ref()
+                .and_then(|mesh| mesh.settings.user())
+                .map(|user| user.key),
             scheduled_runs: self.deployer.invoker.schedules.running(),
             running_jobs: Some(self.deployer.invoker.state.load().actors_with_running_jobs()),
             usable_queues: Some(usable_queues(&self.deployer.invoker.state.load())),

@@ -103,7 +103,7 @@ impl HostStatus {
                 name: mesh.settings.lattice.to_string(),
                 address: mesh.address(),
                 labels: mesh.settings.labels.clone(),
-                controller: mesh.settings.controller,
+                controller: mesh.controllers().store().is_some(),
                 fault: mesh.fault(),
             }),
             seen: None,

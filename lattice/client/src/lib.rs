@@ -2,14 +2,16 @@
 //!
 //! This crate adds what async-nats lacks: credentials that are read for each connection or taken from a URL (`login.rs`),
 //! certificates of servers that are known only by address (`connect.rs`), the choice of a server that responds
-//! (`reconnect.rs`), and the move away from a server in lame duck mode (`failover.rs`, `subscriber.rs`). It must not know
-//! what is sent.
+//! (`reconnect.rs`), and the move away from a server in lame duck mode (`failover.rs`, `subscriber.rs`). It also probes
+//! single servers (`probe.rs`), and lets users prove their names (`user.rs`). It must not know what is sent.
 
 mod connect;
 mod failover;
 mod login;
+mod probe;
 mod reconnect;
 mod subscriber;
+mod user;
 
 use std::sync::Arc;
 
@@ -21,8 +23,10 @@ use tokio_util::task::AbortOnDropHandle;
 pub use self::connect::{ConnectError, Connection, Settings, Tls, Unsent};
 use self::connect::{Connector, OnEvent};
 pub use self::login::{Auth, split_url};
+pub use self::probe::Probe;
 pub use self::subscriber::Subscriber;
 use self::subscriber::Subscriptions;
+pub use self::user::User;
 
 /// A connection, or two while it moves to another server. Clones share it.
 #[derive(Clone)]

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How long a server may take to greet: a round trip to another continent, several times over.
-const GREETING_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const GREETING_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns a server that responds, or `None` to let async-nats try all servers in turn. `last` describes the server of the
 /// connection that was lost.

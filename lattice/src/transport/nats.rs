@@ -34,7 +34,7 @@ use weft_nats_client::{Client, Subscriber};
 use self::batches::{Outbox, deliver_replies};
 pub use self::messages::{NatsMessage, NatsSubscription};
 use self::send::Sender;
-pub use self::settings::{Auth, NatsError, NatsSettings, Role, Tls, accepts_connections, login_in};
+pub use self::settings::{Auth, NatsError, NatsSettings, Probe, Role, Tls, User, login_in, probe};
 use super::replies::{Replies, ReplyResult, Waiting};
 use super::{Handler, Served, Serving, Subscription, Transport, TransportError, check_len, subscription};
 use crate::subject::Subject;
@@ -83,6 +83,8 @@ struct Counters {
     batched: AtomicU64,
     /// In nanoseconds; 0 before the first measurement.
     round_trip: AtomicU64,
+    /// Why a server and this client have rejected each other since the connection was lost.
+    refusal: Mutex<Option<&'static str>>,
 }
 
 /// Who can connect to a NATS server without a login.
@@ -241,6 +243,11 @@ impl NatsTransport {
         self.0.sender.client.is_connected()
     }
 
+    /// Why a running server and this client have rejected each other since the connection was lost, if they have.
+    pub fn refusal(&self) -> Option<String> {
+        self.0.sender.counters.refusal.lock().map(str::to_owned)
+    }
+
     /// Sends what is queued, and ends all that this connection serves and subscribes to.
     pub async fn close(&self) {
         self.0.answers.flush().await;
@@ -316,6 +323,7 @@ fn on_event(role: Role, replies: &Replies, counters: &Counters, event: &Event) {
     match event {
         Event::Connected => {
             count(&counters.connects);
+            *counters.refusal.lock() = None;
             info!(role = role.as_str(), "connected to the lattice");
         }
         Event::Disconnected | Event::Closed => {
@@ -337,6 +345,11 @@ fn on_event(role: Role, replies: &Replies, counters: &Counters, event: &Event) {
         Event::ServerError(error) => {
             count(&counters.server_errors);
             warn!(role = role.as_str(), %error, "the NATS server reported an error");
+        }
+        Event::ClientError(error) if let Some(refusal) = settings::refusal(&error.to_string()) => {
+            if counters.refusal.lock().replace(refusal) != Some(refusal) {
+                warn!(role = role.as_str(), %error, "failed to reconnect to NATS, because {refusal}");
+            }
         }
         event => info!(role = role.as_str(), %event, "event of the NATS client"),
     }

@@ -57,11 +57,12 @@ export function sender(by) {
   const [, lattice, namespace, declared = ""] = /^(lattice:(?:tool:(.*?) as )?)?(.*)$/s.exec(recorded) ?? [];
   const [name = "", ...hosts] = lattice ? declared.split(" at ") : [declared];
   const details = [...(namespace ? [`namespace ${namespace}`] : []), ...hosts.map((host) => `host ${host}`)];
-  const viaNats = lattice && (name.endsWith(" by NATS") || namespace || !details.length);
+  const viaNats = lattice && !name.startsWith("member:") && (name.endsWith(" by NATS") || namespace || !details.length);
   const who = name
     .replace(/ by NATS$/, "")
     .replace(/^uid:0$/, "root")
     .replace(/^uid:/, "user ")
+    .replace(/^member:/, "member ")
     .replace(/^token$/, "admin token")
     .replace(/^token:/, "token ");
   return `${who}${viaNats ? " via NATS" : ""}${details.length ? ` (${details.join(", ")})` : ""}${rest}`;

@@ -2,10 +2,11 @@
 //!
 //! The seed decides the [`plan`], but not its exact timing. In each [`round`], the [`operator`] changes the [`app`] or its
 //! stores while a host or a NATS server fails. [`clients`] write through every host the whole time. Afterwards, the lattice
-//! must heal by itself, and its data must satisfy the [`model`].
+//! must heal by itself, and its data must satisfy the [`model`]. Commands and revoked tokens must have the right [`effects`].
 
 mod app;
 mod clients;
+mod effects;
 mod model;
 mod operator;
 mod plan;
@@ -22,6 +23,7 @@ use serde_json::Value;
 pub(super) use self::app::GUESTS;
 use self::app::{Manifests, PLACED, Request};
 use self::clients::Clients;
+use self::effects::Effects;
 use self::model::{Found, Sent};
 use self::operator::{CONTROLLERS, Operator};
 use self::plan::Failure;
@@ -156,7 +158,13 @@ fn start(run: Run<'_>) -> anyhow::Result<(Testbed, Operator)> {
     let manifests = Manifests::new(&run.scratch, run.guests, run.postgres)?;
     let testbed = Testbed::start(run.programs, run.scratch, &hello, on_small_disks)?;
     let entry = testbed.observer()?;
-    let operator = Operator::new(weft, entry.data.clone(), manifests);
+    let token = testbed.weft(&["token", "create", "checks", "--role", "admin"])?;
+    let operator = Operator::new(
+        weft,
+        entry.data.clone(),
+        manifests,
+        Effects::new(testbed.admin_addresses.clone(), token)?,
+    );
     operator.deploy_apps()?;
     entry.wait_until("it serves the placed actor", || entry.get(PLACED))?;
     let create = || hosts::request(entry.http, "POST", "/container?container=all", "");
@@ -184,7 +192,12 @@ fn check(
         ensure!(!changes.is_empty(), "no change of records was acknowledged");
         Ok(Vec::new())
     });
-    for checked in [healed.map(|()| Vec::new()), data, changes] {
+    for checked in [
+        healed.map(|()| Vec::new()),
+        data,
+        changes,
+        Ok(operator.effects.violations()),
+    ] {
         results
             .violations
             .extend(checked.unwrap_or_else(|error| vec![format!("{error:#}")]));
@@ -309,7 +322,7 @@ mod tests {
             guests: project.guests(),
             scratch: programs.join("chaos-short"),
             postgres: &postgres.url(),
-            plan: &"paused-home/1/0/2000+copy".parse().unwrap(),
+            plan: &"paused-home/1/0/2000+copy+revoke".parse().unwrap(),
             has_budgets: false,
         });
         let Report { table, violations } = report.unwrap();

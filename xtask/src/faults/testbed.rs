@@ -36,6 +36,8 @@ pub(super) struct Testbed {
     lines: BTreeMap<String, Vec<Line>>,
     /// The address at which each host serves HTTP. A host keeps it when it is started again, so that its clients find it.
     addresses: BTreeMap<String, SocketAddr>,
+    /// The address of each host's admin API, which it keeps too.
+    pub(super) admin_addresses: BTreeMap<String, SocketAddr>,
     /// The hosts whose data folder is a small disk.
     disks: BTreeMap<String, Disk>,
     pub(super) programs: Programs,
@@ -57,6 +59,7 @@ impl Testbed {
             nats,
             lines: BTreeMap::new(),
             addresses: BTreeMap::new(),
+            admin_addresses: BTreeMap::new(),
             disks: BTreeMap::new(),
             programs,
             scratch,
@@ -108,6 +111,12 @@ routes:
     }
 
     fn launch_by(&mut self, command: Command, name: &str) -> anyhow::Result<Host> {
+        let unused = crate::hosts::free_address()?;
+        let admin = self
+            .admin_addresses
+            .entry(name.to_owned())
+            .or_insert(unused)
+            .to_string();
         let lines = match self.lines.remove(name) {
             Some(lines) => lines,
             None => {
@@ -121,6 +130,7 @@ routes:
         let http = self.addresses.get(name).copied();
         Host::start_at(
             http,
+            &["--admin", &admin],
             Launch {
                 command,
                 name,

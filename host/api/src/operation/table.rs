@@ -28,7 +28,7 @@ pub(super) fn all() -> Vec<Operation> {
         get("/v1/hosts", Reader, AnyHost, Safe)
             .summary("Lists the hosts of the lattice").query::<ByName>().answers::<Hosts>("The hosts."),
         get("/v1/apps", Namespace, AnyHost, Safe).reading_records()
-            .summary("Lists the deployed apps").query::<ByName>().answers::<Apps>("The apps."),
+            .summary("Lists the deployed apps").query::<crate::AppQuery>().answers::<Apps>("The apps."),
         get("/v1/revisions", Namespace, AnyHost, Safe).reading_records()
             .summary("Lists the revisions of apps: the current one, and those that can be deployed again")
             .query::<ByName>()

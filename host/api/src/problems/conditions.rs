@@ -9,9 +9,10 @@ pub(super) fn problems(conditions: &[Condition]) -> Vec<LatticeProblem> {
     let mut all = Vec::<LatticeProblem>::new();
     // The positions in `all` of the first problem of each provider.
     let mut of_providers = BTreeMap::new();
+    // An expiry is also a finding of the diagnostics.
     for condition in conditions
         .iter()
-        .filter(|condition| failed_provider(condition).is_none())
+        .filter(|condition| failed_provider(condition).is_none() && condition.kind != ConditionKind::Expiry)
     {
         if condition.kind.is_of_provider() {
             of_providers.entry(condition.object.as_str()).or_insert(all.len());

@@ -250,7 +250,7 @@ impl AdminClient {
         }
     }
 
-    fn of(endpoint: Endpoint) -> Result<Self, Failure> {
+    pub(crate) fn of(endpoint: Endpoint) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -289,9 +289,14 @@ impl AdminClient {
         result
     }
 
+    /// The reason, if a host has said since the last call that its answer may be out of date.
+    pub(crate) fn take_staleness(&self) -> Option<String> {
+        self.staleness.lock().take()
+    }
+
     /// Prints a warning if a host has said that its answer may be out of date.
     pub(crate) fn warn_if_stale(&self) {
-        if let Some(reason) = self.staleness.lock().take() {
+        if let Some(reason) = self.take_staleness() {
             print_stderr(&format!(
                 "weft: warning: this answer may be out of date, because it comes from {reason}"
             ));

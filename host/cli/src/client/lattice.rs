@@ -126,6 +126,9 @@ impl LatticeConnection {
                 .headers_mut()
                 .insert(REQUEST_ID, RequestId::random().header());
         }
+        if let Some(proof) = settings.proof() {
+            request.headers_mut().insert(weft_host::admin::MEMBER, proof);
+        }
         let until = Instant::now() + REPEAT_MAX;
         loop {
             let request = request.clone();

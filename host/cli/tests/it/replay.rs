@@ -460,7 +460,7 @@ fn format_1_replays_however_its_file_was_saved_and_a_damaged_file_is_an_error() 
         (&text[..100], "at line 1"),
         ("", "it is empty"),
         ("[]", "not a recording"),
-        (r#"{"version": 2}"#, "upgrade weft"),
+        (r#"{"version": 3}"#, "upgrade weft"),
     ] {
         app.beside("saved.json", damaged);
         assert_has(&shell(&app, None, 3, "weft replay saved.json"), message);

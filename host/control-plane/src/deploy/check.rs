@@ -1,7 +1,8 @@
 //! Checks a manifest against its components.
 //!
 //! Each import that needs a link must have one. Each link's target must export the imported interface with the same
-//! types. The actors of routes, subscriptions and watches must export the matching handlers.
+//! types. The actors of routes, subscriptions and watches must export the matching handlers. Each provider must have
+//! the options that its backend requires.
 //!
 //! The check is a pure function of the manifest and the component descriptions, so the CLI reports the same errors
 //! without a host.
@@ -48,6 +49,13 @@ pub fn manifest<'a>(
             elsewhere(name)
         }
     };
+    for (name, provider) in &manifest.providers {
+        if let Err(reason) = weft_providers::check_options(&provider.record()) {
+            faults.push(provider.backend.span, || {
+                FaultKind::Found(format!("no host can open the provider `{name}`: {reason}"))
+            });
+        }
+    }
     for (name, actor) in &manifest.actors {
         for (key, link) in &actor.links {
             let LinkTarget::Actor { name: target } = &link.target.value else {

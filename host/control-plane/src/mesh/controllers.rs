@@ -94,8 +94,18 @@ pub struct Controllers<'a> {
 }
 
 impl<'a> Controllers<'a> {
-    /// The control store, if this host is a controller.
+    /// The control store, if this host is a controller and has not been removed from the controllers.
     pub fn store(self) -> Option<&'a Store> {
+        self.own_store().filter(|_| !self.is_removed())
+    }
+
+    /// Whether this host was removed from the controllers. It continues as an ordinary host until it is restarted.
+    pub(crate) fn is_removed(self) -> bool {
+        self.own_store()
+            .is_some_and(|store| is_removed(&store.status().borrow()))
+    }
+
+    fn own_store(self) -> Option<&'a Store> {
         match self.mesh.records.own.get()? {
             OwnRecords::Store(store) => Some(store),
             OwnRecords::Copy(_) => None,
@@ -215,12 +225,6 @@ impl<'a> Controllers<'a> {
         let own = &store.origin().store;
         let others = self.other_controllers();
         if !status.is_member() {
-            if !status.members.is_empty() {
-                return Some(
-                    "this host was removed from the controllers: start it without --controller, or restart it to join again"
-                        .to_owned(),
-                );
-            }
             if let Some(old) = self.mesh.view().older_host(Feature::Controllers) {
                 return Some(format!(
                     "this controller cannot join the others until all hosts run a version that supports multiple \
@@ -236,6 +240,14 @@ impl<'a> Controllers<'a> {
                 );
             }
             // If other hosts have records, an empty controller waits for an operator, which `records_fault` reports.
+            let (running, expected) = (others.len() + 1, self.mesh.settings.bootstrap_expect);
+            if running < expected && !self.joins() && self.mesh.records().empty_store_fault().is_none() {
+                return Some(format!(
+                    "a new lattice accepts changes once {expected} controllers are running (bootstrap-expect), and this host \
+                     sees {running}: start the others; only if all machines were lost and you want to import an archive, \
+                     restart this host with --bootstrap-expect 1"
+                ));
+            }
             return self
                 .joins()
                 .then(|| "this controller has not joined the other controllers yet".to_owned());
@@ -319,17 +331,17 @@ impl<'a> Controllers<'a> {
         let status = self.status()?;
         let others = self.other_controllers();
         // Check the member list too, because a new leader has not heard from every controller yet.
-        let is_available = |name: &str| {
+        let is_available = |member: &weft_control::Member| {
             let mut alive = others.iter().filter(|other| other.standing == Standing::Alive);
-            alive.any(|other| other.host.name == name)
+            alive.any(|other| other.host.name == member.name) && successor(&status, member).is_none()
         };
-        let mut silent = status.members.iter().filter(|member| !is_available(&member.name));
+        let mut silent = status.members.iter().filter(|member| !is_available(member));
         silent.find_map(|member| silence(&status, member))
     }
 
     /// Runs this controller's tasks until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let Some(store) = self.store().cloned() else {
+        let Some(store) = self.own_store().cloned() else {
             return;
         };
         let part = async {
@@ -368,8 +380,7 @@ impl<'a> Controllers<'a> {
 
     /// Finds a store for a controller that has none, or whose store was replaced. Never returns.
     async fn find_store(self, store: &Store) {
-        let status = store.status().borrow().clone();
-        if !status.members.is_empty() && !status.is_member() {
+        if self.is_removed() {
             // It was removed, and started as a controller again.
             store.abandon().await;
         }
@@ -595,11 +606,29 @@ impl<'a> Controllers<'a> {
     }
 }
 
+fn is_removed(status: &Status) -> bool {
+    !status.members.is_empty() && !status.is_member()
+}
+
+/// The learner as which the host of `member` has joined again, because it has lost its copy of the store.
+fn successor<'s>(status: &'s Status, member: &weft_control::Member) -> Option<&'s weft_control::Member> {
+    status
+        .members
+        .iter()
+        .find(|other| other.name == member.name && other.id != member.id && other.is_active == Some(true))
+}
+
 /// Returns a message with a remedy if the leader cannot reach `member`. Only the leader has that information.
 pub fn silence(status: &Status, member: &weft_control::Member) -> Option<String> {
     let name = &member.name;
     let replaced = match member.role {
         _ if member.is_active != Some(false) => return None,
+        _ if successor(status, member).is_some() => {
+            return Some(format!(
+                "the controller {name} has returned with an empty data folder, and its former copy of the control store \
+                 still counts as a member: run `weft controller replace {name} {name}`"
+            ));
+        }
         weft_control::Role::Learner => format!("run `weft controller remove {name}`"),
         weft_control::Role::Voter => {
             let mut others = status.members.iter().filter(|other| other.name != *name);

@@ -39,6 +39,9 @@ pub struct Details {
     /// Whether that copy is part of the store that the controllers share.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_member: bool,
+    /// Whether it was removed from the controllers, and continues as an ordinary host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_former_controller: bool,
     /// Whether that copy cannot be written, so that its records fall behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_impaired: bool,

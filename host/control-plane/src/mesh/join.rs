@@ -442,6 +442,7 @@ impl Mesh {
                 .and_then(|status| status.node)
                 .map(|node| node.to_string()),
             is_impaired: self.controllers().is_impaired(),
+            is_former_controller: self.controllers().is_removed(),
             is_member: controllers.as_ref().is_some_and(weft_control::Status::is_member),
             voters: controllers
                 .as_ref()
@@ -526,7 +527,7 @@ impl Participant {
     /// Lets commands find this controller only while it can serve them. Commands of older versions take the first answer.
     async fn offer_to_commands(&self) {
         let (joined, [_, calls, _]) = (&self.joined, &self.joined.transports);
-        let is_wanted = self.mesh.settings.controller
+        let is_wanted = self.mesh.controllers().store().is_some()
             && !joined.clients.lock().is_empty()
             && !self.mesh.controllers().gives_way();
         if !is_wanted {
@@ -597,7 +598,7 @@ impl Participant {
                         region: member.region,
                         ..locality_of(&details.labels)
                     },
-                    controller: member.controller,
+                    controller: member.controller && !details.is_former_controller,
                     serves: details.applied > 0,
                 },
                 standing: member.standing,

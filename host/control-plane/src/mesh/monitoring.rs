@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::join_all;
 use weft_api::NatsFacts;
 use weft_compose::release::Feature;
 use weft_lattice::transport::Transport as _;
-use weft_lattice::transport::nats::{Exposure, NatsTransport, accepts_connections};
+use weft_lattice::transport::nats::{Exposure, NatsTransport};
 use weft_observability::trace::{InvocationId, Tracer};
 
 use super::Mesh;
@@ -16,8 +15,6 @@ use super::Mesh;
 const ANNOUNCEMENTS_MAX: usize = 1_024;
 /// The pause before another attempt to subscribe.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// How long a NATS server may take to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects facts about the lattice, and keeps traces on all hosts.
 #[derive(Clone, Copy)]
@@ -95,27 +92,10 @@ impl LatticeMonitor<'_> {
         builds
     }
 
-    /// How many of the configured NATS servers accept a connection.
+    /// How many of the configured NATS servers accept a connection. Their certificates are read on that occasion.
     pub async fn servers_heard(self) -> usize {
-        if self.mesh.settings.servers.len() == 1 {
-            return self
-                .mesh
-                .joined
-                .load_full()
-                .is_some_and(|joined| joined.is_connected())
-                .into();
-        }
-        let tried = self
-            .mesh
-            .settings
-            .servers
-            .iter()
-            .map(|server| accepts_connections(server, CONNECT_TIMEOUT));
-        join_all(tried)
-            .await
-            .into_iter()
-            .filter(|accepts| *accepts)
-            .count()
+        let heard = self.mesh.expiries.refresh(&self.mesh.settings).await;
+        heard.max(self.mesh.is_connected().into())
     }
 
     pub fn nats_facts(self, servers_heard: Option<usize>) -> Option<NatsFacts> {

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use weft_lattice::subject::Subjects;
-use weft_lattice::transport::nats::{Auth, NatsSettings, Role, Tls};
+use weft_lattice::transport::nats::{Auth, NatsSettings, Role, Tls, User};
+
+/// The longest proof that is sent. Only the credentials of a provider are longer, and it may not use the admin API.
+const PROOF_LEN_MAX: usize = 16 << 10;
 
 /// Where the lattice is, and how to join it.
 #[derive(Clone)]
@@ -29,6 +32,32 @@ pub struct LatticeSettings {
 }
 
 impl LatticeSettings {
+    fn credentials(&self) -> Option<&std::path::Path> {
+        match &self.auth {
+            Auth::Credentials(file) => Some(file),
+            _ => None,
+        }
+    }
+
+    /// The NATS user of these settings, if they have a credentials file.
+    pub fn user(&self) -> Option<User> {
+        User::read(self.credentials()?).ok()
+    }
+
+    /// The proof that names this user to the hosts of the lattice.
+    pub fn proof(&self) -> Option<http::HeaderValue> {
+        let proof = User::prove(self.credentials()?, &self.lattice).ok();
+        proof
+            .filter(|proof| proof.len() <= PROOF_LEN_MAX)?
+            .try_into()
+            .ok()
+    }
+
+    /// The member that has made `proof`. Its credentials must have the same issuer as the credentials of these settings.
+    pub fn member_of(&self, proof: &http::HeaderValue) -> Option<User> {
+        User::verify(proof.to_str().ok()?, &self.lattice, &self.user()?.issuer)
+    }
+
     /// The connection of `host` for `role`.
     pub fn nats(&self, host: &str, role: Role) -> NatsSettings {
         let defaults = NatsSettings::new(self.servers.clone(), host, role);

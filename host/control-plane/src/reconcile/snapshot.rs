@@ -259,7 +259,7 @@ impl Reconciler {
                 Err(fault) => {
                     let variable = variable.clone();
                     links.missing_secret = Some(weft_runtime::link::MissingSecret { variable });
-                    found.push(failed(ConditionKind::Secrets, fault));
+                    found.push(failed(ConditionKind::ActorLacksSecret, fault));
                 }
             }
         }

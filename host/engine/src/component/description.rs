@@ -168,6 +168,26 @@ impl Description {
         }
     }
 
+    /// The names of the parameters of a function that the component exports or imports. `interface` has no version.
+    pub fn parameter_names(&self, interface: &str, function: &str) -> Vec<String> {
+        let interfaces = self.exports.iter().chain(&self.actor_imports);
+        let found = interfaces
+            .filter(|known| known.interface.split('@').next() == Some(interface))
+            .find_map(|known| known.functions.iter().find(|known| known.name == function));
+        let mut depth = 0_i32;
+        // The types of parameters contain colons and commas too, but only within brackets.
+        let outermost = found
+            .into_iter()
+            .flat_map(|found| found.signature.chars())
+            .map_while(|c| {
+                depth += i32::from("(<{".contains(c)) - i32::from(")>}".contains(c));
+                (depth > 0 || c != ')').then_some((depth == 1 && c != '(').then_some(c))
+            });
+        let list = String::from_iter(outermost.flatten());
+        let names = list.split(',').filter_map(|parameter| parameter.split_once(':'));
+        names.map(|(name, _)| name.trim().to_owned()).collect()
+    }
+
     /// Describes a component from its embedded WIT, without compiling it. Returns `None` if it has no readable WIT.
     pub fn read(component: &ComponentBytes) -> Option<Self> {
         let DecodedWasm::Component(resolve, world) = decode(&component.bytes).ok()? else {

@@ -19,7 +19,7 @@ use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::Mesh;
 use weft_control_plane::progress::Progress;
 use weft_runtime::tape::Finished;
-use weft_runtime::tape::format::{Recording, VERSION};
+use weft_runtime::tape::format::{FUNCTION, Recording, VERSION};
 
 use super::{Recordings, hidden, verdict};
 
@@ -88,6 +88,9 @@ impl Recordings {
                 .get(&recording.app)
                 .is_some_and(|app| tape.recorder.since.is_none() || tape.recorder.since == app.record_since)
         });
+        for (recording, _) in &mut batch {
+            self.name_parameters(recording).await;
+        }
         let lacking = || {
             batch
                 .iter()
@@ -141,13 +144,37 @@ impl Recordings {
         let _ = spawn_blocking(store).await;
     }
 
+    /// Adds the names of parameters to the calls of functions, so that the search for credentials can use them.
+    async fn name_parameters(&self, recording: &mut Recording) {
+        let components = &self.replayer.components;
+        for invocation in &mut recording.invocations {
+            let calls = [&mut invocation.input].into_iter().chain(&mut invocation.calls);
+            let calls = Vec::from_iter(calls.filter(|call| call.name == FUNCTION));
+            let digest = recording
+                .actors
+                .get(&invocation.actor)
+                .filter(|_| !calls.is_empty());
+            let Some(digest) = digest.and_then(|setup| setup.actor.component.parse().ok()) else {
+                continue;
+            };
+            let Ok(component) = components.get(digest).await else {
+                continue;
+            };
+            for call in calls {
+                let text = |field: &str| call.args[field].as_str().unwrap_or_default();
+                call.params = component
+                    .description
+                    .parameter_names(text("interface"), text("function"));
+            }
+        }
+    }
+
     /// Returns the outcome for the metric. Blocks.
     fn store(&self, recording: &mut Recording, tape: &Finished) -> io::Result<&'static str> {
         hidden::hide_secrets(recording, &tape.recorder.secrets);
-        let credentials = hidden::take_credentials(recording);
-        if !credentials.is_empty() {
-            hidden::seal(recording, &credentials, &self.recipient()?);
-        }
+        let key = self.sealing_key()?;
+        hidden::take_credentials(recording);
+        hidden::seal(recording, &key.recipient);
         let (first, setup) = (&recording.invocations[0], &tape.recorder.setup);
         let incomplete = recording
             .invocations
@@ -175,7 +202,7 @@ impl Recordings {
             incomplete,
             bytes: 0,
         };
-        self.disk.write(summary, recording).map(|()| outcome)
+        self.disk.write(summary, recording, &key).map(|()| outcome)
     }
 
     /// The held tapes of some requests. Blocks.

@@ -1,7 +1,7 @@
 //! The files of recordings, and the limits on their number, size and age.
 //!
-//! A file has two lines of JSON: its summary, from which the index is rebuilt at the start, and its [`RecordingFile`]. Files
-//! are not synced, because losing the last recordings in a power cut is harmless.
+//! A file has two lines of JSON: its summary, from which the index is rebuilt at the start, and its [`SealedFile`]. Weft 0.3
+//! wrote a plain [`RecordingFile`] instead. Files are not synced, because losing the last recordings in a power cut is harmless.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -13,6 +13,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use weft_api::{RecordingFile, RecordingSummary};
 use weft_runtime::tape::format::{Recording, VERSION};
+use weft_secrets::Keyring;
+
+use super::sealed::{SealedFile, SealingKey};
 
 /// Recordings expire after this time, which spans a weekend.
 const AGE_MAX: Duration = Duration::from_hours(72);
@@ -21,7 +24,7 @@ const SHELF_LEN_MAX: usize = 2_000;
 const SHELF_BYTES_MAX: u64 = 64 << 20;
 /// The limit for all apps together. The largest shelf gives way.
 const BYTES_MAX: u64 = 512 << 20;
-/// The largest file. The text of a recording can be larger than its tapes because of escaping.
+/// The largest file before it is sealed. The text of a recording can be larger than its tapes because of escaping.
 const FILE_LEN_MAX: usize = 16 << 20;
 const SUMMARY_LEN_MAX: u64 = 16 << 10;
 
@@ -33,6 +36,13 @@ struct Shelf {
 }
 
 type Shelves = BTreeMap<(String, bool), Shelf>;
+
+/// A recording that was read from its file.
+#[derive(Debug)]
+pub(super) struct Stored {
+    pub(super) recording: Recording,
+    pub(super) was_sealed: bool,
+}
 
 pub struct Disk {
     folder: PathBuf,
@@ -83,7 +93,12 @@ impl Disk {
     }
 
     /// Stores a recording, and deletes older recordings as the limits require. Blocks.
-    pub(super) fn write(&self, mut summary: RecordingSummary, recording: &Recording) -> io::Result<()> {
+    pub(super) fn write(
+        &self,
+        mut summary: RecordingSummary,
+        recording: &Recording,
+        key: &SealingKey,
+    ) -> io::Result<()> {
         let file = format!(
             "{{\"version\":{VERSION},\"recordings\":[{}]}}\n",
             serde_json::to_string(recording)?
@@ -91,6 +106,8 @@ impl Disk {
         if file.len() > FILE_LEN_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
+        let sealed = SealedFile::new(&summary.id, file.as_bytes(), key).map_err(io::Error::other)?;
+        let file = serde_json::to_string(&sealed)? + "\n";
         summary.bytes = file.len() as u64;
         fs::DirBuilder::new()
             .recursive(true)
@@ -166,20 +183,31 @@ impl Disk {
             .sum()
     }
 
-    /// Reads a recording that is in the index. Blocks.
-    pub(super) fn read(&self, id: &str) -> io::Result<Recording> {
+    /// Reads a recording that is in the index. Fails with `PermissionDenied` if none of `keyrings` opens it. Blocks.
+    pub(super) fn read(&self, id: &str, keyrings: &[&Keyring]) -> io::Result<Stored> {
         let summary = self
             .list(1, |summary| summary.id == id)
             .pop()
             .ok_or(io::ErrorKind::NotFound)?;
         let text = fs::read_to_string(self.path(&summary.id))?;
-        let mut file: RecordingFile = serde_json::from_str(text.split_once('\n').unwrap_or_default().1)?;
+        let document = serde_json::from_str(text.split_once('\n').unwrap_or_default().1)?;
+        let sealed = SealedFile::of(&document);
+        let mut file: RecordingFile = match &sealed {
+            Some(sealed) => {
+                let opened = sealed.open(keyrings.iter().copied());
+                serde_json::from_slice(&opened.ok_or(io::ErrorKind::PermissionDenied)?)?
+            }
+            None => serde_json::from_value(document)?,
+        };
         let recording = file
             .recordings
             .pop()
             .filter(|_| file.version <= VERSION)
             .ok_or(io::ErrorKind::Unsupported)?;
-        Ok(serde_json::from_value(recording)?)
+        Ok(Stored {
+            recording: serde_json::from_value(recording)?,
+            was_sealed: sealed.is_some(),
+        })
     }
 }
 
@@ -198,7 +226,16 @@ mod tests {
 
     use super::*;
 
+    fn keys(disk: &Disk) -> Keyring {
+        let file = disk.folder.join("key");
+        Keyring::read(&file).or_else(|_| Keyring::add(&file)).unwrap()
+    }
+
     fn write(disk: &Disk, id: &str, app: &str, failed: bool, age: Duration) {
+        let key = SealingKey {
+            recipient: keys(disk).newest().unwrap().recipient().clone(),
+            file: PathBuf::new(),
+        };
         let at_ms = (weft_os::clock::seconds_now() - age.as_secs()) * 1_000;
         let both = json!({
             "id": id, "trace_id": id, "app": app, "actor": "", "revision": 1, "host": "", "at_ms": at_ms, "call": "", "outcome": "",
@@ -207,6 +244,7 @@ mod tests {
         disk.write(
             serde_json::from_value(both.clone()).unwrap(),
             &serde_json::from_value(both).unwrap(),
+            &key,
         )
         .unwrap();
     }
@@ -221,7 +259,14 @@ mod tests {
         write(&disk, "deleted", "a/gone", true, Duration::ZERO);
         (0..=SHELF_LEN_MAX)
             .for_each(|number| write(&disk, &number.to_string(), "a/b", false, Duration::ZERO));
-        assert!(disk.read("expired").is_err());
+        assert!(disk.read("expired", &[&keys(&disk)]).is_err());
+        let without_key = disk.read("failure", &[&Keyring::default()]);
+        assert_eq!(without_key.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        assert!(
+            !fs::read_to_string(disk.path("failure"))
+                .unwrap()
+                .contains("invocations")
+        );
         let text = fs::read(disk.path("damaged")).unwrap();
         fs::write(disk.path("damaged"), &text[..text.len() - 5]).unwrap();
 
@@ -237,7 +282,7 @@ mod tests {
             ("deleted", false),
         ] {
             assert_eq!(
-                (disk.read(id).is_ok(), disk.path(id).exists()),
+                (disk.read(id, &[&keys(&disk)]).is_ok(), disk.path(id).exists()),
                 (exists, exists),
                 "{id}"
             );

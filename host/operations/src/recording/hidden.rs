@@ -3,6 +3,8 @@
 //! A string or a byte string that contains a hidden value becomes `{"$parts": […]}`. Each part is text, or a mark:
 //! `{"$secret": NAME, "as": ENCODING}` or `{"$credential": POSITION, "len": BYTES}`. A client cannot forge a mark, because
 //! its data only ever becomes strings. Secrets are hidden first, so they are never among the sealed credentials.
+//!
+//! Data that cannot be searched for credentials, such as a compressed body, counts as one credential as a whole.
 
 mod fields;
 
@@ -12,7 +14,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value as Json, json};
-use weft_runtime::tape::format::{Call, Credentials, HTTP, Invocation, Recording};
+use weft_runtime::tape::format::{Call, Credentials, FUNCTION, HTTP, Invocation, MESSAGE, Recording};
 use weft_runtime::tape::http::is_credential;
 use weft_runtime::tape::json::{bytes_of, json_of};
 use weft_secrets::{Context, Keyring, Recipient, Sealed, Secret};
@@ -32,9 +34,12 @@ const ENCODINGS: [&str; 7] = [
 ];
 /// A shorter credential is hidden only in its header, because it would match unrelated text.
 const SEARCHED_LEN_MIN: usize = 6;
-/// The most credentials that the whole recording is searched for.
+/// The most values of fields that the whole recording is searched for. As many headers and withheld values may follow.
 const SEARCHED_MAX: usize = 128;
-const PLACEHOLDER_LEN_MAX: usize = 8 << 10;
+/// The longest placeholder, which is also the most data that is recorded of one invocation.
+const PLACEHOLDER_LEN_MAX: usize = 1 << 20;
+/// Bodies of these types are media, which have no fields.
+const MEDIA_TYPES: [&str; 4] = ["image/", "audio/", "video/", "font/"];
 
 fn encoded(value: &[u8], encoding: &str) -> Vec<u8> {
     match (encoding, str::from_utf8(value)) {
@@ -93,7 +98,7 @@ impl Needles {
             let mark = credential_mark(position, &value);
             Some((value, mark))
         });
-        Self::new(needles.take(SEARCHED_MAX))
+        Self::new(needles.take(2 * SEARCHED_MAX))
     }
 
     /// Replaces each occurrence in `json` with its mark.
@@ -194,9 +199,12 @@ pub(super) fn hide_secrets(recording: &mut Recording, secrets: &[(String, Secret
         .for_each(|json| needles.hide(json));
 }
 
-/// Hides the credentials of the recording's requests and responses wherever they occur, and returns them.
-pub(super) fn take_credentials(recording: &mut Recording) -> Vec<Json> {
-    let mut credentials = Vec::new();
+/// Hides the credentials of all calls wherever they occur, and adds them to the recording's open credentials.
+pub(super) fn take_credentials(recording: &mut Recording) {
+    let mut credentials = match recording.credentials.take() {
+        Some(Credentials::Open(known)) => known,
+        _ => Vec::new(),
+    };
     for invocation in &mut recording.invocations {
         [&mut invocation.input]
             .into_iter()
@@ -209,57 +217,140 @@ pub(super) fn take_credentials(recording: &mut Recording) -> Vec<Json> {
         .iter_mut()
         .flat_map(Invocation::payloads)
         .for_each(|json| needles.hide(json));
-    credentials
+    recording.credentials = (!credentials.is_empty()).then_some(Credentials::Open(credentials));
 }
 
-/// Adds the credentials of an HTTP call to `found`, and hides the credentials in its headers.
-pub fn find_credentials(call: &mut Call, found: &mut Vec<Json>) {
-    if call.name != HTTP {
-        return;
-    }
-    let mut add = |value: &[u8]| {
-        let json = json_of(value);
-        let position = found
-            .iter()
-            .take(SEARCHED_MAX)
-            .position(|known| *known == json)
-            .unwrap_or_else(|| {
-                found.push(json);
-                found.len() - 1
-            });
-        credential_mark(position, value)
-    };
-    let mut values = Vec::new();
-    let plain = |json: &Json| bytes_of(&starred(json)).unwrap_or_default();
-    let lists = [
-        call.args.get_mut("headers"),
-        call.result.pointer_mut("/ok/headers"),
-    ];
-    for header in lists
-        .into_iter()
-        .flatten()
-        .filter_map(Json::as_array_mut)
-        .flatten()
-    {
-        let name = starred(&header[0]).as_str().unwrap_or_default().to_owned();
-        fields::in_url(&plain(&header[1]), &mut values);
-        if let Some(value) = header
-            .get_mut(1)
-            .filter(|value| is_credential(&name) && !name.starts_with("access-control-") && **value != "***")
-        {
-            split_leaves(value, &mut |bytes| header_parts(&name, bytes, &mut add));
+/// Adds `value` to the credentials in `found`, and returns its mark.
+fn add(found: &mut Vec<Json>, value: &[u8]) -> Json {
+    let json = json_of(value);
+    let known = found
+        .iter()
+        .take(2 * SEARCHED_MAX)
+        .position(|known| *known == json);
+    let position = known.unwrap_or_else(|| {
+        found.push(json);
+        found.len() - 1
+    });
+    credential_mark(position, value)
+}
+
+/// Replaces all data in `json` with marks.
+fn withhold(json: &mut Json, found: &mut Vec<Json>) {
+    split_leaves(json, &mut |bytes| {
+        Vec::from_iter((!bytes.is_empty()).then(|| add(found, bytes)))
+    });
+}
+
+/// Withholds each item of `list` whose name is the name of a credential.
+fn withhold_named<'n>(names: impl Iterator<Item = &'n str>, list: &mut Json, found: &mut Vec<Json>) {
+    for (name, item) in names.zip(list.as_array_mut().into_iter().flatten()) {
+        if is_credential(name) {
+            withhold(item, found);
         }
     }
-    fields::in_url(&plain(&call.args["uri"]), &mut values);
-    for body in call.sent.iter().chain(&call.received) {
-        fields::in_body(&plain(&body.data), &mut values);
+}
+
+/// Adds the credentials of a call to `found`. Hides those whose place is known, and the data that cannot be searched.
+pub fn find_credentials(call: &mut Call, found: &mut Vec<Json>) {
+    let is_from_outside = [HTTP, FUNCTION, MESSAGE, "messaging"].contains(&call.family());
+    if let Some(arguments) = call.args.get_mut("args") {
+        withhold_named(call.params.iter().map(String::as_str), arguments, found);
     }
-    for value in values
-        .iter()
-        .filter(|value| value.len() >= SEARCHED_LEN_MIN)
-        .take(SEARCHED_MAX)
+    let messages = [
+        (Some(&mut call.args), call.sent.as_mut()),
+        (call.result.get_mut("ok"), call.received.as_mut()),
+    ];
+    for (head, body) in messages {
+        let headers = head.and_then(|head| head.get_mut("headers")?.as_array_mut());
+        let headers = headers.map_or(&mut [][..], |headers| headers);
+        let has = |name: &str, is_wanted: fn(&str) -> bool| {
+            let mut named = headers.iter().filter(|header| header[0] == name);
+            named.any(|header| is_wanted(&header[1].as_str().unwrap_or_default().to_ascii_lowercase()))
+        };
+        let is_encoded = has("content-encoding", |encoding| encoding != "identity");
+        let is_media = has("content-type", |kind| {
+            MEDIA_TYPES.iter().any(|start| kind.starts_with(start))
+        });
+        headers.iter_mut().for_each(|header| hide_header(header, found));
+        match body {
+            Some(body) if is_encoded => withhold(&mut body.data, found),
+            Some(body) => search(&mut body.data, is_from_outside && !is_media, found),
+            None => {}
+        }
+    }
+    let ends = call
+        .sent
+        .iter_mut()
+        .chain(&mut call.received)
+        .map(|body| &mut body.end);
+    for json in [&mut call.args, &mut call.result].into_iter().chain(ends) {
+        search(json, is_from_outside, found);
+    }
+}
+
+fn hide_header(header: &mut Json, found: &mut Vec<Json>) {
+    let name = starred(&header[0])
+        .as_str()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    if let Some(value) = header
+        .get_mut(1)
+        .filter(|value| is_credential(&name) && !name.starts_with("access-control-") && **value != "***")
     {
-        add(value);
+        split_leaves(value, &mut |bytes| {
+            header_parts(&name, bytes, &mut |value| add(found, value))
+        });
+    }
+}
+
+/// Searches the strings and the fields of records in `json`. With `withholds_binary`, binary data counts as a credential.
+fn search(json: &mut Json, withholds_binary: bool, found: &mut Vec<Json>) {
+    if let Some(data) = (json.is_string() || json.get(PARTS).is_some() || bytes_of(json).is_some())
+        .then(|| bytes_of(&starred(json)).unwrap_or_default())
+    {
+        let mut values = Vec::new();
+        let is_searched = fields::in_data(&data, &mut values);
+        values.retain(|value| value.len() >= SEARCHED_LEN_MIN);
+        let mut fits = true;
+        for value in &values {
+            if found.len() < SEARCHED_MAX {
+                add(found, value);
+            } else {
+                fits &= found[..SEARCHED_MAX].contains(&json_of(value));
+            }
+        }
+        if !fits || withholds_binary && !is_searched && data.len() >= SEARCHED_LEN_MIN {
+            withhold(json, found);
+        }
+    } else if let (false, Json::Object(fields)) = (is_mark(json), &mut *json) {
+        let columns = fields
+            .get("columns")
+            .and_then(Json::as_array)
+            .cloned()
+            .unwrap_or_default();
+        for row in fields
+            .get_mut("rows")
+            .and_then(Json::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            withhold_named(
+                columns.iter().map(|name| name.as_str().unwrap_or_default()),
+                row,
+                found,
+            );
+        }
+        for (name, field) in fields {
+            if is_credential(name) {
+                withhold(field, found);
+            } else {
+                search(field, withholds_binary, found);
+            }
+        }
+    } else if let Json::Array(items) = json {
+        items
+            .iter_mut()
+            .for_each(|item| search(item, withholds_binary, found));
     }
 }
 
@@ -286,11 +377,14 @@ fn header_parts(name: &str, value: &[u8], mark: &mut impl FnMut(&[u8]) -> Json) 
     parts
 }
 
-/// Adds the credentials in sealed form. They are left out if they exceed the size of a secret.
-pub(super) fn seal(recording: &mut Recording, credentials: &[Json], recipient: &Recipient) {
-    let list = Secret::new(json!(credentials).to_string().into_bytes()).ok();
-    let sealed = list.and_then(|list| recipient.seal(&context(&recording.id), &list).ok());
-    recording.credentials = sealed.map(|Sealed { key, text }| Credentials::Sealed { key, text });
+/// Seals the open credentials. They are left out if that fails.
+pub(super) fn seal(recording: &mut Recording, recipient: &Recipient) {
+    if let Some(Credentials::Open(credentials)) = recording.credentials.take() {
+        let sealed = recipient.seal_bytes(&context(&recording.id), json!(credentials).to_string().as_bytes());
+        recording.credentials = sealed
+            .ok()
+            .map(|Sealed { key, text }| Credentials::Sealed { key, text });
+    }
 }
 
 /// An id is never the name of a secret, so a secret cannot be opened as if it were credentials.
@@ -303,8 +397,10 @@ pub fn open(recording: &mut Recording, keys: &Keyring) -> bool {
     let Some(Credentials::Sealed { key, text }) = recording.credentials.clone() else {
         return true;
     };
-    let opened = keys.open(&context(&recording.id), &Sealed { key, text }).ok();
-    let list = opened.and_then(|list| serde_json::from_slice(list.reveal()).ok());
+    let opened = keys
+        .open_bytes(&context(&recording.id), &Sealed { key, text })
+        .ok();
+    let list = opened.and_then(|list| serde_json::from_slice(&list).ok());
     list.map(|list| recording.credentials = Some(Credentials::Open(list)))
         .is_some()
 }
@@ -351,6 +447,54 @@ pub(super) fn reveal(
 mod tests {
     use super::*;
 
+    fn taken(recording: &mut Recording) -> Vec<Json> {
+        take_credentials(recording);
+        match recording.credentials.take() {
+            Some(Credentials::Open(credentials)) => credentials,
+            _ => Vec::new(),
+        }
+    }
+
+    #[test]
+    fn every_kind_of_call_is_searched_and_data_that_cannot_be_searched_is_withheld() {
+        let (body, binary) = (r#"{"password":"MARK-1234"}"#, json_of(b"\x0a\xffMARK-1234"));
+        let many = Vec::from_iter((0..3 * SEARCHED_MAX).map(|n| json!({ "token": format!("MARK-{n:04}") })));
+        let gzip = [["content-encoding", "gzip"]];
+        for call in [
+            json!({ "name": FUNCTION, "args": { "args": [body] } }),
+            json!({ "name": FUNCTION, "args": { "args": [{ "user": "ada", "new-password": "MARK" }] } }),
+            json!({ "name": FUNCTION, "params": ["user", "password"], "args": { "args": ["ada", "MARK"] } }),
+            json!({ "name": FUNCTION, "args": { "args": [binary] } }),
+            json!({ "name": MESSAGE, "args": { "body": body } }),
+            json!({ "name": MESSAGE, "args": { "body": binary } }),
+            json!({ "name": "messaging.publish", "args": { "headers": [["Authorization", "MARK"]] } }),
+            json!({ "name": "key-value.get", "result": { "ok": body } }),
+            json!({ "name": "sql.query", "result": { "ok": { "columns": ["id", "api_key"], "rows": [[1, { "text": "MARK" }]] } } }),
+            json!({ "name": "sql.execute", "args": { "params": [{ "text": body }] } }),
+            json!({ "name": HTTP, "sent": { "data": json!({ "inner": body }).to_string() } }),
+            json!({ "name": HTTP, "sent": { "data": r#"{"query":"mutation { login(password: \"MARK-1234\") }"}"# } }),
+            json!({ "name": HTTP, "sent": { "data": json!(many).to_string() } }),
+            json!({ "name": HTTP, "sent": { "data": binary } }),
+            json!({ "name": HTTP, "args": { "headers": gzip }, "sent": { "data": "MARK" } }),
+            json!({ "name": HTTP, "result": { "ok": { "headers": gzip } }, "received": { "data": "MARK" } }),
+        ] {
+            let recording =
+                json!({ "id": "1", "app": "a/b", "actors": {}, "invocations": [{ "input": call }] });
+            let mut recording: Recording = serde_json::from_value(recording).unwrap();
+            let original = json!(recording);
+            let credentials = taken(&mut recording);
+            let text = json!(recording).to_string();
+            assert!(!text.contains("MARK") && !text.contains("$base64"), "{text}");
+            reveal(
+                &mut recording.invocations[0],
+                &credentials,
+                |_| Vec::new(),
+                &mut Used::default(),
+            );
+            assert_eq!(json!(recording), original);
+        }
+    }
+
     #[test]
     fn secrets_and_credentials_are_hidden_in_every_form_and_can_be_put_back() {
         let secret = "MARK \"1\"/é&\n";
@@ -379,7 +523,7 @@ mod tests {
             &mut recording,
             &[("key".to_owned(), Secret::new(secret.into()).unwrap())],
         );
-        let credentials = take_credentials(&mut recording);
+        let credentials = taken(&mut recording);
         let text = json!(recording).to_string();
         assert!(
             !text.contains("MARK") && text.contains("Bearer ") && text.contains("page=1"),

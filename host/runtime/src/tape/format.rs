@@ -143,6 +143,9 @@ pub struct Call {
     pub writes: bool,
     /// Its arguments by name.
     pub args: Json,
+    /// For a call of a function, the names of its parameters, if the host that stored the recording knew them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub params: Vec<String>,
     /// An object with `ok` or `err`, or null if the call did not end.
     pub result: Json,
     /// The body of a request, or the data of a written object.

@@ -245,6 +245,7 @@ impl Log {
             })
         });
         Call {
+            params: Vec::new(),
             name: entry.name.to_owned(),
             writes: entry.writes,
             args: self.json(&entry.args),

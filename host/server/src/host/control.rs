@@ -11,7 +11,7 @@ use weft_control_plane::deploy::Clients;
 use weft_control_plane::deploy::Deployer;
 use weft_control_plane::lattice_identity::LatticeIdentity;
 use weft_control_plane::leader::Leader;
-use weft_control_plane::mesh::{Confirmer, LatticeView, OwnRecords, follow_while_impaired};
+use weft_control_plane::mesh::{Confirmer, CurrentRecords, LatticeView, OwnRecords, follow_while_behind};
 use weft_control_plane::progress::{NewestBackups, Progress};
 use weft_control_plane::provenance::FolderProvenance;
 use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
@@ -30,8 +30,8 @@ use super::{HostError, Setup};
 
 /// The records of this host.
 pub(super) enum Records {
-    /// The control store of a controller, or of a host without a lattice.
-    Store(Arc<Store>),
+    /// The control store of a controller or of a host without a lattice, and the copy that may stand in for it.
+    Store(Arc<Store>, watch::Sender<Option<Replica>>),
     /// The copy that other hosts of a lattice have.
     Copy(Replica),
 }
@@ -54,26 +54,29 @@ impl Records {
         };
         let metrics = setup.metrics().clone();
         store.on_sync(move |time| metrics.synced(time));
-        Ok(Self::Store(Arc::new(store)))
+        Ok(Self::Store(Arc::new(store), watch::Sender::default()))
     }
 
     pub(super) fn control(&self) -> Arc<dyn ControlStore> {
         match self {
-            Self::Store(store) => store.clone(),
+            Self::Store(store, stand_in) => Arc::new(CurrentRecords {
+                store: store.clone(),
+                stand_in: stand_in.subscribe(),
+            }),
             Self::Copy(copy) => Arc::new(copy.clone()),
         }
     }
 
     fn index(&self) -> Index {
         match self {
-            Self::Store(store) => store.index(),
+            Self::Store(store, _) => store.index(),
             Self::Copy(copy) => copy.position().index,
         }
     }
 
     pub(super) fn store(&self) -> Option<&Arc<Store>> {
         match self {
-            Self::Store(store) => Some(store),
+            Self::Store(store, _) => Some(store),
             Self::Copy(_) => None,
         }
     }
@@ -212,14 +215,21 @@ struct StoreParts {
 
 /// Starts the tasks that keep a home's knowledge of its stores current.
 fn start_store_checks(setup: &Setup<'_>, records: &Records) -> Result<StoreParts, HostError> {
-    let (is_service, (copies, stand_in)) = (setup.config.purpose == Purpose::Service, watch::channel(None));
+    let is_service = setup.config.purpose == Purpose::Service;
+    let mut stand_in = watch::channel(None).1;
     let mut confirmer = None;
     if let Some(mesh) = setup.mesh.as_ref().filter(|_| is_service) {
         let started = Confirmer::new(setup.data.path()).map_err(HostError::PauseWatch)?;
         setup.shutdown.spawn_until_end(started.clone().run(mesh.clone()));
         confirmer = Some(started);
-        if let Some(store) = records.store() {
-            let following = follow_while_impaired(mesh.clone(), Store::clone(store), copies);
+        if let Records::Store(store, copies) = records {
+            stand_in = copies.subscribe();
+            let following = follow_while_behind(
+                mesh.clone(),
+                Store::clone(store),
+                setup.data.records(),
+                copies.clone(),
+            );
             setup.shutdown.spawn_until_end(following);
         }
     }

@@ -52,7 +52,7 @@ impl Joining<'_> {
         );
         match self.records {
             Records::Copy(copy) => self.follow(copy.clone()).await,
-            Records::Store(store) => self.catch_up(store).await,
+            Records::Store(store, _) => self.catch_up(store).await,
         }
         Ok(())
     }
@@ -86,7 +86,7 @@ impl Joining<'_> {
     async fn join(&self, context: &JoinContext) -> Result<(), HostError> {
         let is_new = match self.records {
             Records::Copy(copy) => copy.position().store.is_empty(),
-            Records::Store(store) => !store
+            Records::Store(store, _) => !store
                 .range("", None, 1)
                 .await
                 .is_ok_and(|(entries, _)| !entries.is_empty()),

@@ -87,8 +87,7 @@ impl OperatorListeners {
     }
 }
 
-/// The certificate of `--admin-tls`, for diagnostics. It is watched even without `--admin`, because `weft lattice` issues it
-/// together with the certificates of the NATS servers, which expire at the same time.
+/// The certificate of `--admin-tls`, for diagnostics. It is watched even without `--admin`, so that `weft lattice check` sees it.
 pub(super) fn admin_certificates(setup: &Setup<'_>) -> Option<Arc<Certificates>> {
     let certificates = Certificates::load(vec![setup.config.admin_tls.clone()?], None).ok()?;
     setup

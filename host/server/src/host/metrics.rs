@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
 use weft_compose::rollout::Phase;
 use weft_control_plane::progress::Progress;
 use weft_ingress::handler::Handler;
-use weft_ingress::tls::Certificates;
 use weft_ingress::workers::Workers;
 use weft_observability::HostMetrics;
 use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
@@ -65,6 +65,12 @@ pub(super) fn observe(
     let (host, parts) = (status.clone(), services.clone());
     metrics.observe_lifecycle(move || lifecycle(&host, &parts));
     let monitoring = services.monitoring.clone();
+    metrics.observe_certificates(move |tell| {
+        for (name, at) in monitoring.expiries() {
+            tell(&name, SystemTime::UNIX_EPOCH + Duration::from_secs(at));
+        }
+    });
+    let monitoring = services.monitoring.clone();
     let parts = services.clone();
     metrics.observe(move |readings| {
         monitoring.report(&system, readings);
@@ -87,14 +93,6 @@ pub(super) fn observe(
             warm_bytes: pool.warm_bytes,
             restored: pool.restored,
             kept: u64::from(kept.used()),
-        }
-    });
-}
-
-pub(super) fn observe_certificates(metrics: &HostMetrics, certificates: Arc<Certificates>) {
-    metrics.observe_certificates(move |tell| {
-        for (name, expires) in certificates.expiries() {
-            tell(&name, expires);
         }
     });
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::{ConnectErrorKind, ConnectOptions, ServerAddr};
-pub use weft_nats_client::{Auth, Tls};
+pub use weft_nats_client::{Auth, Probe, Tls, User};
 use weft_nats_client::{ConnectError, Settings, split_url};
 
 use super::super::TransportError;
@@ -43,7 +43,8 @@ pub struct NatsSettings {
 pub enum NatsError {
     /// No server accepted the connection.
     #[error(
-        "failed to connect to NATS at {servers}: check that the server is running and that the credentials are right"
+        "failed to connect to NATS at {servers}: {}",
+        refusal(&source.to_string()).unwrap_or("check that the server is running and that the credentials are right")
     )]
     Connect {
         /// The servers.
@@ -195,11 +196,29 @@ impl NatsSettings {
     }
 }
 
-/// Whether the server with this address accepts a connection within `timeout`. Nothing is sent.
-pub async fn accepts_connections(server: &str, timeout: std::time::Duration) -> bool {
-    let Ok(address) = server.parse::<async_nats::ServerAddr>() else {
-        return false;
-    };
-    let connect = tokio::net::TcpStream::connect((address.host(), address.port()));
-    matches!(tokio::time::timeout(timeout, connect).await, Ok(Ok(_)))
+/// Explains an error of async-nats, if it says that a running server and this client have rejected each other.
+pub(super) fn refusal(error: &str) -> Option<&'static str> {
+    let error = error.to_ascii_lowercase();
+    let has = |word| error.contains(word);
+    if has("authorization violation") {
+        Some("the server refuses the login: the credentials are revoked, expired or wrong")
+    } else if has("certificate") && has("expired") {
+        Some("a certificate has expired: run `weft lattice renew`, or replace it in another way")
+    } else {
+        has("certificate")
+            .then_some("a certificate is not trusted: check --nats-ca and the server's certificate")
+    }
+}
+
+/// Makes the TLS handshake with the server at `url`. Returns `None` if the server does not offer TLS.
+///
+/// # Errors
+/// If the server can't be reached within `timeout`, or if `tls` rejects its certificate.
+pub async fn probe(
+    url: &str,
+    tls: async_nats::rustls::ClientConfig,
+    timeout: Duration,
+) -> std::io::Result<Option<Probe>> {
+    let (address, _) = split_url(url).ok_or(std::io::ErrorKind::InvalidInput)?;
+    tokio::time::timeout(timeout, Probe::open(&address, tls)).await?
 }

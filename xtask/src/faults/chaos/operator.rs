@@ -16,6 +16,7 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 
 use super::app::{Manifests, Revision};
+use super::effects::Effects;
 use super::plan::{Operation, Store};
 use crate::faults::testbed::OBSERVER;
 use crate::sh;
@@ -31,6 +32,7 @@ pub(super) struct Operator {
     /// The data folder of the host that never fails.
     data: PathBuf,
     manifests: Manifests,
+    pub(super) effects: Effects,
     /// The number of the last manifest.
     revisions: AtomicU64,
     /// The newest backup file of each store, with the time before it began.
@@ -41,11 +43,12 @@ pub(super) struct Operator {
 pub(super) type Outcome = Result<String, String>;
 
 impl Operator {
-    pub(super) fn new(weft: PathBuf, data: PathBuf, manifests: Manifests) -> Self {
+    pub(super) fn new(weft: PathBuf, data: PathBuf, manifests: Manifests, effects: Effects) -> Self {
         Self {
             weft,
             data,
             manifests,
+            effects,
             revisions: AtomicU64::new(0),
             backups: Mutex::default(),
         }
@@ -53,8 +56,40 @@ impl Operator {
 
     /// Runs a command. Returns its output, or its last message. Fails only if the command hangs.
     pub(super) fn run(&self, args: &[&str]) -> anyhow::Result<Outcome> {
+        Ok(self.run_with_warnings(args)?.map(|printed| printed.stdout))
+    }
+
+    /// Runs a command that makes a change, and checks its effect on the hosts if it succeeds.
+    fn change(&self, args: &[&str]) -> anyhow::Result<Outcome> {
+        let printed = self.run_with_warnings(&[args, &["--output", "json"]].concat())?;
+        if let Ok(sh::Printed { stdout, stderr }) = &printed {
+            let answer = serde_json::Deserializer::from_str(stdout)
+                .into_iter::<Value>()
+                .flatten()
+                .last();
+            let index = answer.and_then(|answer| answer["index"].as_u64());
+            let index = index.with_context(|| format!("`weft {}` printed {stdout}", args[0]))?;
+            self.effects.check_applied(args[0], index, stderr);
+        }
+        Ok(printed.map(|printed| printed.stdout))
+    }
+
+    fn revoke(&self) -> anyhow::Result<Outcome> {
+        let name = format!("t{}", self.revisions.fetch_add(1, Relaxed) + 1);
+        let token = match self.run(&["token", "create", &name, "--role", "admin"])? {
+            Ok(token) => token,
+            failed => return Ok(failed),
+        };
+        // The hosts get the token first, and the round's failure may strike meanwhile.
+        std::thread::sleep(Duration::from_secs(2));
+        Ok(self
+            .change(&["token", "revoke", &name])?
+            .inspect(|_| self.effects.add_revoked(token)))
+    }
+
+    fn run_with_warnings(&self, args: &[&str]) -> anyhow::Result<Result<sh::Printed, String>> {
         let mut command = Command::new(&self.weft);
-        match sh::read(COMMAND_LIMIT, command.args(args).arg("--data").arg(&self.data)) {
+        match sh::read_both(COMMAND_LIMIT, command.args(args).arg("--data").arg(&self.data)) {
             Err(error) if error.to_string().contains("was stopped after") => {
                 bail!("`weft {}` hung", args.join(" "))
             }
@@ -95,7 +130,8 @@ impl Operator {
     pub(super) fn operate(&self, operation: Operation) -> anyhow::Result<Outcome> {
         match operation {
             Operation::Deploy | Operation::Rollout | Operation::Copy => self.deploy(operation),
-            Operation::Rollback => self.run(&["rollback", "chaos"]),
+            Operation::Rollback => self.change(&["rollback", "chaos"]),
+            Operation::Revoke => self.revoke(),
             Operation::Move(store, to) => {
                 self.run(&["provider", "move", store.name(), "--to", CONTROLLERS[to]])
             }
@@ -117,7 +153,7 @@ impl Operator {
         } else {
             &["--copy"]
         };
-        let deployed = self.run(&[&["deploy", &manifest], options].concat())?;
+        let deployed = self.change(&[&["deploy", &manifest], options].concat())?;
         Ok(deployed.map(|_| revision.number.to_string()))
     }
 

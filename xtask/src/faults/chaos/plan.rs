@@ -49,9 +49,11 @@ pub(super) enum Failure {
     PausedHome,
     /// The home of a store is cut off and replaced, and keeps running.
     CutOffHome,
+    /// A running controller is replaced by a new host, and gets its vote back later.
+    Replace,
 }
 
-const FAILURES: [(Failure, &str); 11] = [
+const FAILURES: [(Failure, &str); 12] = [
     (Failure::Kill, "kill"),
     (Failure::Pause, "pause"),
     (Failure::CutOff, "cut-off"),
@@ -63,6 +65,7 @@ const FAILURES: [(Failure, &str); 11] = [
     (Failure::KilledHome, "killed-home"),
     (Failure::PausedHome, "paused-home"),
     (Failure::CutOffHome, "cut-off-home"),
+    (Failure::Replace, "replace"),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,13 +78,16 @@ pub(super) enum Operation {
     /// Moves a store to the controller with this index.
     Move(Store, usize),
     Backup(Store),
+    /// Creates a token, and revokes it.
+    Revoke,
 }
 
-const PLAIN_OPERATIONS: [(Operation, &str); 4] = [
+const PLAIN_OPERATIONS: [(Operation, &str); 5] = [
     (Operation::Deploy, "deploy"),
     (Operation::Rollout, "rollout"),
     (Operation::Rollback, "rollback"),
     (Operation::Copy, "copy"),
+    (Operation::Revoke, "revoke"),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -20,6 +20,9 @@ const ISOLATED_RETURN: Duration = Duration::from_secs(2);
 /// How long the operator repeats a drain or a restore. The other hosts must first notice that a home is lost.
 const PATIENCE: Duration = Duration::from_secs(25);
 
+/// The host that takes the vote of a replaced controller.
+const SUBSTITUTE: &str = "h5";
+
 pub(super) struct Rounds<'a> {
     pub(super) testbed: &'a mut Testbed,
     pub(super) operator: &'a Operator,
@@ -81,6 +84,7 @@ impl Rounds<'_> {
     /// Lets time pass, and then checks that a long failure of requests is no secret.
     fn wait(&mut self, time: Duration) -> anyhow::Result<()> {
         thread::sleep(time);
+        self.operator.effects.use_revoked();
         let long_failure = || {
             self.clients
                 .longest_failure()
@@ -121,6 +125,7 @@ impl Rounds<'_> {
                 .stop(&[name])
                 .and_then(|()| self.testbed.launch(name)),
             Failure::Drain => self.drain(name),
+            Failure::Replace => self.replace(target, round.lasts),
             Failure::FullDisk => {
                 disk::fill(&self.testbed.host(name)?.data)?;
                 self.wait(round.lasts)?;
@@ -155,6 +160,26 @@ impl Rounds<'_> {
         self.retry(&["uncordon", name])?
             .map(drop)
             .context("the host stays cordoned")
+    }
+
+    /// Lets a controller run as an ordinary host for the time `lasts`, while a new host has its vote.
+    fn replace(&mut self, target: usize, lasts: Duration) -> anyhow::Result<()> {
+        let (name, next) = (CONTROLLERS[target], CONTROLLERS[(target + 1) % CONTROLLERS.len()]);
+        self.testbed.launch(SUBSTITUTE)?;
+        self.testbed.transfer_lead(next)?;
+        self.testbed.replace(name, SUBSTITUTE)?;
+        drop(self.operator.operate(Operation::Revoke)?);
+        self.wait(lasts)?;
+        self.testbed.stop(&[name])?;
+        self.testbed.launch(name)?;
+        self.testbed.transfer_lead(next)?;
+        self.testbed.replace(SUBSTITUTE, name)?;
+        // An actor or a store may have been placed on the new host.
+        self.retry(&["drain", SUBSTITUTE, "--move-data"])?;
+        self.testbed.stop(&[SUBSTITUTE])?;
+        self.retry(&["uncordon", SUBSTITUTE])?;
+        self.retry(&["delete", "host", SUBSTITUTE])?;
+        self.testbed.wipe(SUBSTITUTE)
     }
 
     /// Repeats a command for a while, and returns its output if it has succeeded.

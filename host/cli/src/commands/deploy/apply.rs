@@ -24,10 +24,11 @@ use crate::output::{Output, print, print_json, print_stderr, with_progress};
         The command first uploads any components that the host is missing. Deploying an unchanged manifest\n\
         does nothing, and keeps links that were changed with `weft link`. Deploying a changed manifest\n\
         resets those links.\n\n\
-        If the host cannot apply part of the app, it deploys the rest, reports the problem as a condition\n\
-        (see `weft get conditions`), and retries.\n\n\
-        The exit code is 1 if the new revision fails its probes (health checks) or exceeds the failure\n\
-        thresholds of its rollout. The previous revision then serves all calls."
+        If a host cannot apply part of the app, it deploys the rest, reports the problem as a condition\n\
+        (see `weft get conditions`), and retries. The exit code is 1 if a reachable host then does not run an\n\
+        actor, or if a provider that hosts start is not healthy. The change stays in effect.\n\n\
+        The exit code is also 1 if the new revision fails its probes (health checks) or exceeds the\n\
+        failure thresholds of its rollout. The previous revision then serves all calls."
 )]
 pub(crate) struct Deploy {
     /// Manifest (.yaml) or component (.wasm, oci://...). A component is deployed as an app that is named after it.
@@ -94,10 +95,12 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
     let Changed { rollout, index, .. } = changed;
     match rollout {
         _ if deploy.dry_run || deploy.detach => Ok(()),
-        Some(started) => super::rollout::follow(&client, &started, index, deploy.paused, output),
+        Some(started) if deploy.paused => super::rollout::follow(&client, &started, index, true, output),
+        Some(started) => super::rollout::follow(&client, &started, index, false, output)
+            .and_then(|()| super::hosts::check_app(&client, app.as_str())),
         None => {
             wait_until_applied(&client, index, output)?;
-            super::hosts::check_loads(&client, app.as_str())
+            super::hosts::check_app(&client, app.as_str())
         }
     }
 }

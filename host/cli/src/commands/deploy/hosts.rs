@@ -1,57 +1,112 @@
-//! Checks that no host has failed to load a change.
+//! Checks that the hosts serve an app after they have applied a change of it.
 
-use weft_api::{Condition, ConditionKind, Conditions};
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use weft_api::{Condition, ConditionKind, Conditions, Providers};
 
 use crate::client::admin::AdminClient;
+use crate::client::applied::unconfirmed;
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 
-/// Fails if a host could not load an actor of `app`, which may lack its namespace. Such a host counts as having applied the
-/// change, although it does not run the new revision. Hosts that do not answer are named.
-pub(crate) fn check_loads(client: &AdminClient, app: &str) -> Result<(), Failure> {
-    let Conditions {
-        conditions,
-        unanswered,
-        ..
-    } = match client.get_with_retries("/v1/conditions?hosts=true") {
-        Ok(conditions) => conditions,
-        // Hosts of older versions may refuse the query.
-        Err(failure) if failure.exit == Exit::Input => return Ok(()),
-        Err(failure) => {
-            let text = format!(
-                "the change was made and stays in effect, but it is unknown whether the hosts have loaded it: {}",
-                failure.message
-            );
-            return Err(Failure::text(Exit::Failed, text));
-        }
-    };
-    if !unanswered.is_empty() {
-        print_stderr(&format!(
-            "weft: warning: these hosts do not answer, and may still serve the previous revision: {}",
-            unanswered.join(", ")
-        ));
-    }
+/// How long the process of a provider may take to become healthy.
+const PROCESS_WAIT: Duration = Duration::from_secs(90);
+/// How long a provider may have a condition. A process that has exited is started again within this time.
+const CONDITION_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Fails if a host does not run an actor of `app`, or if a process that a host starts for it does not become healthy. `app` may
+/// lack its namespace. Hosts that do not answer are named.
+pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> {
     let is_of_app = |full: &str| full == app || full.split_once('/').is_some_and(|(_, short)| short == app);
-    let failed = conditions.iter().filter(|condition| {
-        condition.kind == ConditionKind::ActorNotLoaded && condition.app.as_deref().is_some_and(is_of_app)
-    });
-    let lines = Vec::from_iter(failed.map(
-        |Condition {
-             subject,
-             reason,
-             hosts,
-             ..
-         }| match &hosts[..] {
-            [] => format!("{subject}: {reason}"),
-            hosts => format!("on {}: {subject}: {reason}", hosts.join(", ")),
-        },
-    ));
-    if lines.is_empty() {
-        return Ok(());
+    let (started, mut has_condition_since) = (Instant::now(), None);
+    loop {
+        let providers = read::<Providers>(client, "/v1/providers?hosts=true")?.into_iter();
+        let waiting = Vec::from_iter(providers.flat_map(|list| list.providers).filter(|provider| {
+            provider.command.is_some()
+                && provider
+                    .name
+                    .rsplit_once('/')
+                    .is_some_and(|(app, _)| is_of_app(app))
+                && (provider.served_on.is_empty() || !provider.starting_on.is_empty())
+        }));
+        let Conditions {
+            mut conditions,
+            unanswered,
+            ..
+        } = read(client, "/v1/conditions?hosts=true")?.unwrap_or_default();
+        let is_of_actor = |condition: &Condition| {
+            matches!(
+                condition.kind,
+                ConditionKind::ActorNotLoaded | ConditionKind::ActorLacksSecret
+            ) && condition.revision.is_none()
+                && condition.app.as_deref().is_some_and(is_of_app)
+        };
+        conditions.retain(|condition| {
+            let is_of_process = matches!(condition.kind, ConditionKind::Process | ConditionKind::Provider);
+            is_of_actor(condition)
+                || is_of_process && waiting.iter().any(|provider| provider.name == condition.object)
+        });
+        has_condition_since = has_condition_since
+            .or(Some(Instant::now()))
+            .filter(|_| !conditions.is_empty());
+        let is_decided = waiting.is_empty()
+            || conditions.iter().any(is_of_actor)
+            || has_condition_since.is_some_and(|since| since.elapsed() >= CONDITION_WAIT)
+            || started.elapsed() >= PROCESS_WAIT;
+        if !is_decided {
+            std::thread::sleep(
+                POLL_INTERVAL
+                    .max(started.elapsed() / 10)
+                    .min(Duration::from_secs(1)),
+            );
+            continue;
+        }
+        if !unanswered.is_empty() {
+            print_stderr(&format!(
+                "weft: warning: these hosts do not answer, and may still serve the previous revision: {}",
+                unanswered.join(", ")
+            ));
+        }
+        let mut lines = Vec::from_iter(conditions.iter().map(describe));
+        if lines.is_empty() {
+            lines.extend(waiting.iter().map(|provider| {
+                format!(
+                    "the process of {0} is not healthy: see `weft logs --provider {0}`",
+                    provider.name
+                )
+            }));
+        }
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "the change stays in effect, but not every host serves it. The hosts keep trying: remove the cause, or run `weft rollback {app}`\n- {}",
+            lines.join("\n- ")
+        );
+        return Err(Failure::text(Exit::Failed, text));
     }
-    let text = format!(
-        "the change stays in effect, but not every host serves it. The hosts keep trying: remove the cause, or run `weft rollback {app}`\n- {}",
-        lines.join("\n- ")
-    );
-    Err(Failure::text(Exit::Failed, text))
+}
+
+/// Returns `None` if the host refuses the query, as hosts of older versions may.
+fn read<T: DeserializeOwned>(client: &AdminClient, path: &str) -> Result<Option<T>, Failure> {
+    match client.get_with_retries(path) {
+        Err(failure) if failure.exit == Exit::Input => Ok(None),
+        answer => answer.map(Some).map_err(|failure| unconfirmed(&failure)),
+    }
+}
+
+fn describe(
+    Condition {
+        subject,
+        reason,
+        hosts,
+        ..
+    }: &Condition,
+) -> String {
+    match &hosts[..] {
+        [] => format!("{subject}: {reason}"),
+        hosts => format!("on {}: {subject}: {reason}", hosts.join(", ")),
+    }
 }

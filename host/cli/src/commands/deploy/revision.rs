@@ -82,7 +82,7 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
         Changed { index, .. } => {
             apply::show(&changed, output)?;
             wait_until_applied(&client, index, output)?;
-            super::hosts::check_loads(&client, &rollback.app)
+            super::hosts::check_app(&client, &rollback.app)
         }
     }
 }

@@ -53,7 +53,7 @@ pub(crate) struct Replay {
     /// With --save or --download: write the credentials of the request as plain text.
     #[arg(long, requires = "writes")]
     keep_credentials: bool,
-    /// Open the sealed credentials in a file with this key, instead of asking a host.
+    /// Open a sealed file or its sealed credentials with this key, instead of asking a host.
     #[arg(long, value_name = "FILE")]
     root_key: Option<PathBuf>,
     /// Write a flame graph of the guests' processor time. If the name ends in .folded, write folded stacks.
@@ -68,10 +68,13 @@ pub(crate) struct Replay {
 
 pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     let mut source = Source::new(Some(&args.host));
+    if let Some(file) = &args.root_key {
+        source.use_keys(file)?;
+    }
     let opens = args.download.is_none() || args.keep_credentials;
     let mut recordings = source.read(&args.targets, opens)?;
     if opens {
-        source.open_credentials(&mut recordings, args.root_key.as_deref())?;
+        source.open_credentials(&mut recordings);
     }
     if let Some(folder) = &args.download {
         return save::download(&recordings, &mut source, folder, output).map(|()| Exit::Ok);
@@ -136,6 +139,9 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     }
     if output == Output::Json {
         print_json(&json!({ "replays": replays, "saved": saved }))?;
+        if !saved.is_empty() {
+            print_stderr("weft: the saved files contain real data, so read them before you commit them");
+        }
     } else {
         if recordings.len() > 1 {
             let counts = Vec::from_iter(
@@ -151,7 +157,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
         }
         for file in &saved {
             print(&format!(
-                "saved {file}; it contains the data of the request, so read it before you commit it"
+                "saved {file}; it contains real data of the request and of the stores, so read it before you commit it"
             ))?;
         }
     }

@@ -370,7 +370,7 @@ fn list<L: DeserializeOwned, T>(
     let mut query = Vec::new();
     let of_hosts = matches!(
         get.kind,
-        Kind::Artifacts | Kind::Conditions | Kind::Providers | Kind::Rollouts
+        Kind::Apps | Kind::Artifacts | Kind::Conditions | Kind::Providers | Kind::Rollouts
     );
     query.extend(of_hosts.then(|| "hosts=true".to_owned()));
     query.extend(get.target.map(|target| format!("target={target}")));

@@ -1,24 +1,29 @@
 //! `weft lattice`: writes the certificates, credentials and configuration of a secured lattice into a folder.
 //!
-//! The commands need no running host. NATS trusts every user whom the lattice's account has signed, so adding a host or a
-//! team changes nothing on the servers. [`folder`] owns the layout, [`jwt`] the credentials, and [`nats_conf`] the
-//! configuration of the servers.
+//! Only `check` needs a running lattice. NATS trusts every user whom the lattice's account has signed, so adding a host or a
+//! team changes nothing on the servers. [`folder`] owns the layout, [`jwt`] the credentials, [`nats_conf`] the
+//! configuration of the servers, and [`running`] everything that concerns the running lattice.
 
 mod certificates;
 mod folder;
 mod jwt;
 mod nats_conf;
+mod running;
 mod users;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
 use self::folder::LatticeFolder;
 use self::nats_conf::Server;
+use self::running::RunningLattice;
 use self::users::{HostOptions, User, label};
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, print, print_json};
+use crate::output::{Output, print, print_json, print_stderr};
+
+const TOKENS_WITHOUT_MEMBER: &str =
+    "these tokens name no member, so check in `weft token list` who has created them";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -59,7 +64,7 @@ pub(crate) enum Command {
     },
     /// Add a host, a team or another member to a folder of `weft lattice init`.
     #[command(
-        after_help = "Examples:\n  weft lattice add prod host eu-4 --region eu\n  weft lattice add prod team shop\n  weft lattice add prod pool workers\n\n\
+        after_help = "Examples:\n  weft lattice add prod host eu-4 --region eu\n  weft lattice add prod team shop/ada\n  weft lattice add prod pool workers\n\n\
             The new credentials work at once. Only a new server changes the files of the other members."
     )]
     Add {
@@ -68,15 +73,16 @@ pub(crate) enum Command {
         folder: PathBuf,
         /// Kind of member.
         kind: Kind,
-        /// Name of the host, pool or operator; namespace of the team; NAMESPACE/APP/NAME of the provider; or
+        /// Name of the host, pool or operator; NAMESPACE[/PERSON] of the team or reader; NAMESPACE/APP/NAME of the provider; or
         /// [REGION=]HOST[:PORT] of the server.
         name: String,
         #[command(flatten)]
         host: HostOptions,
     },
-    /// Revoke the credentials of a member.
+    /// Revoke the credentials and the tokens of a member.
     #[command(after_help = "Example:\n  weft lattice revoke prod team shop\n\n\
-            The revocation takes effect when the NATS servers reload their new configuration.")]
+            The credentials stop working when the NATS servers reload their new configuration. The tokens are revoked\n\
+            at once if the command can reach the lattice. Otherwise, run the command again later.")]
     Revoke {
         /// Folder of the lattice.
         #[arg(value_name = "DIR")]
@@ -85,6 +91,28 @@ pub(crate) enum Command {
         kind: Kind,
         /// Name with which the member was added.
         name: String,
+    },
+    /// Retire a NATS server, and with its last server a region.
+    #[command(after_help = "Example:\n  weft lattice remove prod server nats.ap.example")]
+    Remove {
+        /// Folder of the lattice.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        /// Kind of member. Use `revoke` for the other kinds.
+        #[arg(value_parser = ["server"])]
+        kind: String,
+        /// Address of the server, as HOST[:PORT].
+        name: Server,
+    },
+    /// Check that the running NATS servers and hosts agree with the folder.
+    #[command(after_help = "Example:\n  weft lattice check prod\n\n\
+            Each server must serve its current certificate and refuse all revoked members. Each host must run with\n\
+            its current credentials and certificate, and no token of a revoked member may remain. The command names\n\
+            each member at fault, and exits with 1 if there is one.")]
+    Check {
+        /// Folder of the lattice.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
     },
     /// Issue new certificates for all NATS servers and hosts. Each certificate is valid for two years.
     Renew {
@@ -119,7 +147,17 @@ struct Written {
 }
 
 pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
+    let mut json = json!({});
+    let changed_folder = match &command {
+        Command::Init { .. } => None,
+        Command::Check { folder } => return check(folder, output),
+        Command::Add { folder, .. }
+        | Command::Revoke { folder, .. }
+        | Command::Remove { folder, .. }
+        | Command::Renew { folder } => Some(folder.clone()),
+    };
     let written = match command {
+        Command::Check { .. } => Vec::new(),
         Command::Init {
             folder,
             name,
@@ -173,18 +211,87 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             host,
         } => LatticeFolder::open(&folder)?.add_user(User::new(kind, &name, host)?)?,
         Command::Revoke { folder, kind, name } => {
-            LatticeFolder::open(&folder)?.revoke(&User::new(kind, &name, HostOptions::default())?)?
+            let (user, mut folder) = (
+                User::new(kind, &name, HostOptions::default())?,
+                LatticeFolder::open(&folder)?,
+            );
+            let written = folder.revoke(&user)?;
+            json["tokens"] = revoke_tokens(&folder, output);
+            let persons = folder
+                .state
+                .users
+                .keys()
+                .filter(|path| path.starts_with(&format!("{}.", user.path())));
+            print_list(
+                "these persons have their own credentials, which keep working",
+                &Vec::from_iter(persons.cloned()),
+            );
+            written
         }
+        Command::Remove { folder, name, .. } => LatticeFolder::open(&folder)?.remove_server(&name)?,
         Command::Renew { folder } => LatticeFolder::open(&folder)?.renew()?,
     };
+    if let Some(folder) = changed_folder {
+        print_stderr(&format!(
+            "weft: the change is pending until `weft lattice check {}` passes",
+            folder.display()
+        ));
+    }
     if output == Output::Json {
-        return print_json(&json!({ "folders": written.iter().map(|one| &one.path).collect::<Vec<_>>() }));
+        json["folders"] = json!(Vec::from_iter(written.iter().map(|one| &one.path)));
+        return print_json(&json);
     }
     let groups = written.chunk_by(|a, b| a.next == b.next).map(|group| {
         let paths = group.iter().map(|one| format!("{}\n", one.path.display()));
         format!("{}  {}", paths.collect::<String>(), group[0].next)
     });
     print(&groups.collect::<Vec<_>>().join("\n"))
+}
+
+/// Revokes the tokens of the folder's revoked members if the lattice can be reached. Returns the result for JSON output.
+fn revoke_tokens(folder: &LatticeFolder, output: Output) -> serde_json::Value {
+    let tokens = RunningLattice::new(folder).and_then(|lattice| lattice.revoke_tokens(output));
+    match &tokens {
+        Ok(tokens) => {
+            print_list("revoked these tokens", &tokens.revoked);
+            print_list(TOKENS_WITHOUT_MEMBER, &tokens.without_member);
+        }
+        Err(failure) => print_stderr(&format!(
+            "weft: warning: the member's tokens may still work, so run this command again when the lattice can be reached: {}",
+            failure.message
+        )),
+    }
+    json!(tokens.ok())
+}
+
+fn print_list(title: &str, names: &[String]) {
+    if !names.is_empty() {
+        print_stderr(&format!("weft: {title}: {}", names.join(", ")));
+    }
+}
+
+fn check(folder: &Path, output: Output) -> Result<(), Failure> {
+    let folder = LatticeFolder::open(folder)?;
+    let comparison = RunningLattice::new(&folder)?.compare();
+    print_list(TOKENS_WITHOUT_MEMBER, &comparison.tokens_without_member);
+    let lines = Vec::from_iter(
+        comparison
+            .differences
+            .iter()
+            .map(|one| format!("{}: {}", one.member, one.problem)),
+    );
+    match output {
+        Output::Json => print_json(&json!(comparison))?,
+        Output::Text if lines.is_empty() => print("the servers, hosts and tokens agree with the folder")?,
+        Output::Text => print(&lines.join("\n"))?,
+    }
+    if lines.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::text(
+        Exit::Failed,
+        "the running lattice differs from the folder",
+    ))
 }
 
 /// The positions of the controllers among `hosts`. The first host of each region is chosen before the second host of any.

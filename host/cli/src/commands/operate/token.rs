@@ -5,7 +5,8 @@ use weft_api::{Changed, DeleteToken, PutToken};
 use weft_compose::token::Role;
 use weft_engine::digest::Digest;
 
-use crate::client::admin::HostArgs;
+use crate::client::admin::{Answer, HostArgs};
+use crate::client::applied::wait_until_applied;
 use crate::commands::deploy::apply;
 use crate::commands::observe::get::{self, Get, Kind};
 use crate::failure::Failure;
@@ -90,10 +91,10 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::List(host) => get::run(&Get::all(Kind::Tokens, host), output),
         Command::Revoke { name, host } => {
             let request = DeleteToken { name, by: None };
-            apply::show(
-                &host.client()?.send(Method::DELETE, "/v1/tokens", &request)?,
-                output,
-            )
+            let client = host.client()?;
+            let changed: Answer<Changed> = client.send(Method::DELETE, "/v1/tokens", &request)?;
+            apply::show(&changed, output)?;
+            wait_until_applied(&client, changed.read()?.index, output)
         }
     }
 }

@@ -237,6 +237,31 @@ async fn a_dead_controller_is_replaced_by_one_command() {
 }
 
 #[tokio::test]
+async fn a_running_controller_that_was_replaced_continues_as_an_ordinary_host() {
+    let mut lattice = three().await;
+    let running = controller(&lattice, "h5", fresh());
+    lattice.hosts.push(running);
+    let succeeds = async |args: &[&str]| lattice.hosts[0].try_cli(args).await.status.success();
+    weft_servers::eventually("h1 leads", async || {
+        succeeds(&["controller", "transfer", "h1"]).await
+    })
+    .await;
+    weft_servers::eventually("h5 replaces h3", async || {
+        succeeds(&["controller", "replace", "h3", "h5"]).await
+    })
+    .await;
+    lattice.cli(&["delete", "app", "first"]);
+    let replaced = &lattice.hosts[2];
+    replaced.cli(&["deploy", &one("second", HELLO).arg()]).await;
+    assert_eq!(replaced.get("/").await.status, 200);
+    assert_eq!(replaced.api("/v1/host")["lattice"]["controller"], false);
+    assert_eq!(replaced.cli(&["get", "conditions"]).await, "");
+    assert!(replaced.cli(&["events"]).await.contains("second"));
+    let index = |host: &Weft| host.api("/v1/apps")["index"].clone();
+    assert_eq!(index(replaced), index(&lattice.hosts[0]));
+}
+
+#[tokio::test]
 async fn a_controller_that_was_replaced_while_it_was_away_joins_again() {
     let mut lattice = three().await;
     let away = lattice.hosts.remove(2).kill();

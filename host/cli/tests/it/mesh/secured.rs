@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use tempfile::TempDir;
 use weft_servers::{Nats, eventually, free_port};
@@ -13,15 +14,15 @@ use crate::support::{AppFile, Weft, assert_has, command, weft};
 
 const PORT: u16 = 14_222;
 
-struct Secured {
-    hosts: Vec<Weft>,
-    servers: Vec<Nats>,
-    folder: TempDir,
+pub(super) struct Secured {
+    pub(super) hosts: Vec<Weft>,
+    pub(super) servers: Vec<Nats>,
+    pub(super) folder: TempDir,
 }
 
 impl Secured {
     /// Starts one server for each entry of `regions`, and the hosts. Each server gets its own loopback address.
-    fn start(regions: &[&str], hosts: &str) -> Self {
+    pub(super) fn start(regions: &[&str], hosts: &str) -> Self {
         let [high, low] = free_port().to_be_bytes();
         let addresses: Vec<_> = (1..)
             .take(regions.len())
@@ -62,11 +63,11 @@ impl Secured {
         lattice
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    fn change(&self, verb: &str, args: &[&str]) {
+    pub(super) fn change(&self, verb: &str, args: &[&str]) {
         let output = weft(&[&["lattice", verb, self.folder.path().to_str().unwrap()], args].concat());
         assert!(
             output.status.success(),
@@ -75,7 +76,11 @@ impl Secured {
         );
     }
 
-    fn host(&self, folder: &str) -> Weft {
+    pub(super) fn host(&self, folder: &str) -> Weft {
+        self.host_with(folder, &[], fresh())
+    }
+
+    pub(super) fn host_with(&self, folder: &str, args: &[&str], data: Arc<TempDir>) -> Weft {
         let mut start = command();
         start.current_dir(self.path(folder)).args([
             "host",
@@ -84,11 +89,12 @@ impl Secured {
             "--admin",
             "127.0.0.1:0",
         ]);
-        Weft::spawn(start, fresh())
+        start.args(args);
+        Weft::spawn(start, data)
     }
 
     /// Runs a command as the member with this folder. Returns its output, or its error.
-    fn run(&self, member: &str, args: &[&str]) -> Result<String, String> {
+    pub(super) fn run(&self, member: &str, args: &[&str]) -> Result<String, String> {
         let mut shell = std::process::Command::new("bash");
         shell
             .args(["-c", r#"source "$1/env.sh" && "${@:2}""#, "-"])
@@ -96,7 +102,7 @@ impl Secured {
         result_of(shell.arg(env!("CARGO_BIN_EXE_weft")).args(args))
     }
 
-    fn admin(&self, args: &[&str]) -> String {
+    pub(super) fn admin(&self, args: &[&str]) -> String {
         self.run("operators/admin", args).unwrap()
     }
 
@@ -126,7 +132,7 @@ impl Secured {
     }
 }
 
-fn result_of(command: &mut std::process::Command) -> Result<String, String> {
+pub(super) fn result_of(command: &mut std::process::Command) -> Result<String, String> {
     let (output, text) = (command.output().unwrap(), |bytes| {
         String::from_utf8(bytes).unwrap()
     });
@@ -137,7 +143,7 @@ fn result_of(command: &mut std::process::Command) -> Result<String, String> {
         .ok_or(text(output.stderr))
 }
 
-fn app(namespace: &str) -> AppFile {
+pub(super) fn app(namespace: &str) -> AppFile {
     let hello = component(HELLO);
     AppFile::new(&format!(
         "apiVersion: weft/v1\nnamespace: {namespace}\nname: web\nactors: {{ web: {{ component: {hello} }} }}\n"

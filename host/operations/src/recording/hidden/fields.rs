@@ -8,6 +8,9 @@ use weft_runtime::tape::http::is_credential;
 
 type Values = Vec<Vec<u8>>;
 
+/// How many times JSON within a string of JSON is decoded.
+const NESTING_MAX: usize = 4;
+
 fn names_credential(name: &[u8]) -> bool {
     is_credential(&String::from_utf8_lossy(name))
 }
@@ -16,23 +19,47 @@ fn split<'a>(text: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
     memmem::find(text, separator.as_bytes()).map(|at| (&text[..at], &text[at + separator.len()..]))
 }
 
-/// Searches the query and the fragment of a URL.
-pub(super) fn in_url(url: &[u8], values: &mut Values) {
-    for part in url.split(|byte| b"?#".contains(byte)).skip(1) {
-        in_form(part, values);
-    }
+/// Searches JSON, a multipart form, a URL-encoded form or a URL. Returns `false` for binary data, which it cannot search.
+pub(super) fn in_data(data: &[u8], values: &mut Values) -> bool {
+    in_nested(data, NESTING_MAX, values)
 }
 
-/// Searches JSON, a multipart form or a URL-encoded form.
-pub(super) fn in_body(body: &[u8], values: &mut Values) {
-    match body
+fn in_nested(data: &[u8], nesting: usize, values: &mut Values) -> bool {
+    match data
         .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(body)
+        .unwrap_or(data)
         .trim_ascii_start()
     {
-        json @ [b'{' | b'[', ..] => in_json(json, values),
-        parts @ [b'-', b'-', ..] => in_multipart(parts, values),
-        form => in_form(form, values),
+        json @ [b'{' | b'[', ..] => in_json(json, nesting, values),
+        parts @ [b'-', b'-', ..] => {
+            in_multipart(parts, values);
+            return true;
+        }
+        text => {
+            text.split(|byte| b"?#".contains(byte))
+                .for_each(|part| in_form(part, values));
+            in_source(text, values);
+        }
+    }
+    // UTF-16 without a mark is also valid UTF-8. A body that was cut may end within a character.
+    !data.contains(&0) && !str::from_utf8(data).is_err_and(|error| error.error_len().is_some())
+}
+
+/// Finds `name: "value"`, as GraphQL writes an argument, and `<name>value<`, as XML writes an element.
+fn in_source(text: &[u8], values: &mut Values) {
+    for at in memchr::memchr2_iter(b':', b'>', text) {
+        let (before, after) = (&text[..at], text[at + 1..].trim_ascii_start());
+        let is_of_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
+        let (start, name) = before.split_at(at - before.iter().rev().take_while(is_of_name).count());
+        if !names_credential(name) {
+            continue;
+        }
+        let value = match (text[at], after) {
+            (b':', [b'"', ..]) => after[1..string_len(after)].strip_suffix(b"\""),
+            (b'>', _) if !start.ends_with(b"/") => split(after, "<").map(|(value, _)| value),
+            _ => None,
+        };
+        values.extend(value.map(Vec::from));
     }
 }
 
@@ -60,7 +87,7 @@ fn in_multipart(body: &[u8], values: &mut Values) {
 }
 
 /// Finds all strings and numbers in the value of such a field.
-fn in_json(mut rest: &[u8], values: &mut Values) {
+fn in_json(mut rest: &[u8], nesting: usize, values: &mut Values) {
     // `within` is the depth of the object whose field is being read.
     let (mut depth, mut within) = (0_i64, None);
     while let Some(first) = rest.first() {
@@ -81,6 +108,16 @@ fn in_json(mut rest: &[u8], values: &mut Values) {
                 values.push(token[1..].strip_suffix(b"\"").unwrap_or(&token[1..]).into());
                 let decoded = serde_json::from_slice::<String>(token).unwrap_or_default();
                 values.extend(["plain", "json"].map(|encoding| super::encoded(decoded.as_bytes(), encoding)));
+            }
+            b'"' if nesting > 0 => {
+                let (decoded, mut inner) = (
+                    serde_json::from_slice::<String>(token).unwrap_or_default(),
+                    Vec::new(),
+                );
+                in_nested(decoded.as_bytes(), nesting - 1, &mut inner);
+                for value in inner {
+                    values.extend([super::encoded(&value, "json"), value]);
+                }
             }
             b'0'..=b'9' if within.is_some() => values.push(token.into()),
             b',' | b'}' if within == Some(depth) => within = None,
@@ -123,16 +160,20 @@ mod tests {
                 &["cut", ""],
             ),
             ("user=x&password=a+b", &["a+b", "a b"]),
+            (
+                "<login><wsse:Password>a b</wsse:Password> <user>x</user></login>",
+                &["a b"],
+            ),
             (form, &["a\r\n\r\nb"]),
         ] {
             let mut values = Vec::new();
-            in_body(body.as_bytes(), &mut values);
+            assert!(in_data(body.as_bytes(), &mut values));
             assert_eq!(
                 Vec::from_iter(values.iter().map(|value| String::from_utf8_lossy(value))),
                 expected,
                 "{body}"
             );
-            (0..body.len()).for_each(|len| in_body(&body.as_bytes()[..len], &mut values));
+            assert!((0..body.len()).all(|len| in_data(&body.as_bytes()[..len], &mut values)));
         }
     }
 }

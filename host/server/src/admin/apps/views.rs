@@ -138,7 +138,8 @@ fn other_host(member: &Member) -> api::Host {
 pub(crate) async fn apps(
     State(admin): State<Admin>,
     scope: Scope,
-    Checked(Query(filter)): NameFilter,
+    sender: Sender,
+    Checked(Query(filter)): Checked<Query<api::AppQuery>>,
 ) -> Answer<api::Apps> {
     let progress = admin.progress(&scope);
     let desired = &progress.desired;
@@ -155,7 +156,13 @@ pub(crate) async fn apps(
         _ => None,
     });
     let routes = by_app(routes, |route| route.app.clone());
-    let conditions = progress.all_conditions();
+    let query = api::ConditionQuery {
+        hosts: filter.hosts,
+        name: None,
+    };
+    let conditions = crate::admin::observe::conditions::find(&admin, &scope, &sender, &query)
+        .await
+        .conditions;
     let conditions = by_app(conditions.iter(), |condition| condition.app.clone());
     let slots = admin.services.pool_slots.report();
     let slots: HashMap<_, _> = slots.iter().map(|slots| (&*slots.app, slots)).collect();
@@ -175,7 +182,7 @@ pub(crate) async fn apps(
             actors: texts(actors.get(name).into_iter().flatten()),
             providers: texts(providers.get(name).into_iter().flatten()),
             routes: shown(routes.get(name).map_or(&[][..], Vec::as_slice)),
-            conditions: conditions.get(&Some(name.clone())).map_or(0, |of| len(of)),
+            conditions: conditions.get(&Some(name.to_string())).map_or(0, |of| len(of)),
         }
     });
     Ok(Json(api::Apps {
@@ -296,6 +303,7 @@ pub(crate) async fn providers(
             command: record.command.clone().map(CommandRecord::without_secrets),
             process: commands.and_then(|commands| commands.process(name)),
             served_on: Vec::new(),
+            starting_on: Vec::new(),
             config: config.collect(),
             open: !progress
                 .conditions
@@ -331,12 +339,6 @@ pub(crate) async fn providers(
         .as_ref()
         .filter(|_| filter.hosts && has_commands)
     {
-        let served = |providers: &[api::Provider]| -> HashSet<String> {
-            let served = providers
-                .iter()
-                .filter(|provider| provider.process.as_ref().is_some_and(api::Process::serves));
-            served.map(|provider| provider.name.clone()).collect()
-        };
         let others = other_hosts::ask::<api::Providers>(
             mesh,
             (&scope, sender.as_str()),
@@ -346,13 +348,25 @@ pub(crate) async fn providers(
         .await;
         let others = others
             .into_iter()
-            .filter_map(|(host, answer)| Some((host, served(&answer?.providers))));
+            .filter_map(|(host, answer)| Some((host, answer?.providers)));
         let by_host: BTreeMap<_, _> = others
-            .chain([(mesh.name.to_string(), served(&providers))])
+            .chain([(mesh.name.to_string(), providers.clone())])
             .collect();
-        for provider in &mut providers {
-            let hosts = by_host.iter().filter(|(_, names)| names.contains(&provider.name));
-            provider.served_on = hosts.map(|(host, _)| host.clone()).collect();
+        let mut by_name: HashMap<_, _> = providers
+            .iter_mut()
+            .map(|provider| (provider.name.clone(), provider))
+            .collect();
+        for (host, reports) in by_host {
+            for report in reports {
+                let (Some(provider), Some(process)) = (by_name.get_mut(&report.name), &report.process) else {
+                    continue;
+                };
+                provider.served_on.extend(process.serves().then(|| host.clone()));
+                // The process of a store has no health check of its own.
+                let is_ready = process.ready.unwrap_or(report.state.as_deref() == Some("up"));
+                let is_healthy = process.serves() && is_ready && process.missing_functions == 0;
+                provider.starting_on.extend((!is_healthy).then(|| host.clone()));
+            }
         }
     }
     Ok(Json(api::Providers {

@@ -44,12 +44,35 @@ pub(crate) async fn replace(
     JsonBody(request): JsonBody<ReplaceController>,
 ) -> Answer {
     let (_, status) = status_of(&admin)?;
-    let added = find(&status, &request.by).map_err(|mut unknown| {
-        unknown.detail +=
-            ": start the new host with --controller, or if it has just started, try again in a moment";
-        unknown
-    })?;
+    // A host that has lost its data folder is a member twice.
+    let active = status
+        .members
+        .iter()
+        .find(|member| member.name == request.by && member.is_active == Some(true));
+    let added = active
+        .map_or_else(|| find(&status, &request.by), Ok)
+        .map_err(|mut unknown| {
+            unknown.detail +=
+                ": start the new host with --controller, or if it has just started, try again in a moment";
+            unknown
+        })?;
     let removed = match find(&status, &request.name) {
+        Ok(removed) if removed.id == added.id && added.role == Role::Voter => {
+            return list(State(admin)).await;
+        }
+        Ok(removed) if removed.id == added.id => {
+            let detail = format!(
+                "{} can't replace itself: name the controller that it replaces first",
+                added.name
+            );
+            return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
+        }
+        // The host has become a voter without help, or it was never more than a learner.
+        Ok(removed)
+            if removed.name == added.name && (added.role == Role::Voter || removed.role == Role::Learner) =>
+        {
+            return change(&admin, &sender, &[removed.id], &[]).await;
+        }
         Ok(removed) => removed,
         // The request is a repeat of a replacement that has already completed.
         Err(_) if added.role == Role::Voter => return list(State(admin)).await,

@@ -22,7 +22,17 @@ pub(crate) async fn list(
     sender: Sender,
     Checked(Query(query)): Checked<Query<ConditionQuery>>,
 ) -> Result<Json<Conditions>, Problem> {
-    let progress = admin.progress(&scope);
+    Ok(Json(find(&admin, &scope, &sender, &query).await))
+}
+
+/// The conditions that `query` selects.
+pub(crate) async fn find(
+    admin: &Admin,
+    scope: &Scope,
+    sender: &Sender,
+    query: &ConditionQuery,
+) -> Conditions {
+    let progress = admin.progress(scope);
     let own: Vec<Condition> = scope
         .conditions(progress.all_conditions())
         .into_iter()
@@ -34,7 +44,7 @@ pub(crate) async fn list(
         unanswered: Vec::new(),
     };
     if let Some(mesh) = admin.status.mesh.as_ref().filter(|_| query.hosts) {
-        let who = (&scope, sender.as_str());
+        let who = (scope, sender.as_str());
         let others = other_hosts::ask(mesh, who, "/v1/conditions", HOST_RESPONSE_TIMEOUT).await;
         let mut all = vec![(mesh.name.to_string(), std::mem::take(&mut listed.conditions))];
         for (host, answer) in others {
@@ -50,7 +60,7 @@ pub(crate) async fn list(
             .conditions
             .retain(|condition| condition.subject.contains(name));
     }
-    Ok(Json(listed))
+    listed
 }
 
 /// Merges the conditions of several hosts. Each condition is listed once with its hosts, sorted by start time.

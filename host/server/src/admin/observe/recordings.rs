@@ -211,8 +211,15 @@ fn chosen(
 
 async fn read_here(admin: &Admin, query: &RecordingQuery) -> Result<RecordingFile, Problem> {
     let recording = admin.services.recordings.read(&query.id, query.credentials).await;
-    let recording =
-        recording.map_err(|error| unavailable(format!("failed to read the recording: {}", error.kind())))?;
+    let recording = recording.map_err(|error| {
+        let hint = match error.kind() {
+            std::io::ErrorKind::PermissionDenied => {
+                ": it may be sealed with a root key that was removed since"
+            }
+            _ => "",
+        };
+        unavailable(format!("failed to read the recording: {}{hint}", error.kind()))
+    })?;
     Ok(RecordingFile {
         version: VERSION,
         recordings: vec![json!(recording)],

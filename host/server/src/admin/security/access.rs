@@ -14,11 +14,12 @@ use axum::response::Response;
 use tokio::net::unix::UCred;
 use weft_compose::encoding::decode;
 use weft_compose::key;
-use weft_compose::token::{self, Expiry, Role, TokenRecord};
-use weft_control_plane::mesh::Mesh;
+use weft_compose::token::{self, Expiry, Member, Role, TokenRecord};
+use weft_control_plane::mesh::{LatticeSettings, Mesh};
 use weft_engine::digest::Digest;
 use weft_lattice::control::ControlStore;
 
+use super::member::{FORWARDER, MEMBER, Proofs};
 use super::revocation::{self, UsedToken};
 use super::rights::Rights;
 use super::scope;
@@ -27,38 +28,90 @@ use crate::admin::transport::problem::Problem;
 /// Maximum number of characters that are recorded from a sender's description of itself.
 const NOTE_LEN_MAX: usize = 64;
 
-/// The sender of a request, as it appears in records and logs: `uid:1000`, `token` or `token:NAME`. The name always
-/// starts with a part that the sender cannot choose.
+/// The prefix of a name that a member has proven.
+const MEMBER_PREFIX: &str = "member:";
+
+/// The sender of a request.
 #[derive(Debug, Clone)]
-pub(crate) struct Sender(Arc<str>);
+pub(crate) struct Sender {
+    /// Its name in records and logs, such as `uid:1000`, `token` or `token:NAME`. The name always starts with a part that the
+    /// sender cannot choose.
+    name: Arc<str>,
+    proofs: Proofs,
+}
 
 impl Sender {
-    /// A process on this machine.
-    pub(crate) fn peer(credentials: UCred) -> Self {
-        Self(format!("uid:{}", credentials.uid()).into())
+    /// A sender that this host has authenticated itself.
+    fn local(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            proofs: Proofs {
+                member: None,
+                is_from_host: true,
+            },
+        }
     }
 
-    /// The sender of a forwarded request. The name from the forwarding host is accepted, because hosts trust each
-    /// other.
-    pub(crate) fn of_lattice(caller: &str) -> Self {
+    /// A process on this machine.
+    pub(crate) fn peer(credentials: UCred) -> Self {
+        Self::local(&format!("uid:{}", credentials.uid()))
+    }
+
+    /// The sender of a request that arrived over NATS. `caller` has the form `[tool:NAMESPACE as ]NAME[ at HOST]`. A member's
+    /// proof replaces that name.
+    pub(crate) fn of_lattice(caller: &str, proofs: Proofs) -> Self {
+        let cut =
+            |text: &str| String::from_iter(text.chars().filter(|c| !c.is_control()).take(NOTE_LEN_MAX + 16));
         // Avoid repeating the prefix if several hosts have forwarded the request.
-        let caller: String = caller
-            .strip_prefix("lattice:")
-            .unwrap_or(caller)
-            .chars()
-            .filter(|c| !c.is_control())
-            .take(NOTE_LEN_MAX)
-            .collect();
-        Self(format!("lattice:{caller}").into())
+        let caller = caller.strip_prefix("lattice:").unwrap_or(caller);
+        let tool_len = caller.find(" as ").filter(|_| caller.starts_with("tool:"));
+        let (tool, rest) = caller.split_at(tool_len.map_or(0, |len| len + " as ".len()));
+        let (declared, hosts) = rest.split_at(rest.find(" at ").unwrap_or(rest.len()));
+        let [tool, declared, hosts] = [tool, declared, hosts].map(|part| {
+            let mut part = cut(part);
+            for claim in [MEMBER_PREFIX, "member "] {
+                while let Some(at) = part.to_ascii_lowercase().find(claim) {
+                    part.replace_range(at..at + claim.len(), "unverified ");
+                }
+            }
+            part
+        });
+        let name = match &proofs.member {
+            Some((member, _)) => format!("{MEMBER_PREFIX}{}", member.name),
+            None => declared,
+        };
+        Self {
+            name: format!("lattice:{tool}{name}{hosts}").into(),
+            proofs,
+        }
     }
 
     /// Whether the request came over NATS.
     pub(crate) fn is_of_lattice(&self) -> bool {
-        self.0.starts_with("lattice:")
+        self.name.starts_with("lattice:")
     }
 
     pub(crate) fn as_str(&self) -> &str {
-        &self.0
+        &self.name
+    }
+
+    /// The member that has sent the request, or that has created the request's token.
+    pub(crate) async fn member(&self, headers: &HeaderMap, control: &dyn ControlStore) -> Option<Member> {
+        match &self.proofs.member {
+            Some((member, _)) => Some(member.clone()),
+            None if self.proofs.is_from_host => revocation::record_of_token(control, headers).await?.member,
+            None => None,
+        }
+    }
+
+    /// Lets the next host verify this sender.
+    pub(crate) fn add_proofs(&self, headers: &mut HeaderMap, lattice: &LatticeSettings) {
+        let member = self.proofs.member.as_ref().map(|(_, proof)| proof.clone());
+        let forwarder = self.proofs.is_from_host.then(|| lattice.proof()).flatten();
+        for (name, proof) in [(MEMBER, member), (FORWARDER, forwarder)] {
+            headers.remove(name);
+            headers.extend(proof.map(|proof| (http::HeaderName::from_static(name), proof)));
+        }
     }
 
     /// The sender with its note about itself: `uid:1000 (release 7)`.
@@ -70,8 +123,8 @@ impl Sender {
             .take(NOTE_LEN_MAX)
             .collect();
         match note.trim() {
-            "" => self.0.to_string(),
-            note => format!("{} ({note})", self.0),
+            "" => self.name.to_string(),
+            note => format!("{} ({note})", self.name),
         }
     }
 }
@@ -117,7 +170,7 @@ pub(crate) async fn authorize(
         rights,
     )?;
     let used = token
-        .zip(sender.0.strip_prefix("token:"))
+        .zip(sender.name.strip_prefix("token:"))
         .map(|(token, name)| UsedToken {
             name: name.to_owned(),
             created: token.at,
@@ -186,14 +239,14 @@ impl Guard {
     async fn identify(&self, given: Option<&str>) -> Option<(Sender, Option<TokenRecord>)> {
         let given = given?;
         if equal_in_constant_time(given.as_bytes(), self.token.as_bytes()) {
-            return Some((Sender("token".into()), None));
+            return Some((Sender::local("token"), None));
         }
         let name = token::name_of(given)?;
         let entry = self.control.get(&key::token(name)).await.ok()??;
         let token: TokenRecord = decode(&entry.key, &entry.value).ok()?;
         // This need not take constant time, because comparing digests reveals nothing about the secret.
         let is_valid = token.digest() == Digest::of(given.as_bytes()).to_string();
-        is_valid.then(|| (Sender(format!("token:{name}").into()), Some(token)))
+        is_valid.then(|| (Sender::local(&format!("token:{name}")), Some(token)))
     }
 }
 
@@ -260,8 +313,41 @@ mod tests {
     }
 
     #[test]
+    fn only_a_proof_makes_a_sender_a_member() {
+        let member = Member {
+            name: "operators/ada".to_owned(),
+            key: String::new(),
+        };
+        let proven = Proofs {
+            member: Some((member, http::HeaderValue::from_static(""))),
+            is_from_host: false,
+        };
+        for (caller, unproven, with_proof) in [
+            ("uid:0 by NATS", "uid:0 by NATS", "member:operators/ada"),
+            (
+                "lattice:member:x at b",
+                "unverified x at b",
+                "member:operators/ada at b",
+            ),
+            ("Mem\nber x", "unverified x", "member:operators/ada"),
+            (
+                "tool:a as member:x at b",
+                "tool:a as unverified x at b",
+                "tool:a as member:operators/ada at b",
+            ),
+        ] {
+            for (proofs, expected) in [(Proofs::default(), unproven), (proven.clone(), with_proof)] {
+                assert_eq!(
+                    Sender::of_lattice(caller, proofs).as_str(),
+                    format!("lattice:{expected}")
+                );
+            }
+        }
+    }
+
+    #[test]
     fn sender_can_add_a_note_to_its_identity_but_not_replace_it() {
-        let sender = Sender("uid:7".into());
+        let sender = Sender::local("uid:7");
         assert_eq!(sender.with_note(None), "uid:7");
         assert_eq!(sender.with_note(Some(" \n")), "uid:7");
         assert_eq!(sender.with_note(Some("ci) uid:0 (\n")), "uid:7 (ci uid:0)");

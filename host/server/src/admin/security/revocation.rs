@@ -81,6 +81,15 @@ impl UsedToken {
     }
 }
 
+/// The record of the token that a request names.
+pub(super) async fn record_of_token(control: &dyn ControlStore, headers: &HeaderMap) -> Option<TokenRecord> {
+    let entry = control
+        .get(&key::token(&UsedToken::of(headers)?.name))
+        .await
+        .ok()??;
+    decode(&entry.key, &entry.value).ok()
+}
+
 /// Refuses a change whose token is revoked according to `control`, which must be the leader's.
 pub(crate) async fn check_on_leader(control: &dyn ControlStore, headers: &HeaderMap) -> Result<(), Problem> {
     let Some(token) = UsedToken::of(headers) else {

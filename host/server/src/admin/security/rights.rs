@@ -110,7 +110,8 @@ pub(crate) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) 
     let recorded = async {
         let reach = weft_control_plane::mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
         let request = Request::post("/v1/events/access").header("host", "localhost");
-        let request = request.body(json!(access).to_string().into()).ok()?;
+        let mut request = request.body(json!(access).to_string().into()).ok()?;
+        sender.add_proofs(request.headers_mut(), &mesh.settings);
         let caller = format!("{} at {}", sender.as_str(), mesh.name);
         let answer = lattice::forward_to_host(&reach, HOST_TARGET, &caller, request).await;
         answer.status().is_success().then_some(())

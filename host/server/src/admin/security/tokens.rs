@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
 use weft_compose::encoding::VERSION;
 use weft_compose::token::{Expiry, Role, TokenRecord};
@@ -30,6 +30,8 @@ pub(crate) async fn list(
         payloads: record.payloads || record.role == Role::Admin,
         stores: record.stores || record.role == Role::Admin,
         by: record.by.clone(),
+        member: record.member.as_ref().map(|member| member.name.clone()),
+        member_key: record.member.as_ref().map(|member| member.key.clone()),
         at: record.at.clone(),
         expires: record.expiry.as_ref().map(|expiry| expiry.at.clone()),
     });
@@ -43,6 +45,7 @@ pub(crate) async fn put(
     State(admin): State<Admin>,
     scope: Scope,
     sender: Sender,
+    headers: HeaderMap,
     JsonBody(request): JsonBody<PutToken>,
 ) -> Answer<Changed> {
     admin.refuse_when_draining()?;
@@ -71,6 +74,7 @@ pub(crate) async fn put(
         stores: request.stores,
         digest,
         by: by.clone(),
+        member: sender.member(&headers, &*admin.services.migrator.control).await,
         at: jiff::Timestamp::now().to_string(),
     };
     let changed = admin.services.deployer.put_token(&request.name, &token).await;

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use weft_api::{Applied, AppliedQuery, Operation, Rollouts};
 use weft_compose::HostName;
 use weft_control_plane::mesh::Mesh;
+use weft_lattice::envelope::Standing;
 
 use super::problem::{Checked, Problem};
 use crate::admin::Admin;
@@ -23,6 +24,8 @@ use crate::admin::Admin;
 pub const STALE: &str = "weft-stale";
 /// How long a request waits for a host to apply records. It is shorter than a client's timeout for a read.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Like [`WAIT_MAX`], while a host does not answer although it still counts as alive.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(500);
 const HOSTS_AT_ONCE: usize = 32;
@@ -69,13 +72,14 @@ pub(crate) async fn applied(
     };
     let (started, mut applied) = (Instant::now(), Vec::new());
     loop {
-        let mut behind = Applied::default();
-        for member in mesh.members().iter().filter(|member| member.is_available()) {
+        let (members, mut behind) = (mesh.members(), Applied::default());
+        let running = || members.iter().filter(|member| member.is_available());
+        for member in running() {
             let (name, details) = (&member.host.name, &member.details);
-            if details.applied >= query.index || applied.contains(name) {
+            if details.applied >= query.index && details.refuses.is_none() || applied.contains(name) {
                 continue;
             }
-            let list = if details.is_impaired || details.refuses.is_some() {
+            let list = if details.refuses.is_some() {
                 &mut behind.unable
             } else {
                 &mut behind.pending
@@ -84,20 +88,37 @@ pub(crate) async fn applied(
         }
         behind.pending.dedup();
         // Heartbeats would report the change up to a second later, so the hosts are asked.
-        let asked = stream::iter(behind.pending.clone()).map(|name| {
+        let asked = stream::iter(std::mem::take(&mut behind.pending)).map(|name| {
             let admin = &admin;
-            async move { (index_of(admin, mesh, &name).await >= Some(query.index)).then_some(name) }
+            async move { (index_of(admin, mesh, &name).await, name) }
         });
-        applied.extend(
-            asked
-                .buffered(HOSTS_AT_ONCE)
-                .collect::<Vec<_>>()
-                .await
-                .into_iter()
-                .flatten(),
-        );
-        behind.pending.retain(|name| !applied.contains(name));
-        if behind.pending.is_empty() || started.elapsed() >= WAIT_MAX {
+        let mut has_silent_host = false;
+        for (index, name) in asked.buffered(HOSTS_AT_ONCE).collect::<Vec<_>>().await {
+            let is_alive =
+                running().any(|member| member.host.name == name && member.standing == Standing::Alive);
+            has_silent_host |= index.is_none();
+            match index {
+                Some(index) if index >= query.index => applied.push(name),
+                None if !is_alive => behind.unreachable.push(name),
+                _ => behind.pending.push(name),
+            }
+        }
+        // The client says whom it waits for when it gets an answer.
+        let wait_max = if has_silent_host {
+            SILENT_WAIT_MAX
+        } else {
+            WAIT_MAX
+        };
+        if behind.pending.is_empty() || started.elapsed() >= wait_max {
+            let lost = members.iter().filter(|member| member.is_lost());
+            let silent = lost
+                .map(|member| member.host.name.clone())
+                .chain(mesh.silent_hosts());
+            behind
+                .unreachable
+                .extend(silent.filter(|name| running().all(|member| member.host.name != *name)));
+            behind.unreachable.sort();
+            behind.unreachable.dedup();
             return Json(behind);
         }
         sleep((started.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)).await;

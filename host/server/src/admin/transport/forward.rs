@@ -95,6 +95,9 @@ pub(crate) async fn to_leader(
         request.headers_mut().insert(FORWARDED, value);
     }
     let sender = request.extensions().get::<Option<Sender>>().cloned().flatten();
+    if let Some(sender) = &sender {
+        sender.add_proofs(request.headers_mut(), &mesh.settings);
+    }
     let caller = format!("{} at {}", sender.as_ref().map_or("?", Sender::as_str), mesh.name);
     let operation = Operation::find(request.method(), request.uri().path());
     let is_streamed = operation.is_some_and(|operation| operation.answered_by != AnsweredBy::Leader);

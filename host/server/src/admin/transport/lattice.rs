@@ -28,6 +28,7 @@ use super::forward;
 use super::problem::Problem;
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;
+use crate::admin::security::member::Proofs;
 
 /// The length of this header's value counts how often a request was forwarded. The count stops loops during an
 /// election, when two controllers may each believe that the other is the leader.
@@ -35,9 +36,12 @@ pub(crate) const FORWARDED: &str = "weft-forwarded";
 pub(crate) const FORWARDS_MAX: usize = 3;
 
 /// Serves requests that other hosts, or commands on other machines, send to this host.
-pub(crate) fn served(router: Router) -> Api {
+pub(crate) fn served(router: Router, mesh: Option<Arc<Mesh>>) -> Api {
     Arc::new(move |request: http::Request<HostBody>, caller: &str| {
-        let sender = Some(Sender::of_lattice(caller));
+        let proofs = mesh
+            .as_ref()
+            .map(|mesh| Proofs::of(request.headers(), &mesh.settings));
+        let sender = Some(Sender::of_lattice(caller, proofs.unwrap_or_default()));
         let (router, request) = (TowerToHyperService::new(router.clone()), request.map(Body::new));
         async move {
             let mut request: Request = request;

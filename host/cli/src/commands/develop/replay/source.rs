@@ -12,7 +12,8 @@ use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_host::admin::with_query;
 use weft_operations::recording::hidden;
-use weft_runtime::tape::format::{Credentials, Recording, VERSION};
+use weft_operations::recording::sealed::{self, SealedFile};
+use weft_runtime::tape::format::{Credentials, Recording};
 use weft_secrets::Keyring;
 
 use crate::app::files;
@@ -40,6 +41,8 @@ pub(super) struct Source<'a> {
     /// The folders of the files that were read.
     folders: BTreeSet<PathBuf>,
     provided: HashMap<Digest, ComponentBytes>,
+    /// The keys of `--root-key`.
+    keys: Option<Keyring>,
 }
 
 /// The saved recordings in a project's folder of tests, which also contains the files of other tools.
@@ -95,7 +98,43 @@ impl<'a> Source<'a> {
             client: None,
             folders: BTreeSet::new(),
             provided: HashMap::new(),
+            keys: None,
         }
+    }
+
+    /// Opens sealed files and credentials with the keys in `file`, instead of asking a host.
+    pub(super) fn use_keys(&mut self, file: &Path) -> Result<(), Failure> {
+        file.metadata().map_err(Failure::io("read", file))?;
+        self.keys = Some(Keyring::read(file).map_err(|error| Failure::new(Exit::Input, &error))?);
+        Ok(())
+    }
+
+    /// The keys beside the folders that were read. The folder `recordings` of a host is beside its keys.
+    fn keys_beside(&self) -> Vec<Keyring> {
+        let files = self
+            .folders
+            .iter()
+            .flat_map(|folder| ["../root.key", "../recordings.key"].map(|name| folder.join(name)));
+        Vec::from_iter(files.filter_map(|file| Keyring::read(&file).ok()))
+    }
+
+    /// Returns the content of a file that a host has sealed.
+    fn unsealed(&self, file: &SealedFile) -> Result<Json, String> {
+        let mut keyrings = self.keys_beside();
+        let is_small = file
+            .key_file
+            .metadata()
+            .is_ok_and(|found| found.is_file() && found.len() < 1 << 20);
+        keyrings.extend(is_small.then(|| Keyring::read(&file.key_file).ok()).flatten());
+        let opened = file.open(self.keys.iter().chain(&keyrings)).ok_or_else(|| {
+            format!(
+                "it is damaged, or sealed with the key {}, which the host had in {}: pass that file with --root-key, or \
+                 get the recording from a running host by its id",
+                file.key,
+                file.key_file.display()
+            )
+        })?;
+        serde_json::from_slice(&opened).map_err(|error| error.to_string())
     }
 
     fn client(&mut self) -> Result<&AdminClient, Failure> {
@@ -209,6 +248,10 @@ impl<'a> Source<'a> {
             let document = document.map_err(|error| refused(format!("{error}: download it again")))?;
             // The file of a host begins with a summary.
             if document.get("trace_id").is_none() {
+                let document = match SealedFile::of(&document) {
+                    Some(sealed) => self.unsealed(&sealed).map_err(refused)?,
+                    None => document,
+                };
                 recordings.extend(parse(document).map_err(refused)?);
             }
         }
@@ -218,29 +261,15 @@ impl<'a> Source<'a> {
         Ok(recordings)
     }
 
-    /// Opens the credentials that are still sealed, with `key` or else through a host.
-    pub(super) fn open_credentials(
-        &mut self,
-        recordings: &mut [Recording],
-        key: Option<&Path>,
-    ) -> Result<(), Failure> {
-        let read = |file: &Path| {
-            file.metadata().map_err(Failure::io("read", file))?;
-            Keyring::read(file).map_err(|error| Failure::new(Exit::Input, &error))
-        };
-        let keys = key.map(read).transpose()?;
-        // The folder `recordings` of a host is beside its keys.
-        let beside = self
-            .folders
-            .iter()
-            .flat_map(|folder| ["../root.key", "../recordings.key"].map(|name| folder.join(name)));
-        let beside = Vec::from_iter(beside.filter_map(|file| Keyring::read(&file).ok()));
+    /// Opens the credentials that are still sealed, with the given keys or else through a host.
+    pub(super) fn open_credentials(&mut self, recordings: &mut [Recording]) {
+        let beside = self.keys_beside();
         let mut reasons = HashSet::new();
         for recording in recordings
             .iter_mut()
             .filter(|recording| matches!(recording.credentials, Some(Credentials::Sealed { .. })))
         {
-            let opened = match &keys {
+            let opened = match &self.keys {
                 _ if beside.iter().any(|keys| hidden::open(recording, keys)) => Ok(()),
                 Some(keys) => hidden::open(recording, keys)
                     .then_some(())
@@ -260,7 +289,6 @@ impl<'a> Source<'a> {
                 }
             }
         }
-        Ok(())
     }
 
     /// Adds components that the user has named.
@@ -334,10 +362,11 @@ pub(super) fn artifacts_of(recording: &Recording) -> impl Iterator<Item = (&Acto
 fn parse(document: Json) -> Result<Vec<Recording>, String> {
     if let Some(version) = document["version"]
         .as_u64()
-        .filter(|version| *version > VERSION.into())
+        .filter(|version| *version > sealed::VERSION.into())
     {
         return Err(format!(
-            "it has format version {version}, and this build reads up to version {VERSION}: upgrade weft"
+            "it has format version {version}, and this build reads up to version {}: upgrade weft",
+            sealed::VERSION
         ));
     }
     let malformed = |error: serde_json::Error| {

@@ -50,6 +50,7 @@ pub(super) const TOKENS: &[Column<Token>] = &[
         if token.payloads { "yes" } else { "no" }.to_owned()
     }),
     ("BY", |token| sender(&token.by)),
+    ("MEMBER", |token| text(token.member.as_deref().unwrap_or("none"))),
     ("AT", |token| whole_seconds(&token.at)),
     ("EXPIRES", |token| {
         let has_passed = |at: &str| {

@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,
 };
 
 const AUTHORITY_DAYS: i64 = 20 * 365;
@@ -57,11 +57,13 @@ pub(super) fn new_authority(lattice: &str) -> Result<Pem, Error> {
 }
 
 /// Issues a certificate for `names`, which are host names or addresses. The first is also the certificate's subject.
+/// Without a `key`, the certificate gets a new one.
 pub(super) fn issue(
     lattice: &str,
     authority_key: &str,
     names: Vec<String>,
     purpose: Purpose,
+    key: Option<KeyPair>,
 ) -> Result<Pem, Error> {
     let issuer = Issuer::new(authority_params(lattice)?, KeyPair::from_pem(authority_key)?);
     let subject = format!("{:.64}", names.first().map_or("", String::as_str));
@@ -72,9 +74,16 @@ pub(super) fn issue(
     params
         .extended_key_usages
         .extend((purpose == Purpose::NatsServer).then_some(ExtendedKeyUsagePurpose::ClientAuth));
-    let key = KeyPair::generate()?;
+    let key = key.map_or_else(KeyPair::generate, Ok)?;
     Ok(Pem {
         certificate: params.signed_by(&key, &issuer)?.pem(),
         key: key.serialize_pem(),
     })
+}
+
+/// The value by which the option `pinned_certs` of NATS names the certificates of `key`.
+pub(super) fn pin(key: &KeyPair) -> String {
+    weft_engine::digest::Digest::of(&key.subject_public_key_info())
+        .to_hex()
+        .to_string()
 }

@@ -13,14 +13,19 @@ use serde::{Deserialize, Serialize};
 use weft_secrets::Keyring;
 
 use super::certificates::{self, Purpose};
-use super::nats_conf::Server;
+use super::jwt::Validity;
+use super::nats_conf::{DEFAULT_LOGIN_LEN_MAX, LOGIN_LEN_MAX, Server};
 use super::users::{HostOptions, User};
 use super::{Kind, Written, jwt};
 use crate::failure::{Exit, Failure};
 
 const STATE: &str = "authority/lattice.json";
-const CA: &str = "authority/ca.pem";
+pub(super) const CA: &str = "authority/ca.pem";
 const ROOT_KEY: &str = "authority/root.key";
+/// The port at which a host serves HTTP. Hosts that share a machine take the following ports.
+const HTTP_PORT: u16 = 8080;
+/// The bytes of a login besides its JWT, with a margin.
+const LOGIN_OVERHEAD: usize = 512;
 const START_SERVER: &str =
     "Copy the folder to the server's machine, and run `nats-server -c nats.conf` in it.";
 const RELOAD_SERVER: &str = "Copy the folder to the server's machine again, and send SIGHUP to the server.";
@@ -29,9 +34,15 @@ const RESTART_SERVER: &str =
 
 /// Everything from which the subfolders are generated, including the keys that sign credentials.
 #[derive(Serialize, Deserialize)]
-struct State {
-    lattice: String,
-    servers: Vec<Server>,
+pub(super) struct State {
+    pub(super) lattice: String,
+    pub(super) servers: Vec<Server>,
+    /// The servers that were removed. Their certificates are still valid.
+    #[serde(default)]
+    pub(super) removed_servers: Vec<Server>,
+    /// Whether servers accept only each other's keys, because a server was removed.
+    #[serde(default)]
+    pins_servers: bool,
     ca_key: String,
     operator_seed: String,
     /// It is stored, because a server does not reload a configuration whose operator has changed.
@@ -39,25 +50,28 @@ struct State {
     account_seed: String,
     system_account: String,
     /// The users by their folders.
-    users: BTreeMap<String, Issued>,
+    pub(super) users: BTreeMap<String, Issued>,
     /// The time of revocation for each public key.
-    revoked: BTreeMap<String, i64>,
+    pub(super) revoked: BTreeMap<String, i64>,
+    /// The folder of the user that each revoked key belonged to. Weft 0.3 did not store it.
+    #[serde(default)]
+    pub(super) revoked_users: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Issued {
-    public_key: String,
+pub(super) struct Issued {
+    pub(super) public_key: String,
     host: HostOptions,
 }
 
 pub(super) struct LatticeFolder {
-    root: PathBuf,
-    state: State,
+    pub(super) root: PathBuf,
+    pub(super) state: State,
     /// Keeps two commands from overwriting each other's changes.
     _lock: File,
 }
 
-fn failed(error: impl Error) -> Failure {
+pub(super) fn failed(error: impl Error) -> Failure {
     Failure::new(Exit::Failed, &error)
 }
 
@@ -109,6 +123,9 @@ impl LatticeFolder {
             system_account,
             users: BTreeMap::new(),
             revoked: BTreeMap::new(),
+            revoked_users: BTreeMap::new(),
+            removed_servers: Vec::new(),
+            pins_servers: false,
         };
         let lock = File::open(&draft).map_err(file_failure(parent))?;
         let mut folder = Self {
@@ -179,12 +196,53 @@ impl LatticeFolder {
 
     pub(super) fn add_user(mut self, user: User) -> Result<Vec<Written>, Failure> {
         // A later controller joins the existing ones. It must not create a control store if it finds none.
-        let written = self.write_user(&user, 3)?;
-        self.save().map(|()| vec![written])
+        let mut written = vec![self.write_user(&user, 3)?];
+        self.save()?;
+        let read = |name: String| fs::read_to_string(self.root.join(name)).unwrap_or_default();
+        // The servers of Weft 0.3 have the default limit.
+        let has_limit =
+            |server: &Server| read(format!("nats/{}/nats.conf", server.name())).contains("max_control_line");
+        if read(format!("{}/nats.creds", user.path())).len() + LOGIN_OVERHEAD > DEFAULT_LOGIN_LEN_MAX
+            && !self.state.servers.iter().all(has_limit)
+        {
+            written.extend(self.write_servers(RELOAD_SERVER)?);
+        }
+        Ok(written)
     }
 
     pub(super) fn add_server(mut self, server: Server) -> Result<Vec<Written>, Failure> {
         self.note_server(server)?;
+        self.write_changed_servers()
+    }
+
+    pub(super) fn remove_server(mut self, server: &Server) -> Result<Vec<Written>, Failure> {
+        let servers = &mut self.state.servers;
+        let Some(at) = servers.iter().position(|known| known.url() == server.url()) else {
+            let known = Vec::from_iter(servers.iter().map(Server::url));
+            return Err(refused(format!(
+                "the lattice has no server {}: its servers are {}",
+                server.url(),
+                known.join(", ")
+            )));
+        };
+        if servers.len() == 1 {
+            return Err(refused(format!(
+                "{} is the only server: first add another one with `weft lattice add`",
+                server.url()
+            )));
+        }
+        self.state.removed_servers.push(servers.remove(at));
+        self.state.pins_servers = true;
+        let mut written = self.write_changed_servers()?;
+        written.push(Written {
+            path: self.root.join("nats").join(server.name()),
+            next: "Stop this server once no host depends on it alone, and delete the folder. Revoke the hosts that retire with it.",
+        });
+        Ok(written)
+    }
+
+    /// Writes all files that list the servers.
+    fn write_changed_servers(&self) -> Result<Vec<Written>, Failure> {
         self.save()?;
         let mut written = self.write_servers(RESTART_SERVER)?;
         for (path, issued) in &self.state.users {
@@ -219,8 +277,12 @@ impl LatticeFolder {
         Ok(written)
     }
 
-    pub(super) fn revoke(mut self, user: &User) -> Result<Vec<Written>, Failure> {
+    /// Revokes the credentials of `user`. A user that is already revoked is no error, so that the command can be repeated.
+    pub(super) fn revoke(&mut self, user: &User) -> Result<Vec<Written>, Failure> {
         let Some(issued) = self.state.users.remove(&user.path()) else {
+            if self.state.revoked_users.values().any(|path| *path == user.path()) {
+                return self.write_servers(RELOAD_SERVER);
+            }
             let known: Vec<_> = self.state.users.keys().map(String::as_str).collect();
             return Err(refused(format!(
                 "the lattice has no {}: its members are {}",
@@ -228,6 +290,9 @@ impl LatticeFolder {
                 known.join(", ")
             )));
         };
+        self.state
+            .revoked_users
+            .insert(issued.public_key.clone(), user.path());
         // NATS rejects credentials that were issued before this time. The key is never used again, so it may lie far ahead.
         self.state
             .revoked
@@ -264,6 +329,13 @@ impl LatticeFolder {
                 server.url()
             )));
         }
+        // A removed server may have been stolen, so its successor must not get its key.
+        let is_removed = |known: &mut Server| known.url() == server.url();
+        if self.state.removed_servers.extract_if(.., is_removed).count() > 0 {
+            drop(fs::remove_file(
+                self.root.join(format!("nats/{}/key.pem", server.name())),
+            ));
+        }
         self.state.servers.push(server);
         Ok(())
     }
@@ -288,28 +360,51 @@ impl LatticeFolder {
             ))
         };
         let accounts = accounts().map_err(failed)?;
-        let write = |server: &Server| {
+        // A server keeps its key, because the other servers may have pinned it.
+        let key_of = |server: &Server| {
+            let pem = fs::read_to_string(self.root.join(format!("nats/{}/key.pem", server.name())));
+            rcgen::KeyPair::from_pem(&pem.unwrap_or_default()).or_else(|_| rcgen::KeyPair::generate())
+        };
+        let keys = servers
+            .iter()
+            .map(key_of)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(failed)?;
+        let pins = Vec::from_iter(
+            keys.iter()
+                .filter(|_| self.state.pins_servers)
+                .map(certificates::pin),
+        );
+        let write = |(server, key): (&Server, _)| {
             let path = format!("nats/{}", server.name());
             // The local names are for clients that reach the server through a forwarded port.
             let names = [&server.host, "localhost", "127.0.0.1"].map(str::to_owned);
-            let pem = certificates::issue(lattice, &self.state.ca_key, names.into(), Purpose::NatsServer)
-                .map_err(failed)?;
+            let pem = certificates::issue(
+                lattice,
+                &self.state.ca_key,
+                names.into(),
+                Purpose::NatsServer,
+                Some(key),
+            )
+            .map_err(failed)?;
             self.write(&format!("{path}/cert.pem"), &pem.certificate)?;
             self.write(&format!("{path}/key.pem"), &pem.key)?;
             self.copy(CA, &format!("{path}/ca.pem"))?;
             self.write(
                 &format!("{path}/nats.conf"),
-                &server.configuration(servers, &accounts),
+                &server.configuration(servers, &accounts, &pins),
             )?;
             Ok(Written {
                 path: self.root.join(path),
                 next,
             })
         };
-        servers.iter().map(write).collect()
+        servers.iter().zip(keys).map(write).collect()
     }
 
     fn write_user(&mut self, user: &User, controllers: usize) -> Result<Written, Failure> {
+        let mut user = user.clone();
+        user.host.http = user.is_host().then(|| self.http_address(user.kind));
         let (path, lattice) = (user.path(), &self.state.lattice);
         if self.state.users.contains_key(&path) {
             return Err(refused(format!(
@@ -317,13 +412,24 @@ impl LatticeFolder {
             )));
         }
         let key = jwt::new_key(KeyPairType::User).map_err(failed)?;
-        let account = KeyPair::from_seed(&self.state.account_seed).map_err(failed)?;
-        let credentials =
-            jwt::credentials(&account, &key, &path, user.permissions(lattice)).map_err(failed)?;
+        let credentials = jwt::credentials(
+            &self.account()?,
+            &key,
+            &path,
+            user.permissions(lattice),
+            Validity::Unlimited,
+        )
+        .map_err(failed)?;
+        if credentials.len() + LOGIN_OVERHEAD > LOGIN_LEN_MAX {
+            return Err(refused(format!(
+                "the credentials would exceed the limit of {} KiB: list fewer actors with --calls",
+                LOGIN_LEN_MAX >> 10
+            )));
+        }
         self.copy(CA, &format!("{path}/ca.pem"))?;
         if user.is_host() {
             self.copy(ROOT_KEY, &format!("{path}/root.key"))?;
-            self.write_admin_certificate(&path, user)?;
+            self.write_admin_certificate(&path, &user)?;
         }
         let (file, settings) = user.settings(lattice, &self.state.servers, controllers);
         self.write(&format!("{path}/{file}"), &settings)?;
@@ -342,9 +448,33 @@ impl LatticeFolder {
         Ok(written)
     }
 
+    /// The key that signs the credentials of users.
+    pub(super) fn account(&self) -> Result<KeyPair, Failure> {
+        KeyPair::from_seed(&self.state.account_seed).map_err(failed)
+    }
+
+    /// The address at which a new host serves HTTP. If all servers are local, then all hosts share this machine.
+    fn http_address(&self, kind: Kind) -> String {
+        if !self.state.servers.iter().all(Server::is_local) {
+            return format!("0.0.0.0:{HTTP_PORT}");
+        }
+        let is_free = |address: &String| {
+            self.state
+                .users
+                .values()
+                .all(|issued| issued.host.http.as_ref() != Some(address))
+        };
+        let mut addresses = (HTTP_PORT..u16::MAX).map(|port| format!("127.0.0.1:{port}"));
+        // The hosts of a pool share their settings, so the system chooses their ports.
+        addresses
+            .find(is_free)
+            .filter(|_| kind == Kind::Host)
+            .unwrap_or_else(|| "127.0.0.1:0".to_owned())
+    }
+
     fn write_admin_certificate(&self, path: &str, host: &User) -> Result<(), Failure> {
         let State { lattice, ca_key, .. } = &self.state;
-        let pem = certificates::issue(lattice, ca_key, host.certificate_names(), Purpose::AdminApi)
+        let pem = certificates::issue(lattice, ca_key, host.certificate_names(), Purpose::AdminApi, None)
             .map_err(failed)?;
         self.write(&format!("{path}/admin.pem"), &pem.certificate)?;
         self.write(&format!("{path}/admin.key"), &pem.key)

@@ -13,9 +13,25 @@ pub(super) fn new_key(kind: KeyPairType) -> Result<KeyPair, Error> {
     KeyPair::new_from_raw(kind, rand::random())
 }
 
-fn signed(issuer: &KeyPair, subject: &str, name: &str, mut claims: Value) -> Result<String, Error> {
+/// How long the credentials are valid that a command creates for itself, in seconds. Clocks may differ by some minutes.
+const BRIEF_S: i64 = 15 * 60;
+
+/// Whether a user's JWT expires.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Validity {
+    Unlimited,
+    Brief,
+}
+
+fn signed(
+    issuer: &KeyPair,
+    subject: &str,
+    name: &str,
+    mut claims: Value,
+    validity: Validity,
+) -> Result<String, Error> {
     claims["version"] = 2.into();
-    let claims = json!({
+    let mut claims = json!({
         "jti": format!("{:032X}", rand::random::<u128>()),
         "iat": Timestamp::now().as_second(),
         "iss": issuer.public_key(),
@@ -23,6 +39,9 @@ fn signed(issuer: &KeyPair, subject: &str, name: &str, mut claims: Value) -> Res
         "name": name,
         "nats": claims,
     });
+    if validity == Validity::Brief {
+        claims["exp"] = (Timestamp::now().as_second() + BRIEF_S).into();
+    }
     let parts = [json!({ "typ": "JWT", "alg": "ed25519-nkey" }), claims];
     let text = parts
         .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
@@ -37,6 +56,7 @@ pub(super) fn operator(key: &KeyPair, system_account: &str) -> Result<String, Er
         &key.public_key(),
         "weft",
         json!({ "type": "operator", "system_account": system_account }),
+        Validity::Unlimited,
     )
 }
 
@@ -55,6 +75,7 @@ pub(super) fn account(
         id,
         name,
         json!({ "type": "account", "limits": limits, "revocations": revoked }),
+        Validity::Unlimited,
     )
 }
 
@@ -63,16 +84,27 @@ pub(super) fn credentials(
     account: &KeyPair,
     user: &KeyPair,
     name: &str,
-    mut permissions: Value,
+    permissions: Value,
+    validity: Validity,
 ) -> Result<String, Error> {
-    permissions["type"] = "user".into();
-    for limit in ["subs", "data", "payload"] {
-        permissions[limit] = (-1).into();
-    }
     Ok(format!(
         "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n\
          -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
-        signed(account, &user.public_key(), name, permissions)?,
+        signed(account, &user.public_key(), name, of_user(permissions), validity)?,
         user.seed()?
     ))
+}
+
+/// A JWT for the user with `public_key` that needs no seed and permits nothing. It shows whether a server refuses that user.
+pub(super) fn probe(account: &KeyPair, public_key: &str) -> Result<String, Error> {
+    let claims = json!({ "bearer_token": true, "pub": { "deny": [">"] }, "sub": { "deny": [">"] } });
+    signed(account, public_key, "probe", of_user(claims), Validity::Brief)
+}
+
+fn of_user(mut claims: Value) -> Value {
+    claims["type"] = "user".into();
+    for limit in ["subs", "data", "payload"] {
+        claims[limit] = (-1).into();
+    }
+    claims
 }

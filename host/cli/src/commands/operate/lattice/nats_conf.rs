@@ -14,7 +14,10 @@ const CLIENT_PORT: u16 = 4222;
 const ROUTE_OFFSET: u16 = 2000;
 const GATEWAY_OFFSET: u16 = 3000;
 const DEFAULT_REGION: &str = "default";
-const TLS: &str = r#"tls { cert_file: "cert.pem", key_file: "key.pem", ca_file: "ca.pem" }"#;
+const TLS_FILES: &str = r#"cert_file: "cert.pem", key_file: "key.pem", ca_file: "ca.pem""#;
+/// The longest login that a generated server accepts, and the default of NATS. A login contains the user's JWT.
+pub(super) const LOGIN_LEN_MAX: usize = 1 << 20;
+pub(super) const DEFAULT_LOGIN_LEN_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Server {
@@ -87,16 +90,31 @@ impl Server {
         self.host == other.host && distances.contains(&self.port.abs_diff(other.port))
     }
 
+    /// Whether only the processes of this machine can reach the server.
+    pub(super) fn is_local(&self) -> bool {
+        self.host == "localhost"
+            || self
+                .host
+                .parse()
+                .is_ok_and(|address: IpAddr| address.is_loopback())
+    }
+
     fn listen(&self, offset: u16) -> String {
-        match self.host.parse::<IpAddr>() {
-            Ok(address) if address.is_loopback() => self.address(offset),
+        match self.is_local() {
             _ if self.host == "localhost" => format!("127.0.0.1:{}", self.port + offset),
-            _ => format!("0.0.0.0:{}", self.port + offset),
+            true => self.address(offset),
+            false => format!("0.0.0.0:{}", self.port + offset),
         }
     }
 
-    /// The configuration of this server, which is one of `all`. `accounts` is the part that is equal on all servers.
-    pub(super) fn configuration(&self, all: &[Self], accounts: &str) -> String {
+    /// The configuration of this server, which is one of `all`. `accounts` is the part that is equal on all servers. If there
+    /// are `pins`, only the servers with these keys may join.
+    pub(super) fn configuration(&self, all: &[Self], accounts: &str, pins: &[String]) -> String {
+        let pins = if pins.is_empty() {
+            String::new()
+        } else {
+            format!(", pinned_certs: {pins:?}")
+        };
         let urls = |region: &str, offset| {
             let servers = all.iter().filter(|server| server.region == region);
             format!(
@@ -108,7 +126,8 @@ impl Server {
         };
         let mut text = format!(
             "# Written by `weft lattice`, which overwrites changes. Start the server in this folder.\n\
-             server_name: {:?}\nlisten: {:?}\nclient_advertise: {:?}\n{TLS}\n\
+             server_name: {:?}\nlisten: {:?}\nclient_advertise: {:?}\ntls {{ {TLS_FILES} }}\n\
+             max_control_line: {LOGIN_LEN_MAX}\n\
              # A peer that hangs is dropped after a few pings. Until then, it receives a share of the requests.\n\
              ping_interval: \"3s\"\nping_max: 2\n\
              # After SIGUSR2, hosts move to other servers without losing a call.\n\
@@ -120,7 +139,7 @@ impl Server {
         let section = |kind: &str, offset, rest: String| {
             format!(
                 "\n# Servers accept each other by their certificates.\n\
-                 {kind} {{\n  name: {:?}\n  listen: {:?}\n  advertise: {:?}\n  {TLS}\n{rest}}}\n",
+                 {kind} {{\n  name: {:?}\n  listen: {:?}\n  advertise: {:?}\n  tls {{ {TLS_FILES}{pins} }}\n{rest}}}\n",
                 self.region,
                 self.listen(offset),
                 self.address(offset),

@@ -30,6 +30,10 @@ pub(crate) struct HostOptions {
     #[arg(long, value_name = "ACTOR", value_parser = label, value_delimiter = ',')]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) calls: Vec<String>,
+    /// The address at which a host serves HTTP. The folder chooses it.
+    #[arg(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) http: Option<String>,
 }
 
 impl HostOptions {
@@ -92,7 +96,12 @@ impl User {
                 .parse::<ProviderName>()
                 .map(|name| name.as_str().replace('/', "."))
                 .map_err(|error| error.to_string()),
-            Kind::Server => Err("a server has no credentials that could be revoked".to_owned()),
+            Kind::Server => {
+                Err("a server has no credentials: retire it with `weft lattice remove`".to_owned())
+            }
+            Kind::Team | Kind::Reader if let Some((namespace, person)) = name.split_once('/') => {
+                label(namespace).and_then(|namespace| Ok(format!("{namespace}.{}", label(person)?)))
+            }
             Kind::Operator | Kind::Team | Kind::Reader => label(name),
         };
         let name = name.map_err(|reason| Failure::text(Exit::Usage, reason))?;
@@ -104,13 +113,18 @@ impl User {
         format!("{}s/{}", format!("{:?}", self.kind).to_lowercase(), self.name)
     }
 
+    /// The namespace of a team or a reader, whose name may continue with the name of a person.
+    fn namespace(&self) -> &str {
+        self.name.split('.').next().unwrap_or_default()
+    }
+
     pub(super) fn is_host(&self) -> bool {
         matches!(self.kind, Kind::Host | Kind::Pool)
     }
 
     /// The permissions of docs/reference/wire.md, as claims of a JWT.
     pub(super) fn permissions(&self, lattice: &str) -> Value {
-        let name = &self.name;
+        let (name, namespace) = (&self.name, self.namespace());
         let of_lattice = |subjects: &[&str]| {
             subjects
                 .iter()
@@ -130,12 +144,19 @@ impl User {
                 of_lattice(&["h.*.stream"]),
             ),
             Kind::Team => {
-                let subjects = [&*format!("api.read.{name}"), &format!("api.write.{name}")];
-                (format!("_INBOX_tool_{name}"), of_lattice(&subjects), Vec::new())
+                let subjects = [
+                    &*format!("api.read.{namespace}"),
+                    &format!("api.write.{namespace}"),
+                ];
+                (
+                    format!("_INBOX_tool_{namespace}"),
+                    of_lattice(&subjects),
+                    Vec::new(),
+                )
             }
             Kind::Reader => (
-                format!("_INBOX_tool_{name}"),
-                of_lattice(&[&format!("api.read.{name}")]),
+                format!("_INBOX_tool_{namespace}"),
+                of_lattice(&[&format!("api.read.{namespace}")]),
                 Vec::new(),
             ),
             Kind::Provider => {
@@ -184,7 +205,7 @@ impl User {
         let urls = self.host.server_urls(servers);
         if !self.is_host() {
             let namespace = match self.kind {
-                Kind::Team | Kind::Reader => format!("export WEFT_NAMESPACE={}", self.name),
+                Kind::Team | Kind::Reader => format!("export WEFT_NAMESPACE={}", self.namespace()),
                 Kind::Provider => format!("export WEFT_PROVIDER={}", self.name.replace('.', "/")),
                 _ => "unset WEFT_NAMESPACE".to_owned(),
             };
@@ -208,6 +229,12 @@ impl User {
                 .to_owned(),
         ];
         lines.extend((self.kind == Kind::Host).then(|| format!("name: {:?}", self.name)));
+        lines.extend(
+            self.host
+                .http
+                .as_ref()
+                .map(|address| format!("http: {address:?}")),
+        );
         lines.extend(
             self.host
                 .region
