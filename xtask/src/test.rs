@@ -18,6 +18,7 @@ const LINT_BUILD: &str = "WEFT_LINT_BUILD";
 const TEST_THREADS: &str = "NEXTEST_TEST_THREADS";
 /// Many tests wait for a deadline or a restart. With more tests than this, the processors are so busy that some time out.
 const TESTS_PER_PROCESSOR: usize = 4;
+const FREE_BYTES_MIN: u64 = 8 << 30;
 const MACOS: &str = "aarch64-apple-darwin";
 
 /// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the
@@ -63,8 +64,32 @@ fn run_with(project: &Project, args: &[String], env: &[(&str, String)]) -> anyho
         compile_with_clippy(&mut cargo);
     }
     let tests = sh::foreground(LIMIT, cargo.args(args))?;
+    if !tests.success() {
+        explain_full_disk();
+    }
     let failed = guests.filter(|guests| tests.success() && !guests.success());
     Ok(sh::exit_code(failed.unwrap_or(tests)))
+}
+
+/// JetStream reserves gigabytes for the streams of tests, and hosts report a disk that is nearly full as a problem.
+fn explain_full_disk() {
+    let folder = std::env::temp_dir();
+    let free = rustix::fs::statvfs(&folder).map(|disk| {
+        (
+            disk.f_bavail.saturating_mul(disk.f_frsize),
+            disk.f_bavail < disk.f_blocks / 100,
+        )
+    });
+    if let Ok((bytes, is_nearly_full)) = free
+        && (is_nearly_full || bytes < FREE_BYTES_MIN)
+    {
+        eprintln!(
+            "Only {} MiB are free in {}. The tests need {} GiB and 1% of the disk: make room, for example with `cargo clean`.",
+            bytes >> 20,
+            folder.display(),
+            FREE_BYTES_MIN >> 30
+        );
+    }
 }
 
 fn is_lint_build() -> bool {

@@ -112,6 +112,22 @@ pub struct NatsOptions {
 }
 
 impl NatsOptions {
+    /// Checks the addresses, and the `name` of a bucket or a stream, without connecting.
+    ///
+    /// # Errors
+    /// Any [`OpenError`] that does not depend on the files of a host.
+    pub fn check(&self, name: Option<&str>) -> Result<(), OpenError> {
+        name.map_or(Ok(()), crate::jetstream::check_name)?;
+        if self.urls.is_empty() {
+            return Err(OpenError::NoAddress);
+        }
+        let invalid = self
+            .urls
+            .iter()
+            .position(|url| weft_nats_client::split_url(url).is_none());
+        invalid.map_or(Ok(()), |at| Err(OpenError::Address { n: at + 1 }))
+    }
+
     /// The defaults for a single server.
     pub fn new(url: impl Into<String>) -> Self {
         Self {

@@ -120,6 +120,17 @@ impl PostgresOptions {
         }
     }
 
+    /// Checks the address without connecting.
+    ///
+    /// # Errors
+    /// Any [`OpenError`] that does not depend on the files of a host.
+    pub fn check_address(&self) -> Result<(), OpenError> {
+        match Address::of_provider(&self.url) {
+            Err(OpenError::Tls(_)) => Ok(()),
+            read => read.map(drop),
+        }
+    }
+
     /// Rejects [`PostgresOptions::ca_file`] if the connection would not be encrypted, because the file would have no
     /// effect. Call this for new configurations. [`PostgresSql::open`] only logs the problem, so that a host can still
     /// start with its existing configurations. An address that can't be parsed is ignored.

@@ -113,6 +113,22 @@ impl RedisOptions {
         }
     }
 
+    /// Checks the addresses without connecting.
+    ///
+    /// # Errors
+    /// Any [`OpenError`] that does not depend on the files of a host.
+    pub fn check_addresses(&self) -> Result<(), OpenError> {
+        let without_files = Self {
+            ca_file: None,
+            identity: None,
+            ..self.clone()
+        };
+        match link::Settings::read(&without_files) {
+            Err(OpenError::Tls(_)) => Ok(()),
+            read => read.map(drop),
+        }
+    }
+
     /// Rejects [`RedisOptions::ca_file`] if a connection would not be encrypted, because the file would have no effect.
     /// Call this for new configurations. [`RedisKeyValue::open`] only logs the problem, so that a host can still start
     /// with its existing configurations. Addresses that can't be parsed are ignored.

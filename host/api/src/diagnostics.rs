@@ -96,6 +96,9 @@ pub struct NatsFacts {
     pub is_open: bool,
     /// Number of servers that the host is configured with.
     pub servers: usize,
+    /// Their addresses, as `HOST:PORT`. Versions up to 0.3 do not report them.
+    #[serde(default)]
+    pub addresses: Vec<String>,
     /// Number of servers that accepted a connection at the last check.
     pub servers_heard: Option<usize>,
     /// Times that the host has dropped messages in the last 15 minutes.

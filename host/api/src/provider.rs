@@ -40,10 +40,10 @@ pub struct Provider {
     /// The hosts on which a process of the provider takes calls. Only requests with `hosts=true` get this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served_on: Vec<String>,
-    /// The hosts that should run the provider's process, and whose newest process is not healthy. Only requests with
-    /// `hosts=true` get this field.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub starting_on: Vec<String>,
+    /// The hosts whose newest process of the provider is not healthy, or that get no answer from it. Only requests with
+    /// `hosts=true` get this field, and only from Weft 0.4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starting_on: Option<Vec<String>>,
     /// Configuration from the manifest, without passwords in addresses.
     pub config: BTreeMap<String, String>,
     /// Whether this host has opened the provider as deployed.

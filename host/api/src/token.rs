@@ -35,6 +35,9 @@ pub struct Token {
 /// All named tokens.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Tokens {
+    /// Whether the tokens name their members. Hosts of Weft 0.3 and older leave the members out.
+    #[serde(default)]
+    pub has_members: bool,
     /// Index of the control store that the list refers to.
     pub index: u64,
     /// The tokens, sorted by name.

@@ -612,60 +612,42 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
             .is_ok_and(|text| text.sources().next().is_some())
     };
     let mut record = record.clone();
-    // The values of all other options are only passed on.
-    let parsed = [
-        "addressing",
-        "deployment",
-        "isolation",
-        "layout",
-        "maxBytes",
-        "storage",
-    ];
-    record
-        .config
-        .retain(|key, text| !(parsed.contains(&key.as_str()) && has_secret(text)));
-    let connection = || nats::options(&record, OlderHosts::default());
-    let schemes: &[&str] = match (record.capability, record.backend.as_str()) {
-        (_, "redis") => redis_options(&record).map(|_| {
-            &[
-                "redis",
-                "rediss",
-                "valkey",
-                "valkeys",
-                "unix",
-                "redis+unix",
-                "valkey+unix",
-            ]
-        })?,
-        (_, "postgres") => postgres_options(&record).map(|_| &["postgres", "postgresql"])?,
-        (_, "s3" | "gcs" | "azure") => return cloud_options(&record).map(drop),
-        (Capability::KeyValue, "nats") => connection().and(nats::bucket(&record)).map(|_| &NATS_SCHEMES)?,
-        (Capability::BlobStore, "nats") => connection().and(nats::objects(&record)).map(|_| &NATS_SCHEMES)?,
-        (_, "nats") => connection().map(|_| &NATS_SCHEMES)?,
-        (_, "jetstream") => connection().and(nats::stream(&record)).map(|_| &NATS_SCHEMES)?,
-        _ => return Ok(()),
+    record.config.retain(|key, text| {
+        // The value of a secret is assumed to be valid.
+        let valid = match (key.as_str(), record.backend.as_str()) {
+            _ if !has_secret(text) => return true,
+            ("url", "redis") => "redis://server",
+            ("url", "postgres") => "postgres://user@server/database",
+            ("url", _) => "nats://server",
+            ("addressing" | "deployment" | "isolation" | "layout" | "maxBytes" | "storage", _) => {
+                return false;
+            }
+            _ => "secret",
+        };
+        valid.clone_into(text);
+        true
+    });
+    let of_nats = |name: Option<&str>| {
+        let options = nats::options(&record, OlderHosts::default())?;
+        options.check(name).map_err(|error| error.to_string())
     };
-    let url = url(&record)?.trim();
-    let scheme = url
-        .split_once("://")
-        .map(|(scheme, _)| scheme.to_ascii_lowercase());
-    // An ORM may name its driver after a plus sign.
-    let is_known = |scheme: &str| {
-        schemes
-            .iter()
-            .any(|known| scheme.split('+').next() == known.split('+').next())
-    };
-    match scheme.filter(|scheme| scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+')) {
-        _ if url.is_empty() => Err("url is empty: set it to the address of the server".to_owned()),
-        Some(scheme) if !is_known(&scheme) => Err(format!(
-            "url begins with `{scheme}://`, expected {}://",
-            schemes[0]
-        )),
+    match (record.capability, record.backend.as_str()) {
+        (_, "redis") => redis_options(&record)?
+            .check_addresses()
+            .map_err(|error| error.to_string()),
+        (_, "postgres") => postgres_options(&record)?
+            .check_address()
+            .map_err(|error| error.to_string()),
+        (_, "s3" | "gcs" | "azure") => cloud_options(&record).map(drop),
+        (Capability::KeyValue, "nats") => of_nats(Some(&nats::bucket(&record)?.name)),
+        (Capability::BlobStore, "nats") => {
+            nats::objects(&record).and_then(|_| of_nats(text(&record, "prefix")))
+        }
+        (_, "nats") => of_nats(None),
+        (_, "jetstream") => nats::stream(&record).and_then(|_| of_nats(text(&record, "stream"))),
         _ => Ok(()),
     }
 }
-
-const NATS_SCHEMES: [&str; 4] = ["nats", "tls", "ws", "wss"];
 
 /// Opens the backend of `record`, and gives it to `adjustable` if its options can change.
 fn open(

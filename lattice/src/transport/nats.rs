@@ -34,7 +34,9 @@ use weft_nats_client::{Client, Subscriber};
 use self::batches::{Outbox, deliver_replies};
 pub use self::messages::{NatsMessage, NatsSubscription};
 use self::send::Sender;
-pub use self::settings::{Auth, NatsError, NatsSettings, Probe, Role, Tls, User, login_in, probe};
+pub use self::settings::{
+    Auth, NatsError, NatsSettings, Probe, Role, Tls, User, address_in, login_in, probe,
+};
 use super::replies::{Replies, ReplyResult, Waiting};
 use super::{Handler, Served, Serving, Subscription, Transport, TransportError, check_len, subscription};
 use crate::subject::Subject;
@@ -167,6 +169,12 @@ impl NatsTransport {
     /// The version of the server that it is connected to.
     pub fn server_version(&self) -> String {
         self.0.sender.client.current().server_info().version
+    }
+
+    /// The addresses of the configured servers, and of the servers that the cluster has announced.
+    pub async fn known_servers(&self) -> Vec<String> {
+        let known = tokio::time::timeout(SEND_WAIT, self.0.sender.client.servers()).await;
+        known.iter().flatten().map(settings::address_of).collect()
     }
 
     /// Who can connect to that server without a login.

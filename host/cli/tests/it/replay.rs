@@ -73,12 +73,25 @@ pub(crate) async fn recorded(host: &Weft, count: usize) -> Vec<String> {
     .await
 }
 
-/// The text of the files in `folder`, followed by the bytes of everything in it that is Base64.
+/// The text of the files in `folder`, followed by the bytes of everything in it that is Base64. A host's files are unsealed.
 fn contents(folder: &Path) -> String {
+    let unsealed = |text: String| {
+        let document = serde_json::from_str(text.lines().last().unwrap()).ok();
+        let Some(sealed) = document
+            .as_ref()
+            .and_then(weft_operations::recording::sealed::SealedFile::of)
+        else {
+            return text;
+        };
+        assert!(!text.contains("invocations"));
+        let keys = weft_secrets::Keyring::read(&sealed.key_file).unwrap();
+        text + str::from_utf8(&sealed.open([&keys]).unwrap()).unwrap()
+    };
     let text = String::from_iter(
         fs::read_dir(folder)
             .unwrap()
-            .filter_map(|file| fs::read_to_string(file.unwrap().path()).ok()),
+            .filter_map(|file| fs::read_to_string(file.unwrap().path()).ok())
+            .map(unsealed),
     );
     let decoded = Vec::from_iter(
         text.split('"')

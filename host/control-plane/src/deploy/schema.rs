@@ -19,7 +19,7 @@ use weft_compose::{Capability, HostName, Manifest, ProviderName, ProviderRecord}
 use weft_engine::digest::Digest;
 use weft_lattice::control::Transaction;
 use weft_observability::step;
-use weft_observability::trace::step::traced_as;
+use weft_observability::trace::step::{fail, traced_as};
 use weft_providers::{Backend, Provider, SecretValues, data_path};
 
 use super::{DeployError, DeployOptions, Deployer};
@@ -131,12 +131,12 @@ impl Deployer {
         request: &MigrateSchema,
     ) -> Result<MigratedSchema, String> {
         let step = step!("migrate schema", weft.provider = record.name.as_str());
-        traced_as(
-            step,
-            self.migrate_on_its_host(record, desired, new_home, request),
-            ToString::to_string,
-        )
-        .await
+        let migration = self.migrate_on_its_host(record, desired, new_home, request);
+        let migrated = traced_as(step.clone(), migration, ToString::to_string).await?;
+        if let Some(error) = &migrated.error {
+            fail(&step, error);
+        }
+        Ok(migrated)
     }
 
     async fn migrate_on_its_host(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use weft_compose::units::age_text;
-use weft_lattice::transport::nats::{Auth, User, probe};
+use weft_lattice::transport::nats::{Auth, User, address_in, probe};
 use weft_tls::{Identity, Trust, Verify};
 
 use super::{LatticeSettings, seconds_now};
@@ -28,25 +28,25 @@ const REMEDY: &str =
 pub struct Expiries(Mutex<BTreeMap<String, u64>>);
 
 impl Expiries {
-    /// Reads all times again, and returns how many of the configured servers have answered.
-    pub async fn refresh(&self, settings: &LatticeSettings) -> usize {
+    /// Reads all times again, and returns how many of the configured servers have answered. `known` has the addresses of
+    /// further servers to which the host may reconnect.
+    pub async fn refresh(&self, settings: &LatticeSettings, known: &[String]) -> usize {
         let identity = settings.tls.certificate.clone();
         let identity = identity.map(|(certificate, key)| Identity { certificate, key });
-        let probes = settings.servers.iter().map(async |url| {
+        let configured = Vec::from_iter(settings.servers.iter().filter_map(|url| address_in(url)));
+        let announced = known.iter().filter(|address| !configured.contains(address));
+        let urls = Vec::from_iter(settings.servers.iter().chain(announced));
+        let probes = urls.into_iter().map(async |url| {
             // An expired certificate must be read too. The connection is closed before any login.
             let tls = Trust::nobody()
                 .config_with(Verify::Nothing, identity.as_ref())
                 .ok()?;
             let probe = probe(url, tls, PROBE_TIMEOUT).await.ok()?;
-            // The URL may contain a password.
-            let address = url
-                .rsplit(['@', '/'])
-                .find(|part| !part.is_empty())
-                .unwrap_or_default();
+            let address = address_in(url)?;
             let expiry = probe.and_then(|probe| weft_tls::expiry(probe.certificate()?));
             Some(expiry.map(|at| (format!("NATS server {address}"), at)))
         });
-        let heard = Vec::from_iter(join_all(probes).await.into_iter().flatten());
+        let heard = join_all(probes).await;
         let of_file = |file: &Path| weft_tls::read_certificates(file).unwrap_or_default();
         let of_client =
             identity.and_then(|identity| weft_tls::expiry(of_file(&identity.certificate).first()?));
@@ -67,8 +67,8 @@ impl Expiries {
         let own = own
             .into_iter()
             .filter_map(|(name, at)| Some((name.to_owned(), at?)));
-        *self.0.lock() = heard.iter().flatten().cloned().chain(own).collect();
-        heard.len()
+        *self.0.lock() = heard.iter().flatten().flatten().cloned().chain(own).collect();
+        heard.iter().take(settings.servers.len()).flatten().count()
     }
 
     /// All known times.

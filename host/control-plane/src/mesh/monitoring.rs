@@ -6,7 +6,7 @@ use std::time::Duration;
 use weft_api::NatsFacts;
 use weft_compose::release::Feature;
 use weft_lattice::transport::Transport as _;
-use weft_lattice::transport::nats::{Exposure, NatsTransport};
+use weft_lattice::transport::nats::{Exposure, NatsTransport, address_in};
 use weft_observability::trace::{InvocationId, Tracer};
 
 use super::Mesh;
@@ -94,7 +94,11 @@ impl LatticeMonitor<'_> {
 
     /// How many of the configured NATS servers accept a connection. Their certificates are read on that occasion.
     pub async fn servers_heard(self) -> usize {
-        let heard = self.mesh.expiries.refresh(&self.mesh.settings).await;
+        let announced = match self.mesh.joined.load_full() {
+            Some(joined) => joined.for_messages().known_servers().await,
+            None => Vec::new(),
+        };
+        let heard = self.mesh.expiries.refresh(&self.mesh.settings, &announced).await;
         heard.max(self.mesh.is_connected().into())
     }
 
@@ -106,6 +110,13 @@ impl LatticeMonitor<'_> {
             is_open: joined.exposure(&self.mesh.settings) != Exposure::Nobody,
             max_payload: joined.client().payload_len_max(),
             servers: self.mesh.settings.servers.len(),
+            addresses: self
+                .mesh
+                .settings
+                .servers
+                .iter()
+                .filter_map(|url| address_in(url))
+                .collect(),
             servers_heard,
             slow_consumers: stats.iter().map(|stats| stats.slow_consumers).sum(),
             errors: stats.iter().map(|stats| stats.server_errors).sum(),

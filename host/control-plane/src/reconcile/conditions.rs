@@ -83,7 +83,8 @@ impl LiveConditions {
         let fault = mesh.last_error();
         let mut conditions =
             Vec::from_iter(fault.map(|(kind, reason, since)| Condition::of_host(kind, reason).since(since)));
-        conditions.extend(mesh.expiries.conditions());
+        // Without a connection, the fault above names an expired certificate.
+        conditions.extend(mesh.expiries.conditions().filter(|_| mesh.is_connected()));
         if mesh.exposure() == Some(Exposure::Network) {
             let reason = "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
                 admin of the lattice: require a login, for which `weft lattice init` writes the configuration, or \

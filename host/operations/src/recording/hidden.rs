@@ -11,6 +11,7 @@ mod fields;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use aho_corasick::AhoCorasick;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value as Json, json};
@@ -200,10 +201,16 @@ pub(super) fn hide_secrets(recording: &mut Recording, secrets: &[(String, Secret
 }
 
 /// Hides the credentials of all calls wherever they occur, and adds them to the recording's open credentials.
-pub(super) fn take_credentials(recording: &mut Recording) {
+/// Credentials that are still sealed keep their positions, but are dropped.
+pub fn take_credentials(recording: &mut Recording) {
     let mut credentials = match recording.credentials.take() {
         Some(Credentials::Open(known)) => known,
-        _ => Vec::new(),
+        Some(Credentials::Sealed { .. }) => {
+            let payloads = recording.invocations.iter_mut().flat_map(Invocation::payloads);
+            let last = payloads.flat_map(|json| credentials_in(json)).max();
+            vec![Json::Null; last.map_or(0, |last| last + 1)]
+        }
+        None => Vec::new(),
     };
     for invocation in &mut recording.invocations {
         [&mut invocation.input]
@@ -212,11 +219,16 @@ pub(super) fn take_credentials(recording: &mut Recording) {
             .for_each(|call| find_credentials(call, &mut credentials));
     }
     let needles = Needles::of_credentials(&credentials);
-    recording
-        .invocations
-        .iter_mut()
-        .flat_map(Invocation::payloads)
-        .for_each(|json| needles.hide(json));
+    // Splitting at each of very many values would take too long, so a string that contains one of them is withheld.
+    let surplus = credentials.iter().skip(2 * SEARCHED_MAX).filter_map(bytes_of);
+    let surplus = AhoCorasick::new(surplus.filter(|value| value.len() >= SEARCHED_LEN_MIN));
+    for json in recording.invocations.iter_mut().flat_map(Invocation::payloads) {
+        split_leaves(json, &mut |bytes| {
+            let is_clean = surplus.as_ref().is_ok_and(|surplus| !surplus.is_match(bytes));
+            Vec::from_iter((!is_clean).then(|| add(&mut credentials, bytes)))
+        });
+        needles.hide(json);
+    }
     recording.credentials = (!credentials.is_empty()).then_some(Credentials::Open(credentials));
 }
 
@@ -236,9 +248,15 @@ fn add(found: &mut Vec<Json>, value: &[u8]) -> Json {
 
 /// Replaces all data in `json` with marks.
 fn withhold(json: &mut Json, found: &mut Vec<Json>) {
-    split_leaves(json, &mut |bytes| {
-        Vec::from_iter((!bytes.is_empty()).then(|| add(found, bytes)))
-    });
+    // A floating-point number is recorded as a string, and no placeholder could stand for it.
+    let is_float = |bytes: &[u8]| {
+        bytes.contains(&b'.') && str::from_utf8(bytes).is_ok_and(|text| text.parse::<f64>().is_ok())
+    };
+    if json.get("real").is_none() {
+        split_leaves(json, &mut |bytes| {
+            Vec::from_iter((!bytes.is_empty() && !is_float(bytes)).then(|| add(found, bytes)))
+        });
+    }
 }
 
 /// Withholds each item of `list` whose name is the name of a credential.
@@ -459,6 +477,17 @@ mod tests {
     fn every_kind_of_call_is_searched_and_data_that_cannot_be_searched_is_withheld() {
         let (body, binary) = (r#"{"password":"MARK-1234"}"#, json_of(b"\x0a\xffMARK-1234"));
         let many = Vec::from_iter((0..3 * SEARCHED_MAX).map(|n| json!({ "token": format!("MARK-{n:04}") })));
+        let rows = Vec::from_iter((0..3 * SEARCHED_MAX).map(|n| [format!("MARK-{n:04}")]));
+        let part = |content: &[u8]| {
+            json_of(
+                &[
+                    b"--b\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n",
+                    content,
+                    b"\r\n--b--",
+                ]
+                .concat(),
+            )
+        };
         let gzip = [["content-encoding", "gzip"]];
         for call in [
             json!({ "name": FUNCTION, "args": { "args": [body] } }),
@@ -475,6 +504,13 @@ mod tests {
             json!({ "name": HTTP, "sent": { "data": r#"{"query":"mutation { login(password: \"MARK-1234\") }"}"# } }),
             json!({ "name": HTTP, "sent": { "data": json!(many).to_string() } }),
             json!({ "name": HTTP, "sent": { "data": binary } }),
+            json!({ "name": HTTP, "sent": { "data": part(body.as_bytes()) } }),
+            json!({ "name": HTTP, "sent": { "data": part(b"\xffMARK-1234") } }),
+            json!({ "name": HTTP, "sent": { "data": "a=%7B%22password%22%3A%22MARK%2D1234%22%7D" } }),
+            json!({ "name": HTTP, "sent": { "data": "<a><x:Password Type='text'>MARK-1234</x:Password></a>" } }),
+            json!({ "name": HTTP, "sent": { "data": "<a user='x' password = 'MARK-1234'/>" } }),
+            json!({ "name": HTTP, "sent": { "data": "<password> <![CDATA[MARK<1234]]></password>" } }),
+            json!({ "name": "sql.query", "args": [json!(rows).to_string()], "result": { "columns": ["token"], "rows": rows } }),
             json!({ "name": HTTP, "args": { "headers": gzip }, "sent": { "data": "MARK" } }),
             json!({ "name": HTTP, "result": { "ok": { "headers": gzip } }, "received": { "data": "MARK" } }),
         ] {

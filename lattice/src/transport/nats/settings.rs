@@ -116,6 +116,18 @@ pub fn login_in(url: &str) -> Result<Auth, &'static str> {
     split_url(url).map(|(_, login)| login).ok_or(expected)
 }
 
+/// Returns `HOST:PORT` of a server's URL, without its credentials.
+pub fn address_in(url: &str) -> Option<String> {
+    Some(address_of(&split_url(url)?.0))
+}
+
+pub(super) fn address_of(server: &ServerAddr) -> String {
+    match server.host() {
+        host if host.contains(':') => format!("[{host}]:{}", server.port()),
+        host => format!("{host}:{}", server.port()),
+    }
+}
+
 impl NatsError {
     /// Whether no server could be reached. A later attempt may then succeed with the same settings.
     pub fn is_temporary(&self) -> bool {

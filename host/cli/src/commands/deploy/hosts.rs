@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
-use weft_api::{Condition, ConditionKind, Conditions, Providers};
+use weft_api::{Condition, ConditionKind, Conditions, Provider, Providers};
 
 use crate::client::admin::AdminClient;
 use crate::client::applied::unconfirmed;
@@ -23,13 +23,12 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
     let (started, mut has_condition_since) = (Instant::now(), None);
     loop {
         let providers = read::<Providers>(client, "/v1/providers?hosts=true")?.into_iter();
-        let waiting = Vec::from_iter(providers.flat_map(|list| list.providers).filter(|provider| {
+        let mut waiting = Vec::from_iter(providers.flat_map(|list| list.providers).filter(|provider| {
             provider.command.is_some()
                 && provider
                     .name
                     .rsplit_once('/')
                     .is_some_and(|(app, _)| is_of_app(app))
-                && (provider.served_on.is_empty() || !provider.starting_on.is_empty())
         }));
         let Conditions {
             mut conditions,
@@ -43,10 +42,26 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
             ) && condition.revision.is_none()
                 && condition.app.as_deref().is_some_and(is_of_app)
         };
+        let is_of = |provider: &Provider, condition: &Condition| {
+            // A provider is also down while its process starts. That is final only if a started program lacks functions.
+            let is_incomplete = provider
+                .process
+                .as_ref()
+                .is_some_and(|process| process.ready == Some(true) && process.missing_functions > 0);
+            let is_failure = matches!(condition.kind, ConditionKind::Process | ConditionKind::Provider)
+                || condition.kind == ConditionKind::ProviderDown && is_incomplete;
+            is_failure && provider.name == condition.object
+        };
+        waiting.retain(|provider| match &provider.starting_on {
+            Some(hosts) => provider.served_on.is_empty() || !hosts.is_empty(),
+            // A host of Weft 0.3 has answered, so only the conditions show a new process that fails.
+            None => {
+                started.elapsed() < CONDITION_WAIT
+                    || conditions.iter().any(|condition| is_of(provider, condition))
+            }
+        });
         conditions.retain(|condition| {
-            let is_of_process = matches!(condition.kind, ConditionKind::Process | ConditionKind::Provider);
-            is_of_actor(condition)
-                || is_of_process && waiting.iter().any(|provider| provider.name == condition.object)
+            is_of_actor(condition) || waiting.iter().any(|provider| is_of(provider, condition))
         });
         has_condition_since = has_condition_since
             .or(Some(Instant::now()))
@@ -82,7 +97,7 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
             return Ok(());
         }
         let text = format!(
-            "the change stays in effect, but not every host serves it. The hosts keep trying: remove the cause, or run `weft rollback {app}`\n- {}",
+            "the change stays in effect, but not every host serves it. The hosts keep trying: remove the cause, or run `weft rollback {app}` if the app has an earlier revision\n- {}",
             lines.join("\n- ")
         );
         return Err(Failure::text(Exit::Failed, text));

@@ -76,6 +76,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     if opens {
         source.open_credentials(&mut recordings);
     }
+    source.search_unsealed(&mut recordings, opens);
     if let Some(folder) = &args.download {
         return save::download(&recordings, &mut source, folder, output).map(|()| Exit::Ok);
     }

@@ -82,7 +82,7 @@ pub(crate) enum Command {
     /// Revoke the credentials and the tokens of a member.
     #[command(after_help = "Example:\n  weft lattice revoke prod team shop\n\n\
             The credentials stop working when the NATS servers reload their new configuration. The tokens are revoked\n\
-            at once if the command can reach the lattice. Otherwise, run the command again later.")]
+            at once if the command can reach the lattice. Otherwise, `weft lattice check` names them later.")]
     Revoke {
         /// Folder of the lattice.
         #[arg(value_name = "DIR")]
@@ -257,7 +257,7 @@ fn revoke_tokens(folder: &LatticeFolder, output: Output) -> serde_json::Value {
             print_list(TOKENS_WITHOUT_MEMBER, &tokens.without_member);
         }
         Err(failure) => print_stderr(&format!(
-            "weft: warning: the member's tokens may still work, so run this command again when the lattice can be reached: {}",
+            "weft: warning: the member's tokens may still work, and `weft lattice check` will name them: {}",
             failure.message
         )),
     }

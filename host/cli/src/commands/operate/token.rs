@@ -1,11 +1,11 @@
 //! `weft token`: named tokens of the admin API over TCP.
 
 use http::Method;
-use weft_api::{Changed, DeleteToken, PutToken};
+use weft_api::{Changed, DeleteToken, PutToken, Tokens};
 use weft_compose::token::Role;
 use weft_engine::digest::Digest;
 
-use crate::client::admin::{Answer, HostArgs};
+use crate::client::admin::{AdminClient, Answer, Endpoint, HostArgs};
 use crate::client::applied::wait_until_applied;
 use crate::commands::deploy::apply;
 use crate::commands::observe::get::{self, Get, Kind};
@@ -74,7 +74,9 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 digest: Digest::of(secret.as_bytes()).to_string(),
                 by: None,
             };
-            let _: Changed = host.client()?.send(Method::PUT, "/v1/tokens", &request)?;
+            let client = host.client()?;
+            let _: Changed = client.send(Method::PUT, "/v1/tokens", &request)?;
+            warn_if_without_member(&client, &request.name);
             if output == Output::Json {
                 return print_json(
                     &serde_json::json!({ "name": request.name, "role": request.role, "token": secret }),
@@ -96,6 +98,21 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             apply::show(&changed, output)?;
             wait_until_applied(&client, changed.read()?.index, output)
         }
+    }
+}
+
+/// Warns if the token `name` has lost the member that has just created it.
+fn warn_if_without_member(client: &AdminClient, name: &str) {
+    let has_credentials =
+        matches!(&client.endpoint, Endpoint::Lattice(settings, _) if settings.user().is_some());
+    let listed = has_credentials
+        .then(|| client.get::<Tokens>(&format!("/v1/tokens?name={name}")).ok())
+        .flatten();
+    if listed.is_some_and(|listed| listed.tokens.iter().any(|token| token.member.is_none())) {
+        print_stderr(
+            "weft: warning: the token may name no member, for example because a controller runs Weft 0.3: revoking your \
+             credentials would not revoke it",
+        );
     }
 }
 

@@ -139,3 +139,49 @@ async fn subjects_of_a_publisher_that_another_stream_stores_are_a_condition() {
     )
     .await;
 }
+
+#[test]
+fn options_that_can_never_work_are_rejected_without_a_host() {
+    for (provider, is_valid) in [
+        ("key-value, backend: redis", false),
+        ("key-value, backend: redis, config: { url: '127.0.0.1:1' }", false),
+        (
+            "key-value, backend: redis, config: { url: 'redis://a/cache' }",
+            false,
+        ),
+        (
+            "key-value, backend: redis, config: { url: 'redis://a', deployment: sentinel }",
+            false,
+        ),
+        (
+            "key-value, backend: redis, config: { url: '${secret:url}', caFile: /missing }",
+            true,
+        ),
+        (
+            "key-value, backend: nats, config: { url: 'a:4222', bucket: 'a b' }",
+            false,
+        ),
+        (
+            "key-value, backend: nats, config: { url: 'a:4222', creds: /missing }",
+            true,
+        ),
+        (
+            "sql, backend: postgres, config: { url: 'postgres://u@a/b?sslmode=yes' }",
+            false,
+        ),
+        (
+            "sql, backend: postgres, config: { url: 'postgres://u:${secret:password}@a/b' }",
+            true,
+        ),
+        ("blob-store, backend: s3", false),
+        ("messaging, backend: jetstream", false),
+    ] {
+        let app = crate::support::AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: a, providers: {{ p: {{ capability: {provider} }} }} }}"
+        ));
+        let output = crate::support::weft(&["validate", &app.arg()]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), is_valid, "{provider}: {said}");
+        assert_eq!(said.contains("no host can open"), !is_valid, "{provider}: {said}");
+    }
+}

@@ -31,7 +31,13 @@ fn joins(nats: &Nats, args: &[&str], env: &[(&str, &str)]) {
 fn refused(output: &Output) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
-    assert!(error.contains("that the credentials are right"), "{error}");
+    assert!(error.contains("failed to connect to NATS"), "{error}");
+    assert!(
+        error.contains("refuses the login")
+            || error.contains("credentials are right")
+            || error.contains("certificate"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -80,13 +80,13 @@ routes: [{{ actor: caller }}]
     }
 
     async fn deploy_version(&self, host: &Weft, version: &str) {
-        host.cli(&[
-            "deploy",
-            &self.0.arg(),
-            "--set",
-            &format!("providers.echo.env.VERSION={version}"),
-        ])
-        .await;
+        let set = format!("providers.echo.env.VERSION={version}");
+        let deploy = ["deploy", &self.0.arg(), "--set", &set];
+        if ["unhealthy", "empty"].contains(&version) {
+            assert_has(&host.cli_fails(1, &deploy).await, "not every host serves it");
+        } else {
+            host.cli(&deploy).await;
+        }
     }
 
     /// How often the provider has begun the function `wait`.
@@ -296,14 +296,17 @@ async fn process_keeps_serving_until_its_new_host_has_a_healthy_process() {
             "no running host matches",
         )
         .await;
-        host.cli(&[
-            "deploy",
-            &app.0.arg(),
-            "--set",
-            "providers.echo.host=h2",
-            "--set",
-            "providers.echo.env.VERSION=empty",
-        ])
+        host.cli_fails(
+            1,
+            &[
+                "deploy",
+                &app.0.arg(),
+                "--set",
+                "providers.echo.host=h2",
+                "--set",
+                "providers.echo.env.VERSION=empty",
+            ],
+        )
         .await;
         host.cli_until(
             &["get", "conditions", "--output", "json"],
@@ -390,7 +393,10 @@ async fn types_are_checked_at_the_deploy_and_against_the_running_program() {
     }
 
     app.run("sed 's/nothing: func();/& added: func();/' original > wit/call.wit");
-    host.cli(&["deploy", &app.0.arg()]).await;
+    assert_has(
+        &host.cli_fails(1, &["deploy", &app.0.arg()]).await,
+        "does not serve `added`",
+    );
     host.cli_until(
         &["get", "conditions", "--output", "json"],
         "the running program does not serve `added`",

@@ -195,11 +195,21 @@ async fn removed_server_cannot_join_again() {
     .await;
     lattice.servers[2].kill();
     lattice.hosts.pop();
+    let configuration = lattice.path(&lattice.folder_of_server(0)).join("nats.conf");
+    let outdated = fs::read(&configuration).unwrap();
     lattice.change("revoke", &["host", "c"]);
+    let current = fs::read(&configuration).unwrap();
+    fs::write(&configuration, outdated).unwrap();
     lattice.servers[..2].iter().for_each(weft_servers::Nats::reload);
+    eventually("the certificate is loaded", async || {
+        !lattice.differences().contains("current certificate")
+    })
+    .await;
+    fs::write(&configuration, current).unwrap();
+    assert_has(&lattice.differences(), "has not loaded its current nats.conf");
+    lattice.servers[0].reload();
     lattice.wait_until_it_agrees().await;
-    let configuration =
-        fs::read_to_string(lattice.path(&lattice.folder_of_server(0)).join("nats.conf")).unwrap();
+    let configuration = fs::read_to_string(configuration).unwrap();
     assert!(!configuration.contains("\"ap\""), "{configuration}");
 }
 

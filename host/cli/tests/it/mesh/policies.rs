@@ -223,7 +223,7 @@ async fn a_namespace_over_its_disk_limit_can_read_and_delete_but_not_write() {
 async fn readers_do_not_see_the_arguments_or_variables_of_commands() {
     let lattice = Lattice::of_with(2, "", &["--admin", "127.0.0.1:0"]).await;
     let rest = "providers: { p: { capability: key-value, backend: outside, host: h1, command: [p, --pw=hidden1], env: { PW: hidden2 } } }";
-    lattice.cli(&["deploy", &app("team", "web", rest).arg()]);
+    lattice.cli(&["deploy", &app("team", "web", rest).arg(), "--detach"]);
     let token = lattice.cli(&["token", "create", "r", "--role", "reader"]);
     lattice.settle_with(9).await;
     for view in [

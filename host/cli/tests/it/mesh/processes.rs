@@ -86,8 +86,9 @@ routes:
     )
 }
 
+/// Does not wait for the provider, because many programs of these tests never serve.
 async fn deploy(host: &Weft, app: &AppFile) {
-    host.cli(&["deploy", app.path().to_str().unwrap()]).await;
+    host.cli(&["deploy", &app.arg(), "--detach"]).await;
 }
 
 async fn wait_until_served(host: &Weft) {
@@ -197,7 +198,10 @@ async fn crash_looping_provider_process_is_a_condition_with_its_exit_code() {
     let (nats, programs) = (Nats::start(""), Programs::new());
     programs.put("broken", "#!/bin/sh\necho \"no such $1\" >&2\nexit 7\n");
     let host = host(&nats, &["--allow-commands", programs.path()]);
-    deploy(&host, &app("[broken, table]")).await;
+    let refusal = host
+        .cli_fails(1, &["deploy", &app("[broken, table]").arg()])
+        .await;
+    assert!(refusal.contains("the change stays in effect"), "{refusal}");
     condition(&host, "the provider's process keeps exiting: exit code 7").await;
     host.wait_for_log("no such table").await;
     assert!(process(&host).await["ends"].as_u64().unwrap() >= 5);

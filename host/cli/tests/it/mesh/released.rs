@@ -14,7 +14,12 @@ async fn data_folders_of_a_released_lattice_are_opened_and_its_hosts_agree() {
         let start = |name: &str, args: &[&str]| Weft::host(&nats.url(), name, args, folder(&release, name));
         // The follower serves from its copy of the records before a controller runs.
         let second = start("h2", &[]);
-        assert_eq!(second.get("/mix").await.text(), "same\n", "{}", second.log());
+        eventually("the follower has compiled its actors", async || {
+            when(second.get("/mix").await.text().to_owned(), |text| {
+                text == "same\n"
+            })
+        })
+        .await;
         let first = start("h1", &["--controller"]);
         let lattice = Lattice {
             nats,

@@ -114,8 +114,13 @@ async fn look_first_deploy_move_and_restart() {
 
     lattice.write_app(2);
     let mut book = Runbook::of("Deploy and roll back");
-    for command in ["weft plan", "weft deploy", "weft history", "weft rollback"] {
-        assert_has(&book.run(&lattice, command), "shop");
+    for (command, expected) in [
+        ("weft plan", "web"),
+        ("weft deploy", "shop"),
+        ("weft history", "current"),
+        ("weft rollback", "shop"),
+    ] {
+        assert_has(&book.run(&lattice, command), expected);
     }
     assert_has(&lattice.admin(&["history", "shop"]), "rollback to revision 1");
 
@@ -267,6 +272,8 @@ async fn a_host_with_data_is_lost_and_returns_with_an_abandoned_file() {
     book.until(&lattice, "weft provider restore carts --backup", |_| true)
         .await;
     lattice.expect_cart("rug").await;
+    // The next test continues without a backup.
+    book.skip("weft provider move");
 
     lattice.start_again("eu-2", &[], lost.clone());
     lattice.wait_for(&["get", "conditions"], "abandoned file").await;
@@ -314,6 +321,8 @@ async fn a_file_is_deleted_and_then_lost_permanently() {
 
     lattice.take("eu-2").kill();
     let mut book = Runbook::of("A host with data is lost");
+    book.until(&lattice, "weft provider move", |_| true).await;
+    lattice.put_cart("vase").await;
     book.until(&lattice, "weft provider restore carts --from", |_| true)
         .await;
     lattice.expect_cart("rug").await;

@@ -128,7 +128,10 @@ async fn host_that_lacks_the_newest_key_stops_a_reseal_and_runs_no_actor_without
            actors: {{ web: {{ component: {}, env: {{ KEY: '${{secret:key}}' }}, links: {{ test:call: {{ actor: web }} }} }} }} }}",
         super::component(SERVICE)
     ));
-    lattice.cli(&["deploy", &app.arg()]);
+    crate::support::assert_has(
+        &lattice.hosts[0].cli_fails(1, &["deploy", &app.arg()]).await,
+        "on h2: secrets of",
+    );
     assert_has(first.get("/env").await.text(), VALUE);
     assert_eq!(
         second.get("/env").await.problem(),

@@ -8,7 +8,7 @@ use weft_runtime::tape::http::is_credential;
 
 type Values = Vec<Vec<u8>>;
 
-/// How many times JSON within a string of JSON is decoded.
+/// How many times a value is decoded and searched again, such as JSON within a form.
 const NESTING_MAX: usize = 4;
 
 fn names_credential(name: &[u8]) -> bool {
@@ -32,48 +32,74 @@ fn in_nested(data: &[u8], nesting: usize, values: &mut Values) -> bool {
     {
         json @ [b'{' | b'[', ..] => in_json(json, nesting, values),
         parts @ [b'-', b'-', ..] => {
-            in_multipart(parts, values);
+            in_multipart(parts, nesting, values);
             return true;
         }
         text => {
             text.split(|byte| b"?#".contains(byte))
-                .for_each(|part| in_form(part, values));
-            in_source(text, values);
+                .for_each(|part| in_form(part, nesting, values));
+            in_quotes(text, values);
+            in_elements(text, values);
         }
     }
     // UTF-16 without a mark is also valid UTF-8. A body that was cut may end within a character.
     !data.contains(&0) && !str::from_utf8(data).is_err_and(|error| error.error_len().is_some())
 }
 
-/// Finds `name: "value"`, as GraphQL writes an argument, and `<name>value<`, as XML writes an element.
-fn in_source(text: &[u8], values: &mut Values) {
-    for at in memchr::memchr2_iter(b':', b'>', text) {
-        let (before, after) = (&text[..at], text[at + 1..].trim_ascii_start());
+/// Finds `name: "value"`, as GraphQL writes an argument, and `name="value"`, as XML writes an attribute.
+fn in_quotes(text: &[u8], values: &mut Values) {
+    for at in memchr::memchr2_iter(b':', b'=', text) {
+        let (before, after) = (text[..at].trim_ascii_end(), text[at + 1..].trim_ascii_start());
         let is_of_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
-        let (start, name) = before.split_at(at - before.iter().rev().take_while(is_of_name).count());
-        if !names_credential(name) {
-            continue;
-        }
-        let value = match (text[at], after) {
-            (b':', [b'"', ..]) => after[1..string_len(after)].strip_suffix(b"\""),
-            (b'>', _) if !start.ends_with(b"/") => split(after, "<").map(|(value, _)| value),
+        let name = &before[before.len() - before.iter().rev().take_while(is_of_name).count()..];
+        let value = match after {
+            [b'"', ..] if names_credential(name) => after[1..string_len(after)].strip_suffix(b"\""),
+            [b'\'', rest @ ..] if names_credential(name) => split(rest, "'").map(|(value, _)| value),
             _ => None,
         };
         values.extend(value.map(Vec::from));
     }
 }
 
-fn in_form(form: &[u8], values: &mut Values) {
-    let is_wanted = |name: &[u8]| !name.iter().any(|byte| b" \n<".contains(byte)) && names_credential(name);
-    for field in form.split(|byte| *byte == b'&') {
-        if let Some((_, value)) = split(field, "=").filter(|(name, _)| is_wanted(name)) {
-            values.push(value.into());
-            values.extend(url::form_urlencoded::parse(field).map(|(_, value)| value.as_bytes().to_vec()));
+/// Finds the text of XML elements.
+fn in_elements(mut rest: &[u8], values: &mut Values) {
+    while let Some((tag, content)) = split(rest, "<").and_then(|(_, tag)| split(tag, ">")) {
+        rest = content;
+        let name = tag.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        if name.starts_with(b"/") || !names_credential(name) {
+            continue;
         }
+        let (text, end) = match content.trim_ascii_start().strip_prefix(b"<![CDATA[") {
+            Some(text) => (text, "]]>"),
+            None => (content, "<"),
+        };
+        let value = split(text, end).map_or(text, |(value, _)| value);
+        rest = &text[value.len()..];
+        values.extend(Some(value.trim_ascii().to_vec()).filter(|value| !value.is_empty()));
     }
 }
 
-fn in_multipart(body: &[u8], values: &mut Values) {
+fn in_form(form: &[u8], nesting: usize, values: &mut Values) {
+    for field in form.split(|byte| *byte == b'&') {
+        let is_name = |name: &[u8]| !name.iter().any(|byte| b" \n<".contains(byte));
+        let Some((name, value)) = split(field, "=").filter(|(name, _)| is_name(name)) else {
+            continue;
+        };
+        let decoded = url::form_urlencoded::parse(field).map(|(_, value)| value.as_bytes().to_vec());
+        let decoded = decoded.last().unwrap_or_default();
+        let mut inner = Vec::new();
+        if names_credential(name) {
+            inner.push(decoded);
+        } else if nesting > 0 && decoded != value {
+            in_nested(&decoded, nesting - 1, &mut inner);
+        }
+        // The place of an inner value within the encoded value is unknown, so all of it counts.
+        values.extend((!inner.is_empty()).then(|| value.to_vec()));
+        values.append(&mut inner);
+    }
+}
+
+fn in_multipart(body: &[u8], nesting: usize, values: &mut Values) {
     let Some((boundary, mut rest)) = split(body, "\r\n") else {
         return;
     };
@@ -81,7 +107,15 @@ fn in_multipart(body: &[u8], values: &mut Values) {
     while let Some((head, content)) = split(rest, "\r\n\r\n") {
         let (value, next) = split(content, &boundary).unwrap_or((content, &[]));
         let name = split(head, "name=").and_then(|(_, name)| name.split(|byte| b";\r".contains(byte)).next());
-        values.extend(name.is_some_and(names_credential).then(|| value.into()));
+        let head = head.to_ascii_lowercase();
+        let is_media = super::MEDIA_TYPES
+            .iter()
+            .any(|kind| split(&head, &format!("content-type: {kind}")).is_some());
+        if name.is_some_and(names_credential)
+            || !is_media && (nesting == 0 || !in_nested(value, nesting - 1, values))
+        {
+            values.push(value.into());
+        }
         rest = next;
     }
 }

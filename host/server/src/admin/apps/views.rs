@@ -303,7 +303,7 @@ pub(crate) async fn providers(
             command: record.command.clone().map(CommandRecord::without_secrets),
             process: commands.and_then(|commands| commands.process(name)),
             served_on: Vec::new(),
-            starting_on: Vec::new(),
+            starting_on: None,
             config: config.collect(),
             open: !progress
                 .conditions
@@ -358,14 +358,24 @@ pub(crate) async fn providers(
             .collect();
         for (host, reports) in by_host {
             for report in reports {
-                let (Some(provider), Some(process)) = (by_name.get_mut(&report.name), &report.process) else {
+                let Some(provider) = by_name.get_mut(&report.name).filter(|_| report.command.is_some())
+                else {
                     continue;
                 };
-                provider.served_on.extend(process.serves().then(|| host.clone()));
-                // The process of a store has no health check of its own.
-                let is_ready = process.ready.unwrap_or(report.state.as_deref() == Some("up"));
-                let is_healthy = process.serves() && is_ready && process.missing_functions == 0;
-                provider.starting_on.extend((!is_healthy).then(|| host.clone()));
+                let state = report.state.as_deref();
+                let is_starting = report.process.as_ref().is_some_and(|process| {
+                    // The process of a store has no health check of its own.
+                    let is_ready = process.ready.unwrap_or(state == Some("up"));
+                    !(process.serves() && is_ready && process.missing_functions == 0)
+                });
+                let starting_on = provider.starting_on.get_or_insert_default();
+                starting_on.extend((is_starting || state == Some("down")).then(|| host.clone()));
+                provider.served_on.extend(
+                    report
+                        .process
+                        .is_some_and(|process| process.serves())
+                        .then(|| host.clone()),
+                );
             }
         }
     }

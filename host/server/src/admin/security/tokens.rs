@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use weft_api::{ByName, Changed, DeleteToken, PutToken, Token, Tokens};
 use weft_compose::encoding::VERSION;
 use weft_compose::token::{Expiry, Role, TokenRecord};
+use weft_control_plane::desired::Desired;
 
 use super::access::Sender;
 use super::scope::Scope;
@@ -13,13 +14,21 @@ use crate::admin::Admin;
 use crate::admin::apps::changes::{finish, parse_digest};
 use crate::admin::transport::problem::{Checked, JsonBody, Problem};
 
+/// How long a list waits for the leader. Without a leader, the answer says that it may be out of date.
+const SYNC_WAIT: std::time::Duration = std::time::Duration::from_secs(3);
+
 type Answer<T> = Result<Json<T>, Problem>;
 
 pub(crate) async fn list(
     State(admin): State<Admin>,
     Checked(Query(filter)): Checked<Query<ByName>>,
-) -> Json<Tokens> {
-    let desired = admin.services.deployer.progress().desired;
+) -> Answer<Tokens> {
+    // The reconciler's view is behind while components compile, and a revocation of a member relies on this list.
+    let control = &*admin.services.migrator.control;
+    let _ = tokio::time::timeout(SYNC_WAIT, control.sync()).await;
+    let desired = Desired::read(control)
+        .await
+        .map_err(|error| Problem::of_change(&error.into(), ""))?;
     let wanted = desired
         .tokens
         .iter()
@@ -35,10 +44,11 @@ pub(crate) async fn list(
         at: record.at.clone(),
         expires: record.expiry.as_ref().map(|expiry| expiry.at.clone()),
     });
-    Json(Tokens {
+    Ok(Json(Tokens {
+        has_members: true,
         index: desired.index.of_store().0,
         tokens: tokens.collect(),
-    })
+    }))
 }
 
 pub(crate) async fn put(

@@ -43,6 +43,10 @@ pub(super) struct Source<'a> {
     provided: HashMap<Digest, ComponentBytes>,
     /// The keys of `--root-key`.
     keys: Option<Keyring>,
+    /// The files in which the hosts of sealed files had their keys.
+    key_files: BTreeSet<PathBuf>,
+    /// The ids of the recordings from the folder of a host of Weft 0.3.
+    unsealed_ids: HashSet<String>,
 }
 
 /// The saved recordings in a project's folder of tests, which also contains the files of other tools.
@@ -99,6 +103,8 @@ impl<'a> Source<'a> {
             folders: BTreeSet::new(),
             provided: HashMap::new(),
             keys: None,
+            key_files: BTreeSet::new(),
+            unsealed_ids: HashSet::new(),
         }
     }
 
@@ -109,23 +115,25 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// The keys beside the folders that were read. The folder `recordings` of a host is beside its keys.
+    /// The keys beside the folders that were read. The folder `recordings` of a host is beside its keys, unless a sealed
+    /// file names another place.
     fn keys_beside(&self) -> Vec<Keyring> {
         let files = self
             .folders
             .iter()
             .flat_map(|folder| ["../root.key", "../recordings.key"].map(|name| folder.join(name)));
+        let is_small = |file: &PathBuf| {
+            file.metadata()
+                .is_ok_and(|found| found.is_file() && found.len() < 1 << 20)
+        };
+        let files = files.chain(self.key_files.iter().cloned()).filter(is_small);
         Vec::from_iter(files.filter_map(|file| Keyring::read(&file).ok()))
     }
 
     /// Returns the content of a file that a host has sealed.
-    fn unsealed(&self, file: &SealedFile) -> Result<Json, String> {
-        let mut keyrings = self.keys_beside();
-        let is_small = file
-            .key_file
-            .metadata()
-            .is_ok_and(|found| found.is_file() && found.len() < 1 << 20);
-        keyrings.extend(is_small.then(|| Keyring::read(&file.key_file).ok()).flatten());
+    fn unsealed(&mut self, file: &SealedFile) -> Result<Json, String> {
+        self.key_files.insert(file.key_file.clone());
+        let keyrings = self.keys_beside();
         let opened = file.open(self.keys.iter().chain(&keyrings)).ok_or_else(|| {
             format!(
                 "it is damaged, or sealed with the key {}, which the host had in {}: pass that file with --root-key, or \
@@ -247,13 +255,19 @@ impl<'a> Source<'a> {
         {
             let document = document.map_err(|error| refused(format!("{error}: download it again")))?;
             // The file of a host begins with a summary.
-            if document.get("trace_id").is_none() {
-                let document = match SealedFile::of(&document) {
-                    Some(sealed) => self.unsealed(&sealed).map_err(refused)?,
-                    None => document,
-                };
-                recordings.extend(parse(document).map_err(refused)?);
+            if document.get("trace_id").is_some() {
+                self.unsealed_ids
+                    .extend(document["id"].as_str().map(str::to_owned));
+                continue;
             }
+            let document = match SealedFile::of(&document) {
+                Some(sealed) => {
+                    self.unsealed_ids.remove(&sealed.id);
+                    self.unsealed(&sealed).map_err(refused)?
+                }
+                None => document,
+            };
+            recordings.extend(parse(document).map_err(refused)?);
         }
         if recordings.is_empty() {
             return Err(refused("it is empty: download it again".to_owned()));
@@ -287,6 +301,21 @@ impl<'a> Source<'a> {
                 if exit != Exit::Input {
                     break;
                 }
+            }
+        }
+    }
+
+    /// Searches the recordings from the folder of a host of Weft 0.3, which has searched only their HTTP calls. Without `opens`,
+    /// the credentials that this finds are dropped.
+    pub(super) fn search_unsealed(&self, recordings: &mut [Recording], opens: bool) {
+        for recording in recordings
+            .iter_mut()
+            .filter(|recording| self.unsealed_ids.contains(&recording.id))
+        {
+            let before = recording.credentials.clone();
+            hidden::take_credentials(recording);
+            if !opens || matches!(before, Some(Credentials::Sealed { .. })) {
+                recording.credentials = before;
             }
         }
     }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use nkeys::{KeyPair, KeyPairType};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weft_secrets::Keyring;
 
@@ -20,6 +21,9 @@ use super::{Kind, Written, jwt};
 use crate::failure::{Exit, Failure};
 
 const STATE: &str = "authority/lattice.json";
+const RETIRED: &str = "authority/retired.json";
+/// Begins the line of `nats.conf` with a key that only this version of the file revokes. A server that refuses the key has loaded the file.
+pub(super) const GENERATION: &str = "# generation: ";
 pub(super) const CA: &str = "authority/ca.pem";
 const ROOT_KEY: &str = "authority/root.key";
 /// The port at which a host serves HTTP. Hosts that share a machine take the following ports.
@@ -37,12 +41,6 @@ const RESTART_SERVER: &str =
 pub(super) struct State {
     pub(super) lattice: String,
     pub(super) servers: Vec<Server>,
-    /// The servers that were removed. Their certificates are still valid.
-    #[serde(default)]
-    pub(super) removed_servers: Vec<Server>,
-    /// Whether servers accept only each other's keys, because a server was removed.
-    #[serde(default)]
-    pins_servers: bool,
     ca_key: String,
     operator_seed: String,
     /// It is stored, because a server does not reload a configuration whose operator has changed.
@@ -53,9 +51,17 @@ pub(super) struct State {
     pub(super) users: BTreeMap<String, Issued>,
     /// The time of revocation for each public key.
     pub(super) revoked: BTreeMap<String, i64>,
-    /// The folder of the user that each revoked key belonged to. Weft 0.3 did not store it.
-    #[serde(default)]
-    pub(super) revoked_users: BTreeMap<String, String>,
+}
+
+/// The former members. They have their own file, because Weft 0.3 drops unknown fields when it rewrites the [`State`].
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Retired {
+    /// The servers that were removed. Their certificates are still valid.
+    pub(super) servers: Vec<Server>,
+    /// Whether servers accept only each other's keys, because a server was removed at some time.
+    pub(super) pins_servers: bool,
+    /// The folder of the user that each revoked key belonged to.
+    pub(super) users: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,12 +73,18 @@ pub(super) struct Issued {
 pub(super) struct LatticeFolder {
     pub(super) root: PathBuf,
     pub(super) state: State,
+    pub(super) retired: Retired,
     /// Keeps two commands from overwriting each other's changes.
     _lock: File,
 }
 
 pub(super) fn failed(error: impl Error) -> Failure {
     Failure::new(Exit::Failed, &error)
+}
+
+/// NATS rejects credentials that were issued before the time of their revocation. A revoked key is never used again.
+fn far_future() -> i64 {
+    Timestamp::now().as_second() + (1 << 30)
 }
 
 fn refused(text: String) -> Failure {
@@ -86,6 +98,15 @@ fn file_failure(path: &Path) -> impl Fn(std::io::Error) -> Failure {
             format!("failed to access {}: {error}", path.display()),
         )
     }
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
+    serde_json::from_slice(&fs::read(path).map_err(file_failure(path))?).map_err(|error| {
+        refused(format!(
+            "{} is damaged ({error}): restore it from a backup",
+            path.display()
+        ))
+    })
 }
 
 impl LatticeFolder {
@@ -123,13 +144,11 @@ impl LatticeFolder {
             system_account,
             users: BTreeMap::new(),
             revoked: BTreeMap::new(),
-            revoked_users: BTreeMap::new(),
-            removed_servers: Vec::new(),
-            pins_servers: false,
         };
         let lock = File::open(&draft).map_err(file_failure(parent))?;
         let mut folder = Self {
             root: draft.path().to_owned(),
+            retired: Retired::default(),
             state,
             _lock: lock,
         };
@@ -180,16 +199,15 @@ impl LatticeFolder {
         }
         let lock = File::open(root.join("authority")).and_then(|lock| lock.lock().map(|()| lock));
         let lock = lock.map_err(file_failure(root))?;
-        let state = serde_json::from_slice(&fs::read(&path).map_err(file_failure(&path))?);
-        let state = state.map_err(|error| {
-            refused(format!(
-                "{} is damaged ({error}): restore it from a backup",
-                path.display()
-            ))
-        })?;
+        let retired = root.join(RETIRED);
         Ok(Self {
             root: root.to_owned(),
-            state,
+            state: read_json(&path)?,
+            retired: if retired.exists() {
+                read_json(&retired)?
+            } else {
+                Retired::default()
+            },
             _lock: lock,
         })
     }
@@ -231,8 +249,8 @@ impl LatticeFolder {
                 server.url()
             )));
         }
-        self.state.removed_servers.push(servers.remove(at));
-        self.state.pins_servers = true;
+        self.retired.servers.push(servers.remove(at));
+        self.retired.pins_servers = true;
         let mut written = self.write_changed_servers()?;
         written.push(Written {
             path: self.root.join("nats").join(server.name()),
@@ -280,8 +298,8 @@ impl LatticeFolder {
     /// Revokes the credentials of `user`. A user that is already revoked is no error, so that the command can be repeated.
     pub(super) fn revoke(&mut self, user: &User) -> Result<Vec<Written>, Failure> {
         let Some(issued) = self.state.users.remove(&user.path()) else {
-            if self.state.revoked_users.values().any(|path| *path == user.path()) {
-                return self.write_servers(RELOAD_SERVER);
+            if self.retired.users.values().any(|path| *path == user.path()) {
+                return Ok(Vec::new());
             }
             let known: Vec<_> = self.state.users.keys().map(String::as_str).collect();
             return Err(refused(format!(
@@ -290,13 +308,8 @@ impl LatticeFolder {
                 known.join(", ")
             )));
         };
-        self.state
-            .revoked_users
-            .insert(issued.public_key.clone(), user.path());
-        // NATS rejects credentials that were issued before this time. The key is never used again, so it may lie far ahead.
-        self.state
-            .revoked
-            .insert(issued.public_key, Timestamp::now().as_second() + (1 << 30));
+        self.retired.users.insert(issued.public_key.clone(), user.path());
+        self.state.revoked.insert(issued.public_key, far_future());
         self.save()?;
         self.write_servers(RELOAD_SERVER)
     }
@@ -331,7 +344,7 @@ impl LatticeFolder {
         }
         // A removed server may have been stolen, so its successor must not get its key.
         let is_removed = |known: &mut Server| known.url() == server.url();
-        if self.state.removed_servers.extract_if(.., is_removed).count() > 0 {
+        if self.retired.servers.extract_if(.., is_removed).count() > 0 {
             drop(fs::remove_file(
                 self.root.join(format!("nats/{}/key.pem", server.name())),
             ));
@@ -350,13 +363,16 @@ impl LatticeFolder {
         let accounts = || {
             let operator = KeyPair::from_seed(&self.state.operator_seed)?;
             let account = KeyPair::from_seed(&self.state.account_seed)?.public_key();
+            let generation = jwt::new_key(KeyPairType::User)?.public_key();
+            let mut revoked = self.state.revoked.clone();
+            revoked.insert(generation.clone(), far_future());
             Ok::<_, nkeys::error::Error>(format!(
-                "# The server accepts every user whom the lattice's account has signed and not revoked.\n\
+                "{GENERATION}{generation}\n# The server accepts every user whom the lattice's account has signed and not revoked.\n\
                  operator: {:?}\nsystem_account: {system_account:?}\nresolver: MEMORY\n\
                  resolver_preload {{\n  {system_account}: {:?}\n  {account}: {:?}\n}}\n",
                 self.state.operator_jwt,
                 jwt::account(&operator, system_account, "system", &BTreeMap::new())?,
-                jwt::account(&operator, &account, lattice, &self.state.revoked)?,
+                jwt::account(&operator, &account, lattice, &revoked)?,
             ))
         };
         let accounts = accounts().map_err(failed)?;
@@ -372,7 +388,7 @@ impl LatticeFolder {
             .map_err(failed)?;
         let pins = Vec::from_iter(
             keys.iter()
-                .filter(|_| self.state.pins_servers)
+                .filter(|_| self.retired.pins_servers)
                 .map(certificates::pin),
         );
         let write = |(server, key): (&Server, _)| {
@@ -481,6 +497,10 @@ impl LatticeFolder {
     }
 
     fn save(&self) -> Result<(), Failure> {
+        self.write(
+            RETIRED,
+            &serde_json::to_string_pretty(&self.retired).map_err(failed)?,
+        )?;
         self.write(STATE, &serde_json::to_string_pretty(&self.state).map_err(failed)?)
     }
 

@@ -11,7 +11,7 @@ use http::Method;
 use nkeys::KeyPairType;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Token, Tokens};
+use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Token, Tokens};
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::digest::Digest;
 use weft_lattice::subject::Subjects;
@@ -19,19 +19,20 @@ use weft_lattice::transport::nats::{Auth, Probe, Tls, probe};
 use weft_tls::Trust;
 
 use super::Kind;
-use super::folder::{CA, LatticeFolder, failed};
+use super::folder::{CA, GENERATION, LatticeFolder, failed};
 use super::jwt::{self, Validity};
 use super::nats_conf::Server;
 use super::users::{HostOptions, User};
 use crate::client::admin::{AdminClient, Endpoint};
 use crate::client::applied::wait_until_applied;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output::Output;
 
 /// The name under which events show the changes of these commands.
 const AUTHORITY: &str = "authority";
 /// How long a server may take for a handshake, and again for a login.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
+const LIST_TRIES: usize = 16;
 const LOAD_FILES: &str =
     "copy its folder to its machine and send SIGHUP; restart the server if its log says that it can't reload";
 
@@ -100,7 +101,7 @@ impl<'a> RunningLattice<'a> {
     /// Revokes the tokens of all revoked members, and waits until the hosts refuse them.
     pub(super) fn revoke_tokens(&self, output: Output) -> Result<RevokedTokens, Failure> {
         let (mut done, mut last_change) = (RevokedTokens::default(), None);
-        for token in self.client.get_state::<Tokens>("/v1/tokens")?.tokens {
+        for token in self.tokens()? {
             if self.is_of_revoked_member(&token) {
                 let request = DeleteToken {
                     name: token.name,
@@ -117,6 +118,19 @@ impl<'a> RunningLattice<'a> {
         Ok(done)
     }
 
+    /// The current tokens with their members.
+    fn tokens(&self) -> Result<Vec<Token>, Failure> {
+        // Each request may reach another controller.
+        for _ in 0..LIST_TRIES {
+            let listed: Tokens = self.client.get("/v1/tokens")?;
+            if self.client.take_staleness().is_none() && listed.has_members {
+                return Ok(listed.tokens);
+            }
+        }
+        let text = "no controller with current records lists the members of tokens: upgrade the controllers, and see `weft get conditions`";
+        Err(Failure::text(Exit::Failed, text))
+    }
+
     fn is_of_revoked_member(&self, token: &Token) -> bool {
         token
             .member_key
@@ -130,8 +144,9 @@ impl<'a> RunningLattice<'a> {
         let of_servers = async {
             let current = join_all(state.servers.iter().map(|server| self.check_server(server)));
             let removed = join_all(
-                state
-                    .removed_servers
+                self.folder
+                    .retired
+                    .servers
                     .iter()
                     .map(|server| self.check_removed(server)),
             );
@@ -190,13 +205,10 @@ impl<'a> RunningLattice<'a> {
                 .await?
                 .certificate()
                 .map(|certificate| Digest::of(certificate).to_string());
-            // Each command that writes a server's folder issues a new certificate, so this covers its configuration too.
             if served != Some(self.digest_of(&format!("{member}/cert.pem"))?) {
                 found.push(difference(
                     &member,
-                    format!(
-                        "the server has not loaded its current certificate and configuration: {LOAD_FILES}"
-                    ),
+                    format!("the server has not loaded its current certificate: {LOAD_FILES}"),
                 ));
             }
             // A refusal proves nothing unless the same login works for another key.
@@ -204,9 +216,19 @@ impl<'a> RunningLattice<'a> {
             if !self.accepts(server, &other.public_key()).await? {
                 return Err("it refuses the credentials of this lattice, or the clocks differ".to_owned());
             }
+            let configuration = std::fs::read_to_string(self.folder.root.join(&member).join("nats.conf"));
+            let configuration = configuration.map_err(|error| error.to_string())?;
+            let problem = match configuration.lines().find_map(|line| line.strip_prefix(GENERATION)) {
+                Some(key) if self.accepts(server, key.trim()).await? => Some(format!("the server has not loaded its current nats.conf: {LOAD_FILES}")),
+                None if self.folder.retired.pins_servers => {
+                    Some("Weft 0.3 has written nats.conf, which therefore admits removed servers: run `weft lattice renew`".to_owned())
+                }
+                _ => None,
+            };
+            found.extend(problem.map(|problem| difference(&member, problem)));
             for key in state.revoked.keys() {
                 if self.accepts(server, key).await? {
-                    let user = state.revoked_users.get(key).unwrap_or(key);
+                    let user = self.folder.retired.users.get(key).unwrap_or(key);
                     found.push(difference(
                         &member,
                         format!("the server accepts the revoked {user}: {LOAD_FILES}"),
@@ -243,26 +265,25 @@ impl<'a> RunningLattice<'a> {
     }
 
     fn check_hosts(&self, comparison: &mut Comparison) -> Result<(), Failure> {
-        let Diagnostics { hosts, findings } = self.client.get_state("/v1/diagnostics")?;
+        let Diagnostics { hosts, .. } = self.client.get_state("/v1/diagnostics")?;
         let differences = &mut comparison.differences;
         differences.extend(hosts.iter().filter_map(|host| self.check_host(host)));
-        let silent = findings.iter().filter(|finding| finding.check == "host");
+        // The hosts of a region without a server stay in the list, but do not count as alive.
+        let Hosts { hosts: listed, .. } = self.client.get("/v1/hosts")?;
+        let alive = listed
+            .iter()
+            .filter(|host| host.seen.as_ref().is_some_and(|seen| seen.standing == "alive"));
         let members = self
             .folder
             .state
             .users
             .keys()
             .filter_map(|path| path.strip_prefix("hosts/"));
-        let mut missing = Vec::from_iter(
-            silent
-                .flat_map(|finding| &finding.hosts)
-                .map(String::as_str)
-                .chain(members),
-        );
+        let mut missing = Vec::from_iter(alive.map(|host| host.host.as_str()).chain(members));
         missing.retain(|name| hosts.iter().all(|host| host.host != *name));
         missing.sort_unstable();
         missing.dedup();
-        let problem = "the host does not answer: start it, or revoke it if it is retired";
+        let problem = "the host does not answer: start it, or revoke it if it is retired; a host that has just stopped is listed for some seconds";
         differences.extend(
             missing
                 .iter()
@@ -275,7 +296,9 @@ impl<'a> RunningLattice<'a> {
         let (name, state) = (&host.host, &self.folder.state);
         let at_fault = |problem: &str| Some(difference(&format!("hosts/{name}"), problem.to_owned()));
         let Some(loaded) = &host.certificate_digests else {
-            return at_fault("the host was not checked, because it runs Weft 0.3 or older: upgrade it");
+            return at_fault(
+                "the host was not checked, because it or a controller runs Weft 0.3 or older: finish the upgrade",
+            );
         };
         let member = state
             .users
@@ -286,6 +309,17 @@ impl<'a> RunningLattice<'a> {
                 "the host runs with credentials that are revoked or not in the folder: stop it, or copy its current folder and restart it",
             );
         };
+        let lists = |server: &Server| {
+            host.nats
+                .iter()
+                .flat_map(|nats| &nats.addresses)
+                .any(|address| server.url() == format!("tls://{address}"))
+        };
+        if self.folder.retired.servers.iter().any(lists) {
+            return at_fault(&format!(
+                "the host's settings list a removed server: copy host.yaml from {path} to its machine, and restart it"
+            ));
+        }
         match self.digest_of(&format!("{path}/admin.pem")) {
             // An operator may have removed `admin-tls` from the host's settings.
             Ok(expected) if loaded.is_empty() || loaded.contains(&expected) => None,
@@ -297,14 +331,7 @@ impl<'a> RunningLattice<'a> {
     }
 
     fn check_tokens(&self, comparison: &mut Comparison) -> Result<(), Failure> {
-        let Tokens { tokens, .. } = self.client.get("/v1/tokens")?;
-        if let Some(reason) = self.client.take_staleness() {
-            comparison.differences.push(difference(
-                "hosts",
-                format!("the list of tokens may be out of date, because it comes from {reason}"),
-            ));
-        }
-        for token in tokens {
+        for token in self.tokens()? {
             match &token.member {
                 Some(member) if self.is_of_revoked_member(&token) => {
                     let problem = format!(

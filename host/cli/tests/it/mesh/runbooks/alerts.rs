@@ -52,7 +52,7 @@ async fn an_actor_fails_is_saturated_or_lacks_hosts() {
     let replies = join_all((0..20).map(|_| host.get("/"))).await;
     assert!(replies.iter().any(|reply| reply.status == 503));
     let mut book = Runbook::of("WeftActorSaturated");
-    assert_has(&book.run(&lattice, "weft top calls"), "web");
+    assert_has(&book.run(&lattice, "weft top calls"), "P99");
     book.run(&lattice, "weft top providers");
     Runbook::of("WeftProviderSlow")
         .until(&lattice, "weft get traces", |list| list.contains("web"))
@@ -72,16 +72,16 @@ async fn jobs_are_dead_or_late() {
     create_tables(host).await;
     enqueue(host, "name=broken&how=trap").await;
     let mut book = Runbook::of("WeftJobsDead");
-    book.until(&lattice, "weft get jobs", |list| list.contains("broken"))
+    book.until(&lattice, "weft get jobs", |list| list.contains("told to trap"))
         .await;
     let job = host.api("/v1/jobs?dead=true")["jobs"][0].clone();
     book.replace("ACTOR", job["actor"].as_str().unwrap())
         .run(&lattice, "weft jobs retry");
-    book.until(&lattice, "weft get jobs", |list| list.contains("broken"))
+    book.until(&lattice, "weft get jobs", |list| list.contains("told to trap"))
         .await;
     book.replace("ID", job["id"].as_str().unwrap())
         .run(&lattice, "weft jobs cancel");
-    assert!(!book.run(&lattice, "weft get jobs").contains("broken"));
+    assert!(!book.run(&lattice, "weft get jobs").contains("told to trap"));
 
     lattice.change("add", &["host", "eu-2"]);
     let other = lattice.host("hosts/eu-2");

@@ -64,6 +64,11 @@ impl Runbook {
         command
     }
 
+    /// Leaves out a command that is an alternative to the commands of this test.
+    pub(super) fn skip(&mut self, start: &str) {
+        self.command(start);
+    }
+
     /// The words after `start`, for a command that starts a host.
     pub(super) fn flags_of(&mut self, start: &str) -> Vec<&'static str> {
         self.command(start)[start.len()..].split_whitespace().collect()
