@@ -20,6 +20,7 @@ pub mod continuation;
 mod control_store;
 mod controllers;
 mod copies;
+mod departures;
 mod details;
 mod expiries;
 pub mod homes;
@@ -69,6 +70,7 @@ pub use self::control_store::{OwnRecords, TakeOverError};
 use self::control_store::{Records, RecordsState};
 use self::controllers::Controllers;
 pub use self::controllers::silence;
+use self::departures::Departures;
 pub use self::details::{Details, UnrecordedStore};
 pub use self::expiries::Expiries;
 use self::homes::Homes;
@@ -170,6 +172,7 @@ struct Roster {
     /// Whether no other host was in the lattice when this one joined.
     was_first: AtomicBool,
     losses: Mutex<Losses>,
+    departures: Mutex<Departures>,
     /// The mount ids of present and former members.
     mount_ids: Mutex<BTreeSet<String>>,
 }

@@ -29,7 +29,11 @@ pub(super) async fn maintain(link: Arc<StreamLink>, prefix: String) {
                     .await?;
                 is_purged = false;
             } else if !is_purged && stream.may_mislead_older_hosts() {
-                // Most markers expire meanwhile, and watches receive the others.
+                let watched = async { Ok(stream.is_watched(&connection).await) };
+                if !link.within(link.deadline(), watched).await? {
+                    purge_markers(&link, &connection, &stream, &prefix).await?;
+                }
+                // Meanwhile, watches receive their markers, and all hosts learn of the older one.
                 sleep(MARKER_TTL).await;
                 purge_markers(&link, &connection, &stream, &prefix).await?;
                 is_purged = true;

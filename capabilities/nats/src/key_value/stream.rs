@@ -262,6 +262,10 @@ impl Stream {
         known.markers == Markers::Off && known.allows_ttl && self.older_hosts.are_known()
     }
 
+    pub(super) async fn is_watched(&self, connection: &Connection) -> bool {
+        self.current(connection).await.has_watches
+    }
+
     /// Takes the settings for markers away from the stream.
     pub(super) async fn disable_markers(&self, connection: &Connection) -> Result<(), Failure> {
         let info = jetstream::update(connection, &self.name, |config| set_markers(config, false)).await?;

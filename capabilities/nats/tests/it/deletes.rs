@@ -205,7 +205,7 @@ async fn server_writes_no_markers_into_a_replicated_bucket_because_they_could_er
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_stops_writing_markers_when_an_older_host_joins() {
+async fn markers_are_turned_off_and_purged_when_an_older_host_joins() {
     let (server, are_present) = (Nats::start_with_jetstream(""), Arc::new(AtomicBool::new(false)));
     let asked = are_present.clone();
     let store = open(&NatsOptions {
@@ -219,8 +219,16 @@ async fn server_stops_writing_markers_when_an_older_host_joins() {
         info["config"].get("subject_delete_marker_ttl").is_some()
     };
     assert!(has_setting().await);
+    store.delete(&bucket(), "k").await.unwrap();
+    assert_eq!(messages(&server).await, 1);
+    let purges = client.subscribe("$JS.API.STREAM.PURGE.KV_weft").await;
+    client.flush().await.unwrap();
     are_present.store(true, Relaxed);
     eventually("the setting is removed", async || !has_setting().await).await;
+    eventually("the marker is gone", async || messages(&server).await == 0).await;
+    // A marker that has only expired would have misled the older host meanwhile.
+    let purge = tokio::time::timeout(LONG, futures::StreamExt::next(&mut purges.unwrap())).await;
+    assert!(purge.unwrap().is_some());
 }
 
 /// Regression test: a listing continued with a consumer that counted the messages of an abandoned pull as delivered.

@@ -653,6 +653,9 @@ impl Participant {
         }
         self.update_lost(&members);
         self.mesh.roster.losses.lock().update(&before, &members);
+        let with_version = members.iter().filter(|member| !member.details.http.is_empty());
+        let levels = with_version.map(|member| (member.host.name.clone(), member.details.level));
+        self.mesh.roster.departures.lock().update(levels.collect());
         self.mesh.roster.remember_mount_ids(&members);
         self.mesh.roster.members.store(Arc::new(members));
         let name_conflict = self.mesh.name_conflict(&self.joined);

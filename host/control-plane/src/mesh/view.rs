@@ -36,6 +36,9 @@ pub trait LatticeView: Send + Sync {
     /// The names of the hosts that fell silent in the last hour.
     fn silent_hosts(&self) -> Vec<String>;
 
+    /// The lowest level of the hosts that have gone in the last minutes, and may only be restarting.
+    fn lowest_departed_level(&self) -> Option<u32>;
+
     /// Whether this host is the leader.
     fn leads(&self) -> bool;
 
@@ -95,11 +98,14 @@ impl dyn LatticeView {
     }
 
     /// Tells whether a host is present that stores data on NATS, and numbers the pages of listings, in the earlier way.
+    /// A host that has just gone still counts, because it would misread what the others write while it restarts.
     pub(crate) fn older_hosts(self: Arc<Self>) -> OlderHosts {
         let view = Arc::downgrade(&self);
         OlderHosts::new(move || {
             let view = view.upgrade()?;
-            if view.older_host(Feature::StorePromises).is_some() {
+            let needed = Requirement::from(Feature::StorePromises).since.level();
+            let may_return = view.lowest_departed_level().is_some_and(|level| level < needed);
+            if may_return || view.older_host(Feature::StorePromises).is_some() {
                 return Some(true);
             }
             // An empty HTTP address means that the member's version has not arrived yet.
@@ -173,6 +179,10 @@ impl LatticeView for Mesh {
 
     fn silent_hosts(&self) -> Vec<String> {
         self.silent_hosts()
+    }
+
+    fn lowest_departed_level(&self) -> Option<u32> {
+        self.roster.departures.lock().lowest_level()
     }
 
     fn leads(&self) -> bool {

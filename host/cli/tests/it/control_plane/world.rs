@@ -178,6 +178,10 @@ impl LatticeView for ScriptedLattice {
         Vec::new()
     }
 
+    fn lowest_departed_level(&self) -> Option<u32> {
+        None
+    }
+
     fn leads(&self) -> bool {
         self.script().leads
     }
