@@ -42,11 +42,15 @@ pub(crate) fn push(resolve: &mut Resolve, path: &Path) -> anyhow::Result<Package
         let lines = str::from_utf8(&bytes).unwrap_or_default().lines();
         for word in lines
             .flat_map(|line| line.split("//").next())
-            .flat_map(|code| code.split_inclusive([' ', '\t', ';', '{']))
+            .flat_map(|code| {
+                code.as_bytes()
+                    .split_inclusive(|byte| matches!(byte, b' ' | b'\t' | b';' | b'{'))
+            })
+            .map(<[u8]>::trim_ascii)
         {
-            code_len += word.trim().len();
-            includes += usize::from(word.trim() == "include");
-            items += usize::from(matches!(word.trim(), "import" | "export"));
+            code_len += word.len();
+            includes += usize::from(word == b"include");
+            items += usize::from(matches!(word, b"import" | b"export"));
             anyhow::ensure!(
                 code_len <= CODE_LEN_MAX,
                 "it has more than {} MiB besides its comments: remove unused packages",
