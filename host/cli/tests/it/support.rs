@@ -1,5 +1,6 @@
 //! Helpers that start hosts and send them requests and commands.
 
+pub(crate) mod small_disk;
 pub(crate) mod terminal;
 
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -136,6 +137,19 @@ pub(crate) fn command() -> Command {
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
     command.env(SPEED_VARIABLE, "2");
     command
+}
+
+/// The `weft` of a release, with the settings of [`command`]. Its timers always run at their real speed.
+pub(crate) fn released_command() -> Command {
+    let path = std::env::var_os("WEFT_TEST_RELEASED_PROGRAM");
+    let mut released = Command::new(path.expect("WEFT_TEST_RELEASED_PROGRAM names a program"));
+    released.envs(
+        command()
+            .get_envs()
+            .filter_map(|(name, value)| Some((name, value?))),
+    );
+    released.envs(REAL_TIMERS.iter().copied());
+    released
 }
 
 /// Runs `weft` with these arguments until it exits.
@@ -342,6 +356,13 @@ impl Weft {
     /// The response to a GET of the admin API.
     pub(crate) fn api(&self, path: &str) -> Value {
         serde_json::from_str(&over_unix(&self.data.path().join("admin.sock"), path)).unwrap()
+    }
+
+    /// The value of the series at `/metrics` whose name and attributes begin with `series`.
+    pub(crate) async fn metric(&self, series: &str) -> Option<f64> {
+        let reply = get(self.monitor, "/metrics").await;
+        let line = reply.text().lines().find(|line| line.starts_with(series));
+        line?.rsplit(' ').next()?.parse().ok()
     }
 
     /// Kills the host with SIGKILL and returns its data folder.

@@ -22,7 +22,7 @@ use self::observer::Observer;
 use self::plan::{BODY_MAX, Plan};
 use super::{Lattice, component};
 use crate::support::guests::{CALLEE, CALLER, SCRIPTED};
-use crate::support::{AppFile, REAL_TIMERS, Weft, command};
+use crate::support::{AppFile, REAL_TIMERS, Weft, command, released_command};
 
 /// The headers of a response that may differ.
 const ACCEPTED_HEADERS: [&str; 3] = ["content-length", "date", "transfer-encoding"];
@@ -137,22 +137,15 @@ async fn ten_thousand_exchanges_end_alike() {
 #[tokio::test]
 #[ignore = "needs the path of a released `weft` in WEFT_TEST_RELEASED_PROGRAM"]
 async fn released_host_on_either_side_breaks_no_exchange() {
-    let path =
-        std::env::var_os("WEFT_TEST_RELEASED_PROGRAM").expect("WEFT_TEST_RELEASED_PROGRAM names a program");
     let new = || {
         let mut program = command();
         program.envs(REAL_TIMERS.iter().copied());
         program
     };
-    let released = || {
-        let mut program = Command::new(&path);
-        program.envs(new().get_envs().filter_map(|(name, value)| Some((name, value?))));
-        program
-    };
-    let before = Pair::of([released(), released()]).await;
+    let before = Pair::of([released_command(), released_command()]).await;
     let mixed = [
-        ("caller", Pair::of([released(), new()]).await),
-        ("callee", Pair::of([new(), released()]).await),
+        ("caller", Pair::of([released_command(), new()]).await),
+        ("callee", Pair::of([new(), released_command()]).await),
     ];
     assert_none(0..1_000, 48, 100, async |plan| {
         let expected = before.on_one_host(plan).await;
@@ -162,9 +155,11 @@ async fn released_host_on_either_side_breaks_no_exchange() {
         }
         for (side, pair) in &mixed {
             let seen = pair.across(plan).await;
-            // Some exchanges of released hosts depend on a race, and must not count as working.
-            let works = async |_| before.across(plan).await == expected;
-            if seen != expected && stream::iter(0..30).all(works).await {
+            // Some exchanges of released hosts depend on a race that they lose only under load, and must not count as working.
+            let repeated = stream::iter(0..500)
+                .map(|_| before.across(plan))
+                .buffer_unordered(12);
+            if seen != expected && repeated.all(|again| std::future::ready(again == expected)).await {
                 return Some(format!(
                     "  released hosts: {expected:?}\n  released {side}: {seen:?}"
                 ));

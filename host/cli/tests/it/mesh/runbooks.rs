@@ -1,9 +1,11 @@
 //! The runbooks of `docs/operate/operations.md`, with the commands of that page, on a lattice from `weft lattice init`.
 //!
-//! [`page`] reads and runs the commands. [`alerts`] has the runbooks of alerts that concern apps.
+//! [`page`] reads and runs the commands. [`alerts`] has the runbooks of alerts that concern apps, and [`resources`] those
+//! that concern hosts, disks and stores.
 
 mod alerts;
 mod page;
+mod resources;
 
 use std::fs;
 use std::sync::Arc;
@@ -73,6 +75,14 @@ providers:
             listed.lines().filter(is_voter).count() == count && listed.contains("leader")
         })
         .await;
+    }
+
+    async fn transfer_lead(&self, name: &str) {
+        let has_succeeded = async || {
+            self.run("operators/admin", &["controller", "transfer", name])
+                .is_ok()
+        };
+        eventually("the leader changes", has_succeeded).await;
     }
 
     async fn put_cart(&self, value: &'static str) {
@@ -145,9 +155,7 @@ async fn look_first_deploy_move_and_restart() {
 #[tokio::test]
 async fn a_controller_is_lost_and_another_one_returns_with_an_empty_disk() {
     let mut lattice = production().await;
-    Runbook::of("WeftSyncSlow")
-        .replace("NAME", "eu-1")
-        .run(&lattice, "weft controller transfer");
+    lattice.transfer_lead("eu-1").await;
     lattice.take("eu-2").kill();
     Runbook::of("WeftHostDown")
         .until(&lattice, "weft get hosts", |hosts| hosts.contains("gone"))
@@ -352,7 +360,11 @@ async fn a_certificate_expires_soon() {
 
 #[test]
 fn each_section_with_a_command_has_a_test() {
-    let tests = concat!(include_str!("runbooks.rs"), include_str!("runbooks/alerts.rs"));
+    let tests = concat!(
+        include_str!("runbooks.rs"),
+        include_str!("runbooks/alerts.rs"),
+        include_str!("runbooks/resources.rs")
+    );
     // These sections only mention commands that other sections run.
     let explanations = [
         "Operations",

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 use tempfile::TempDir;
@@ -81,21 +82,21 @@ impl Secured {
     }
 
     pub(super) fn host_with(&self, folder: &str, args: &[&str], data: Arc<TempDir>) -> Weft {
-        let mut start = command();
-        start.current_dir(self.path(folder)).args([
-            "host",
-            "--config",
-            "host.yaml",
-            "--admin",
-            "127.0.0.1:0",
-        ]);
+        let mut start = self.as_host(command(), folder);
         start.args(args);
         Weft::spawn(start, data)
     }
 
+    /// Makes `program` run the host with this folder.
+    pub(super) fn as_host(&self, mut program: Command, folder: &str) -> Command {
+        program.current_dir(self.path(folder));
+        program.args(["host", "--config", "host.yaml", "--admin", "127.0.0.1:0"]);
+        program
+    }
+
     /// Runs a command as the member with this folder. Returns its output, or its error.
     pub(super) fn run(&self, member: &str, args: &[&str]) -> Result<String, String> {
-        let mut shell = std::process::Command::new("bash");
+        let mut shell = Command::new("bash");
         shell
             .args(["-c", r#"source "$1/env.sh" && "${@:2}""#, "-"])
             .arg(self.path(member));
@@ -132,7 +133,7 @@ impl Secured {
     }
 }
 
-pub(super) fn result_of(command: &mut std::process::Command) -> Result<String, String> {
+pub(super) fn result_of(command: &mut Command) -> Result<String, String> {
     let (output, text) = (command.output().unwrap(), |bytes| {
         String::from_utf8(bytes).unwrap()
     });

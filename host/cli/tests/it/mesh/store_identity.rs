@@ -11,6 +11,7 @@ use weft_servers::{Proxy, eventually, when};
 
 use super::Lattice;
 use super::backups::{PROVIDERS, app, count, deploy, write};
+use crate::support::small_disk::{self, fill};
 use crate::support::{Weft, assert_has};
 
 /// The files of the stores in [`PROVIDERS`], below a data folder.
@@ -418,26 +419,8 @@ async fn import_does_not_take_an_empty_store_for_the_archives_because_its_host_h
 fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {
     let data = super::controllers::fresh();
     let stores = data.path().join("providers");
-    std::fs::create_dir(&stores).unwrap();
-    let mut command = Command::new("unshare");
-    command
-        .args(["--map-root-user", "--mount", "sh", "-c"])
-        .arg(r#"mount -t tmpfs -o size=16m tmpfs "$0" && echo $$ >"$0.pid" && exec "$@""#)
-        .arg(&stores);
-    let plain = crate::support::command();
-    command.arg(plain.get_program()).args(args);
-    command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let host = Weft::spawn(command, data);
-    // Only the host's process sees the mount.
-    let pid = std::fs::read_to_string(stores.with_extension("pid")).unwrap();
-    (
-        host,
-        format!("/proc/{}/root{}/filler", pid.trim(), stores.display()).into(),
-    )
-}
-
-fn fill(filler: &Path) {
-    std::fs::write(filler, vec![0; 16 << 20]).unwrap_err();
+    let (host, stores) = small_disk::start(crate::support::command().args(args), &stores, data);
+    (host, stores.join("filler"))
 }
 
 #[tokio::test]

@@ -118,7 +118,10 @@ async fn a_host_of_another_lattice_keeps_its_records_until_the_controller_resets
     assert!(odd.cli(&["get", "actors"]).await.contains("theirs"));
     // The lattice goes on and accepts changes.
     lattice.cli(&["delete", "app", "ours"]);
-    lattice.cli(&["deploy", one("more", HELLO).path().to_str().unwrap()]);
+    let refusal = lattice.hosts[0]
+        .cli_fails(1, &["deploy", &one("more", HELLO).arg()])
+        .await;
+    assert!(refusal.contains("stays in effect, but h2"), "{refusal}");
 
     lattice.hosts.push(odd);
     let told = lattice.cli(&["controller", "reset"]);

@@ -1,16 +1,14 @@
-//! The runbooks of alerts about the apps and the resources of a lattice.
-
-use std::fs;
+//! The runbooks of alerts about apps.
 
 use futures::future::join_all;
+use weft_servers::{Nats, eventually};
 
 use super::page::Runbook;
-use super::production;
 use crate::apps::jobs::{create_tables, enqueue};
 use crate::apps::link_options::Work;
 use crate::mesh::component;
 use crate::mesh::secured::Secured;
-use crate::support::guests::CONFIG;
+use crate::support::guests::{CONFIG, PUSHER};
 use crate::support::{AppFile, assert_has};
 
 fn deploy_web(lattice: &Secured, settings: &str) {
@@ -99,29 +97,33 @@ async fn jobs_are_dead_or_late() {
     .await;
 }
 
-/// The commands of these runbooks do the same whether or not their alert fires.
 #[tokio::test]
-async fn resources_are_inspected_and_room_is_made() {
-    let lattice = production().await;
-    for (title, command, expected) in [
-        ("WeftStoreFull", "weft top", "web"),
-        ("WeftStoreFillsUp", "weft top providers", "carts"),
-        ("WeftStoreFillsUp", "weft events", "shop"),
-        ("WeftLeaderChangesOften", "weft doctor", "host"),
-        ("WeftBuildsMixed", "weft doctor", "host"),
-        ("WeftHostIdle", "weft get hosts", "eu-4"),
-        ("Push fails", "weft get providers", "carts"),
-    ] {
-        Runbook::of(title)
-            .until(&lattice, command, |output| output.contains(expected))
-            .await;
-    }
-    let mut book = Runbook::of("WeftDiskLow");
-    book.run(&lattice, "weft artifacts gc");
-    book.replace("NAME", "carts").replace("FILE", "carts.tar");
-    book.until(&lattice, "weft provider backup", |_| true).await;
-    assert!(fs::metadata(lattice.path("carts.tar")).unwrap().len() > 0);
-    lattice.expect_cart("rug").await;
+async fn push_fails_because_its_provider_is_down() {
+    let (lattice, mut broker) = (Secured::start(&["eu"], "eu=eu-1"), Nats::start(""));
+    let app = AppFile::new(&format!(
+        "apiVersion: weft/v1\nname: chat\nroutes: [{{ actor: api, push: true }}]
+actors: {{ api: {{ component: {}, links: {{ wasmcloud:messaging: {{ provider: events }} }} }} }}
+providers: {{ events: {{ capability: messaging, backend: nats, config: {{ url: '{}' }} }} }}",
+        component(PUSHER),
+        broker.url()
+    ));
+    broker.kill();
+    lattice.admin(&["deploy", &app.arg(), "--detach"]);
+    let follow = async || {
+        let path = "/respond?headers=grip-hold:response|grip-channel:room|grip-timeout:1";
+        lattice.hosts[0].get(&path.replace('|', "%7C")).await.status
+    };
+    eventually("push fails", async || {
+        follow().await != 200 && lattice.admin(&["get", "conditions"]).contains("push of")
+    })
+    .await;
+    let mut book = Runbook::of("Push fails");
+    book.until(&lattice, "weft get providers", |list| list.contains("down"))
+        .await;
+    broker.restart();
+    book.until(&lattice, "weft get providers", |list| !list.contains("down"))
+        .await;
+    eventually("a connection is held", async || follow().await == 200).await;
 }
 
 #[tokio::test]
