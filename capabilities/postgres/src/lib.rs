@@ -24,6 +24,7 @@ mod notifications;
 mod param;
 mod plain;
 mod pool;
+mod pool_variables;
 mod pooler;
 mod prepared;
 mod reset;
@@ -59,6 +60,7 @@ pub use crate::error::OpenError;
 use crate::notifications::{Announcer, Listener};
 use crate::plain::leaves_no_state;
 use crate::pool::Pool;
+use crate::pool_variables::Probe;
 use crate::session::{Failure, Lease};
 use crate::standalone::{MAY_WRITE_THROUGH_VIEW, Standalone};
 use crate::transaction::Transaction;
@@ -207,6 +209,18 @@ impl PostgresSql {
         Ok(Lease::new(self.pool.get(deadline).await?))
     }
 
+    /// Refuses a script whose code would read a variable that a reset has emptied.
+    async fn check_variables(&self, script: &Script, deadline: Instant) -> Result<(), SqlError> {
+        let (names, mut probe) = (pool_variables::read_by(&script.body), Probe::NoneIsSet);
+        for _ in (0..pool_variables::PROBES_MAX).filter(|_| !names.is_empty()) {
+            probe = self.lease(deadline).await?.probe(&names, deadline).await?;
+            if !matches!(probe, Probe::Unclear(_)) {
+                break;
+            }
+        }
+        probe.into_result()
+    }
+
     async fn run(
         &self,
         pool: &Arc<Pool>,
@@ -295,7 +309,11 @@ impl Sql for PostgresSql {
     }
 
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
-        async move { self.lease(deadline).await?.run_script(&script, deadline).await }.boxed()
+        async move {
+            self.check_variables(&script, deadline).await?;
+            self.lease(deadline).await?.run_script(&script, deadline).await
+        }
+        .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 use weft_capabilities::sql::execution::TIME_MAX;
 
-use crate::reset;
+use crate::{pool_variables, reset};
 
 /// The types of a database that a session looks up when it is opened, with one or two queries each.
 const TYPES: &str = "SELECT t.oid FROM pg_catalog.pg_type t LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem \
@@ -55,9 +54,6 @@ const SET_BY_POOLER: &str = "SELECT name FROM pg_catalog.pg_settings WHERE sourc
     WHERE pid = pg_catalog.pg_backend_pid() AND usename <> session_user \
     UNION ALL SELECT 'role' WHERE pg_catalog.current_setting('role') <> 'none'";
 
-/// The custom variables that are set and that stored code reads. Postgres does not list them.
-const CUSTOM_VARIABLES: &str = include_str!("variables.sql");
-
 /// The settings that a pooler makes when it connects, such as a role in PgBouncer's `connect_query`. It does not repeat them after
 /// a reset, so the reset restores the values that its transaction has found.
 #[derive(Default)]
@@ -70,10 +66,7 @@ pub(crate) struct PoolSettings {
 
 impl PoolSettings {
     pub(crate) async fn find(client: &Client) -> Result<Self, Error> {
-        let custom = match values(client, CUSTOM_VARIABLES).await {
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Vec::new(),
-            custom => custom?,
-        };
+        let custom = pool_variables::to_keep(client).await?;
         let mut settings = Self {
             custom_len: custom.len(),
             names: [custom, values(client, SET_BY_POOLER).await?].concat(),
@@ -105,7 +98,12 @@ impl PoolSettings {
             let value = value.replace('\\', "\\\\").replace('\'', "''");
             format!("; SELECT pg_catalog.set_config('{name}', E'{value}', false)")
         };
-        reset::commands() + &String::from_iter(self.names.iter().zip(&self.values).map(restore))
+        let restored = String::from_iter(self.names.iter().zip(&self.values).map(restore));
+        format!(
+            "{}{restored}; {}",
+            reset::commands(),
+            pool_variables::MARK_AS_RESET
+        )
     }
 }
 
@@ -144,7 +142,8 @@ pub(crate) async fn learn_types(client: &Client) -> Result<(), Error> {
     client.batch_execute("DEALLOCATE ALL; COMMIT").await
 }
 
-async fn values(client: &Client, query: &str) -> Result<Vec<String>, Error> {
+/// The first column of all rows.
+pub(crate) async fn values(client: &Client, query: &str) -> Result<Vec<String>, Error> {
     let answers = client.simple_query(query).await?;
     Ok(answers
         .iter()

@@ -1,5 +1,6 @@
 //! One connection: its prepared statements, how a statement runs, and how the connection is cleaned up for the pool.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +22,7 @@ use crate::notifications::ANNOUNCE_SCHEMA_CHANGE;
 use crate::param::{self, Param};
 use crate::plain::leaves_no_state;
 use crate::pool::PooledSession;
+use crate::pool_variables::{self, Probe};
 use crate::pooler::PoolSettings;
 use crate::prepared::{Prepared, PreparedStatements};
 use crate::standalone::Standalone;
@@ -326,6 +328,12 @@ impl Session {
     }
 }
 
+fn lost() -> SqlError {
+    SqlError::Unavailable {
+        message: "the connection was lost".to_owned(),
+    }
+}
+
 /// A session from the pool. When this is dropped, the session is cleaned up and returned.
 pub(crate) struct Lease {
     /// `None` once the session is being returned.
@@ -362,9 +370,6 @@ impl Lease {
             session.canceller.indirect_code(),
             session.canceller.schema_changes(),
         );
-        let lost = || SqlError::Unavailable {
-            message: "the connection was lost".to_owned(),
-        };
         let uses_session = match code.known(schema_changes) {
             Some(known) => known,
             None => {
@@ -414,6 +419,25 @@ impl Lease {
             }
             Err(_) => Err(Failure::Lost),
         }
+    }
+
+    /// Finds out whether a pooler sets one of these [variables](pool_variables).
+    pub(crate) async fn probe(
+        mut self,
+        names: &BTreeSet<String>,
+        deadline: Instant,
+    ) -> Result<Probe, SqlError> {
+        let Some(session) = self.session.as_deref().filter(|session| session.is_pooled) else {
+            return Ok(Probe::NoneIsSet);
+        };
+        self.left = Cleanup::Statement;
+        let probe = timeout_at(deadline.into(), pool_variables::probe(&session.client, names)).await;
+        let probe = probe.map_err(|_| SqlError::DeadlineExceeded)?;
+        let probe = probe.map_err(|error| error::of_statement(error).unwrap_or_else(lost))?;
+        if !matches!(probe, Probe::Unclear(_)) {
+            self.left = Cleanup::Nothing;
+        }
+        Ok(probe)
     }
 
     /// Runs an operator's script, and cancels it at `deadline`.

@@ -1,4 +1,4 @@
--- The custom variables that are set, and whose names are constants in stored code. Objects from 16384 on do not belong to the server itself.
+-- The custom variables whose names are constants in stored code. Objects from 16384 on do not belong to the server itself.
 WITH tree AS (
     SELECT ev_action::text AS tree FROM pg_catalog.pg_rewrite WHERE oid >= 16384
     UNION ALL SELECT adbin::text FROM pg_catalog.pg_attrdef WHERE oid >= 16384
@@ -21,6 +21,5 @@ WITH tree AS (
 )
 SELECT DISTINCT pg_catalog.lower(found[1])
 FROM code, pg_catalog.regexp_matches(text, '''([A-Za-z_][A-Za-z0-9_]*(?:[.][A-Za-z_][A-Za-z0-9_]*)+)''', 'g') AS found
-WHERE pg_catalog.current_setting(found[1], true) <> ''
-    -- The settings of an extension are listed, and a session may be unable to change them.
-    AND pg_catalog.lower(found[1]) NOT IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings)
+-- The settings of an extension are listed, and a session may be unable to change them.
+WHERE pg_catalog.lower(found[1]) NOT IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings)

@@ -328,6 +328,56 @@ async fn resets_keep_the_custom_variables_of_the_pool_that_stored_code_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn script_is_refused_if_its_code_would_read_a_variable_that_a_reset_has_emptied() {
+    for mode in &MODES[..2] {
+        let server = Postgres::start();
+        let admin = open(&server.url());
+        run(&admin, "CREATE TABLE t (n int)").await;
+        let for_role = async |setting| run(&admin, &format!("ALTER ROLE CURRENT_USER SET {setting}")).await;
+        for_role("app.blank = ''").await;
+        let connect = || {
+            let pooler = PgBouncer::start_with(&server, "connect_query='SET app.tenant = a'", mode);
+            (open(&server.url_at(pooler.port())), pooler)
+        };
+        let add_column = async |database: &dyn Sql, name: &str| {
+            // Callers have used and reset several connections.
+            let callers = (0..3).map(async |_| {
+                let statement = "SELECT concat(pg_sleep(0.05), set_config('app.caller', 'ann', true))";
+                let mut transaction = database.begin(None).await.unwrap();
+                transaction.query(statement, Vec::new()).await.unwrap();
+                transaction.commit().await.unwrap();
+            });
+            futures::future::join_all(callers).await;
+            let script = Script {
+                before: "SELECT 1".to_owned(),
+                body: format!("ALTER TABLE t ADD {name} text DEFAULT current_setting('app.{name}', true)"),
+                after: "SELECT 1".to_owned(),
+                is_atomic: true,
+            };
+            database
+                .run_script(script, Instant::now() + Duration::from_secs(60))
+                .await
+        };
+        let (database, _pooler) = connect();
+        for name in ["caller", "blank", "unset"] {
+            add_column(&database, name).await.unwrap();
+        }
+        let refusal = add_column(&database, "tenant").await.unwrap_err().to_string();
+        assert!(refusal.contains("the pooler sets `app.tenant`"), "{refusal}");
+
+        for_role("app.tenant = a").await;
+        let (database, _reconnected) = connect();
+        add_column(&database, "tenant").await.unwrap();
+        for _ in 0..3 {
+            assert_eq!(
+                text(&database, "INSERT INTO t (n) VALUES (1) RETURNING tenant").await,
+                "a"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn deferred_trigger_of_a_plain_statement_may_rely_on_a_deferred_key() {
     let server = Postgres::start();
     let pooler = PgBouncer::start(&server, MODES[1]);
