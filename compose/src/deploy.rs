@@ -31,7 +31,7 @@ use crate::fault::{Collector, FaultKind, Faults, Suggestion};
 use crate::key::{self, Key};
 use crate::link::{LinkKey, LinkTarget, check_target};
 use crate::manifest::Manifest;
-use crate::migration::BackendConfig;
+use crate::migration::{BackendConfig, MigrationRecord};
 use crate::mount::key_of_files;
 use crate::name::{ActorName, AppName, HostName};
 use crate::record::{ActorRecord, AppRecord, LinkRecord, PlacementRecord, ProviderRecord, ReplacedRevision};
@@ -75,6 +75,8 @@ pub struct CurrentApp {
     pub placements: Records<PlacementRecord>,
     /// Its last rollout.
     pub rollout: Option<Stored<RolloutRecord>>,
+    /// The last move of each provider's data.
+    pub migrations: Records<MigrationRecord>,
 }
 
 /// The writes of one transaction, and their preconditions.
@@ -123,12 +125,19 @@ impl CurrentApp {
             triggers: BTreeMap::new(),
             placements: BTreeMap::new(),
             rollout: None,
+            migrations: BTreeMap::new(),
         }
     }
 
     /// The prefixes of all keys that a change of `app` has to read.
     pub fn prefixes(app: &AppName) -> Vec<String> {
-        let own = [key::ACTORS, key::PROVIDERS, key::LINKS, key::PLACEMENTS];
+        let own = [
+            key::ACTORS,
+            key::PROVIDERS,
+            key::LINKS,
+            key::PLACEMENTS,
+            key::MIGRATIONS,
+        ];
         let own = own.into_iter().map(|kind| key::of(kind, app));
         let triggers = TriggerKind::ALL.iter().map(|kind| kind.keys_of(app));
         [key::app(app), key::rollout(app)]
@@ -173,6 +182,9 @@ impl CurrentApp {
                 }
                 Some(Key::Placement(actor, _)) if actor.app_name() == current.name => {
                     insert_decoded(&mut current.placements, key, revision, value)?;
+                }
+                Some(Key::Migration(provider)) if provider.app_name() == current.name => {
+                    insert_decoded(&mut current.migrations, key, revision, value)?;
                 }
                 Some(Key::Trigger(kind, app)) if app.as_ref().is_none_or(|app| *app == current.name) => {
                     let record = kind.decode(key, value)?;

@@ -8,6 +8,7 @@ use crate::encoding::{RecordError, decode, encode};
 use crate::fault::Faults;
 use crate::key;
 use crate::manifest::Manifest;
+use crate::migration::Step;
 use crate::name::{AppName, HostName, ProviderName};
 use crate::record::AppRecord;
 use crate::rollout::Phase;
@@ -32,8 +33,8 @@ pub struct NewRevision<'a> {
     pub is_paused: bool,
     /// The manifest that is being rolled out, if any.
     pub canary: Option<&'a Manifest>,
-    /// A provider whose data is being moved. The end of a rollout would switch it back to its old backend.
-    pub moving: Option<&'a ProviderName>,
+    /// Whether the deploy will be made only when the moves of the app's data have finished.
+    pub follows_moves: bool,
     /// The sender, as records store it.
     pub by: &'a str,
     /// The sender, for people.
@@ -83,10 +84,21 @@ impl NewRevision<'_> {
             change = with_digest(change, &current.name, digest)?;
         }
         if self.needs_rollout && rollout::is_testable(current, &change) {
-            if let Some(provider) = self.moving {
-                return Err(RevisionError::Moving(provider.clone()));
+            // The end of a rollout would switch a provider that has moved meanwhile back to its old backend.
+            let mut moves = current.migrations.values().map(|stored| &stored.record);
+            if let Some(moving) = moves.find(|moving| moving.step < Step::Switched && !self.follows_moves) {
+                return Err(RevisionError::Moving(moving.provider.clone()));
             }
             change = rollout::begin(current, (manifest, digests), change, self.is_paused, (by, at));
+            // A former leader may be starting a move right now.
+            let stores = current
+                .providers
+                .values()
+                .filter(|stored| stored.record.capability.is_store());
+            for key in stores.map(|stored| key::migration(&stored.record.name)) {
+                let revision = current.migrations.get(&key).map(|stored| stored.revision);
+                change.expects.push((key, revision));
+            }
         } else if self.is_paused && !change.is_empty() {
             return Err(RevisionError::NothingToPause);
         } else {
@@ -140,4 +152,49 @@ pub fn with_digest(mut change: Change, app: &AppName, digest: &str) -> Result<Ch
         *value = encode(&record);
     }
     Ok(change)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::parse;
+
+    fn planned(setting: &str, current: &CurrentApp) -> Change {
+        let text = format!(
+            "{{ apiVersion: weft/v1, name: a, providers: {{ db: {{ capability: sql, backend: sqlite }} }},
+               actors: {{ web: {{ component: 'sha256:{}', config: {{ setting: {setting} }} }} }} }}",
+            "0".repeat(64)
+        );
+        let revision = NewRevision {
+            manifest: &parse("app.yaml", &text).unwrap(),
+            digests: &BTreeMap::new(),
+            homes: &BTreeMap::new(),
+            original_digest: None,
+            needs_rollout: current.app.is_some(),
+            is_paused: false,
+            canary: None,
+            follows_moves: false,
+            by: "test",
+            described_by: "test",
+            at: "2026-01-01T00:00:00Z",
+        };
+        revision.plan(current, &Claims::new()).unwrap()
+    }
+
+    #[test]
+    fn rollout_begins_only_if_no_move_has_begun_since_it_was_planned() {
+        let app: AppName = "default/a".parse().unwrap();
+        let first = planned("old", &CurrentApp::new(app.clone()));
+        let entries = first
+            .puts
+            .iter()
+            .map(|(key, value)| (key.as_str(), 1, value.as_slice()));
+        let rollout = planned("new", &CurrentApp::read(app, entries).unwrap().0);
+        assert!(rollout.rollout.is_some());
+        assert!(
+            rollout
+                .expects
+                .contains(&(key::migration(&"default/a/db".parse().unwrap()), None))
+        );
+    }
 }

@@ -285,7 +285,7 @@ impl Deployer {
                 .await,
             is_paused: options.paused,
             canary: desired.canaries.get(&app).map(|canary| &canary.manifest),
-            moving: rollouts::moving_provider(&desired, &app).filter(|_| options.copied.is_empty()),
+            follows_moves: !options.copied.is_empty(),
             by,
             described_by: &weft_api::describe_sender(by),
             at: &Timestamp::now().to_string(),
@@ -296,7 +296,7 @@ impl Deployer {
             {
                 return Err(DeployError::outdated(current));
             }
-            refuse_after_switch(&desired, current)?;
+            refuse_after_switch(manifest, &desired, current)?;
             let mut change = revision.plan(current, foreign)?;
             self.add_plans(manifest, &desired, &mut change)?;
             // A retained manifest has no host selectors, so a rollback keeps the labels.
@@ -708,20 +708,26 @@ impl Deployer {
     }
 }
 
-/// Rejects a deploy if a migration switched one of its providers to a new backend after the deploy was checked. The
-/// deploy would switch the provider back to the old backend, which lacks the newest writes.
-fn refuse_after_switch(checked: &Desired, current: &CurrentApp) -> Result<(), DeployError> {
+/// Rejects a deploy if one of its providers got another store after the deploy was checked, as at the end of a migration. The
+/// deploy would switch the provider back to the old store, which lacks the newest writes.
+fn refuse_after_switch(
+    manifest: &Manifest,
+    checked: &Desired,
+    current: &CurrentApp,
+) -> Result<(), DeployError> {
     for Stored { record: now, .. } in current.providers.values() {
-        let migration = checked
-            .migrations
-            .get(&now.name)
-            .filter(|migration| migration.step < Step::Switched);
-        if migration.is_some_and(|migration| {
-            (&migration.from.backend, &migration.from.config) != (&now.backend, &now.config)
-        }) {
+        let (before, wanted) = (
+            checked.providers.get(&now.name),
+            manifest.providers.get(now.name.name()),
+        );
+        let store = (&now.backend, &now.config);
+        if now.capability.is_store()
+            && before.is_some_and(|before| (&before.backend, &before.config) != store)
+            && wanted.is_none_or(|wanted| (&wanted.backend.value, &wanted.config) != store)
+        {
             return Err(DeployError::refused(format!(
-                "the data of {} was moved to {} during this deploy: deploy a manifest that specifies the new \
-                 backend",
+                "{} was switched to a store on {} during this deploy: see `weft get providers`, and deploy a manifest that \
+                 specifies the store with the data",
                 now.name, now.backend
             )));
         }

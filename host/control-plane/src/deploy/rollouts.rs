@@ -10,10 +10,9 @@ use weft_compose::capability::is_server;
 use weft_compose::deploy::revision::with_digest;
 use weft_compose::deploy::{Change, Claims, CurrentApp, keep_canary_files, rollout};
 use weft_compose::manifest::Provider;
-use weft_compose::migration::Step;
 use weft_compose::release::Feature;
 use weft_compose::rollout::{Phase, RolloutRecord};
-use weft_compose::{AppName, LinkTarget, Manifest, ProviderName, ProviderRecord};
+use weft_compose::{AppName, LinkTarget, Manifest, ProviderRecord};
 use weft_providers::health::HealthState;
 use weft_runtime::artifact::lazy::LazyComponent;
 
@@ -33,13 +32,6 @@ pub(crate) enum Transition {
     Promote,
     /// The rollout is rolled back, and ends in this phase.
     Undo(Phase),
-}
-
-/// A provider of `app` whose data is being moved, and that has not switched to its new backend yet.
-pub(super) fn moving_provider<'d>(desired: &'d Desired, app: &AppName) -> Option<&'d ProviderName> {
-    let mut all = desired.migrations.iter();
-    let moving = all.find(|(name, migration)| name.app_name() == *app && migration.step < Step::Switched);
-    moving.map(|(name, _)| name)
 }
 
 impl Deployer {

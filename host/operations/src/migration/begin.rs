@@ -9,6 +9,7 @@ use weft_compose::capability::{OUTSIDE, is_single_host};
 use weft_compose::encoding::{RecordError, VERSION, decode, encode};
 use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
 use weft_compose::record::ProviderRecord;
+use weft_compose::rollout::RolloutRecord;
 use weft_compose::{AppName, Capability, HostName, Manifest, ProviderName, key, manifest};
 use weft_control_plane::deploy::{DeployError, DeployOptions};
 use weft_control_plane::desired::Desired;
@@ -447,8 +448,23 @@ impl Migrator {
 
     /// Writes the records of migrations in one transaction.
     async fn start(&self, starts: &[Start<'_>], by: &str) -> Result<Vec<BegunMove>, BeginError> {
+        let mut write = Transaction::by(by);
+        if let Some(start) = starts.first() {
+            // The lock of the app keeps only this host from starting a rollout, and another host may have become the leader.
+            let app = start.record.name.app_name();
+            let rollout_key = key::rollout(&app);
+            let entry = self.control.get(&rollout_key).await?;
+            let rollout = entry
+                .as_ref()
+                .map(|entry| decode::<RolloutRecord>(&rollout_key, &entry.value));
+            if let Some(active) = rollout.transpose()?.filter(RolloutRecord::is_active) {
+                return Err(BeginError::Rollout(app, active.revision));
+            }
+            let expected = entry.map_or(Expected::Absent, |entry| Expected::Modified(entry.modified));
+            write = write.expect(rollout_key, expected);
+        }
         let mut beginning = Beginning {
-            write: Transaction::by(by),
+            write,
             moves: Vec::new(),
             at: Timestamp::now().to_string(),
         };

@@ -13,9 +13,10 @@ use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
 use weft_servers::{Nats, Postgres, Proxy, Redis, eventually};
 
+use super::controllers::{leader_of, three};
 use super::{Lattice, component, hosts_of};
 use crate::support::guests::{KV, SQL};
-use crate::support::{AppFile, WAIT_MAX, Weft, get, over_unix, weft};
+use crate::support::{AppFile, WAIT_MAX, Weft, assert_has, get, over_unix, weft};
 
 pub(super) fn store(backend: &str) -> AppFile {
     let kv = component(KV);
@@ -428,6 +429,58 @@ async fn tables_in_one_hosts_file_migrate_while_all_hosts_have_transactions() {
         let rows = database.query(&count, Vec::new(), None).await.unwrap();
         assert_eq!(rows.rows, [[SqlValue::Integer(done.get())]], "{table}");
     }
+}
+
+/// Regression test: the end of such a rollout switched the provider back to its old store, and the writes to that were lost.
+#[tokio::test]
+async fn former_leader_starts_no_migration_after_its_successor_has_started_a_rollout() {
+    let (server, lattice) = (Postgres::start(), three().await);
+    let app = |settings: &str, backend: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: books, providers: {{ db: {{ capability: sql, backend: {backend} }} }},
+               actors: {{ web: {{ component: {}, {settings} links: {{ weft:sql: {{ provider: db }} }} }} }} }}",
+            component(SQL)
+        ))
+    };
+    lattice.deploy(&app("", "sqlite")).await;
+    lattice.cli(&["sql", "books", "CREATE TABLE t (n bigint)"]);
+    let on_postgres = app(
+        "",
+        &format!("postgres, migrations: db, config: {{ url: '{}' }}", server.url()),
+    );
+    on_postgres.beside(
+        "db/001_wait.sql",
+        "CREATE TABLE t (n bigint);
+         DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'go') LOOP PERFORM pg_sleep(0.05); END LOOP; END $$",
+    );
+    let database = PostgresSql::open(&PostgresOptions::new(server.url())).unwrap();
+    let meanwhile = async {
+        let waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        eventually("the new database is being prepared", async || {
+            !database
+                .query(waiting, Vec::new(), None)
+                .await
+                .unwrap()
+                .rows
+                .is_empty()
+        })
+        .await;
+        let successor = if leader_of(&lattice.hosts[0]).await == "h2" {
+            "h3"
+        } else {
+            "h2"
+        };
+        succeeded(&run(&lattice, &["controller", "transfer", successor]).await);
+        let changed = app("config: { new: 'yes' },", "sqlite");
+        succeeded(&run(&lattice, &["deploy", &changed.arg(), "--paused"]).await);
+        database
+            .execute("CREATE ROLE go", Vec::new(), None)
+            .await
+            .unwrap();
+    };
+    let (copy, ()) = tokio::join!(moved(&lattice, &on_postgres, &[]), meanwhile);
+    assert_has(&String::from_utf8_lossy(&copy.stderr), "is being rolled out");
+    assert_has(&lattice.cli(&["get", "providers"]), "sqlite");
 }
 
 /// Regression test: the leader records the files of a new provider about a second after the deploy. A migration whose
