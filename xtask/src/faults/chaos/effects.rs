@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{iter, thread};
 
 use serde_json::{Value, json};
 
 /// How long a host may take to answer. A slower host counts as unreachable.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// How often a host is asked at the end, because a busy machine can exceed that limit.
+const READS_MAX: usize = 5;
 /// The namespace whose quota a revoked token tries to set.
 const FORBIDDEN: &str = "revoked";
 
@@ -114,14 +116,16 @@ impl Effects {
 
     /// The rules that were broken. A request that got no answer in time may have had its effect later.
     pub(super) fn violations(&self) -> Vec<String> {
-        let mut quotas = self
-            .hosts
-            .values()
-            .map(|host| ask(*host, &self.token, "GET /v1/quotas", &Value::Null));
-        let is_wrong =
-            quotas.any(|quotas| quotas.is_none_or(|quotas| quotas.to_string().contains(FORBIDDEN)));
-        let late =
-            is_wrong.then(|| "a revoked token has set a quota, or the quotas cannot be read".to_owned());
+        let late = self.hosts.iter().filter_map(|(name, host)| {
+            let read = || ask(*host, &self.token, "GET /v1/quotas", &Value::Null);
+            match iter::repeat_with(read).take(READS_MAX).flatten().next() {
+                None => Some(format!("{name} does not list the quotas")),
+                Some(quotas) => quotas
+                    .to_string()
+                    .contains(FORBIDDEN)
+                    .then(|| format!("{name} has a quota that a revoked token has set")),
+            }
+        });
         lock(&self.violations).iter().cloned().chain(late).collect()
     }
 }

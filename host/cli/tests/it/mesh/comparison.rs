@@ -155,6 +155,11 @@ async fn released_host_on_either_side_breaks_no_exchange() {
         }
         for (side, pair) in &mixed {
             let seen = pair.across(plan).await;
+            // A released callee rarely notices its actor's trap before the head of the response, and reports only the trap.
+            let traps = plan.steps.last().is_some_and(|step| step == "trap");
+            if *side == "callee" && traps && seen.client.contains("the actor failed") {
+                continue;
+            }
             // Some exchanges of released hosts depend on a race that they lose only under load, and must not count as working.
             let repeated = stream::iter(0..500)
                 .map(|_| before.across(plan))

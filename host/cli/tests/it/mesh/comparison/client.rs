@@ -32,7 +32,7 @@ static PATTERN: LazyLock<Bytes> = LazyLock::new(|| (0..251).cycle().take(2 * BOD
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    client: String,
+    pub(super) client: String,
     actor: String,
 }
 
