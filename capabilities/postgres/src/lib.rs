@@ -209,9 +209,9 @@ impl PostgresSql {
         Ok(Lease::new(self.pool.get(deadline).await?))
     }
 
-    /// Refuses a script whose code would read a variable that a reset has emptied.
+    /// Refuses a script whose code would read a variable whose value a reset loses.
     async fn check_variables(&self, script: &Script, deadline: Instant) -> Result<(), SqlError> {
-        let (names, mut probe) = (pool_variables::read_by(&script.body), Probe::NoneIsSet);
+        let (names, mut probe) = (pool_variables::named_in(&script.body), Probe::NoneIsSet);
         for _ in (0..pool_variables::PROBES_MAX).filter(|_| !names.is_empty()) {
             probe = self.lease(deadline).await?.probe(&names, deadline).await?;
             if !matches!(probe, Probe::Unclear(_)) {

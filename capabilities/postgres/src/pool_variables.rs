@@ -1,13 +1,15 @@
 //! Custom variables that a pooler sets when it connects, such as `app.tenant` in PgBouncer's `connect_query`.
 //!
-//! Postgres does not list such variables, so a reset keeps only those that stored code names, and empties the others. A script
-//! that adds the first code to read one would leave that code with an empty value, and is therefore refused.
+//! Postgres does not list such variables, so a reset keeps only those that stored code names, and gives the others their
+//! default. A script that adds the first code to name one would leave that code with a wrong value, and is therefore refused.
 
 use std::collections::BTreeSet;
 
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 use weft_capabilities::sql::SqlError;
+use weft_capabilities::sql::lexer::{Piece, pieces};
+use weft_capabilities::sql::tables::Dialect;
 
 use crate::pooler::values;
 
@@ -18,12 +20,12 @@ pub(crate) const MARK_AS_RESET: &str = "SET weft.was_reset = on";
 /// How many of the pooler's connections a script may close until it gets a new one.
 pub(crate) const PROBES_MAX: usize = 100;
 
-/// What one connection of the pooler shows about some variables.
+/// The state of some variables on one connection of the pooler.
 pub(crate) enum Probe {
     NoneIsSet,
     /// The pooler has set this variable.
     Set(String),
-    /// This variable is empty. The pooler may have set it, or an earlier caller for its transaction.
+    /// This variable exists, but the connection was reset. The pooler may have set it, or a role, or an earlier caller.
     Unclear(String),
 }
 
@@ -33,7 +35,7 @@ impl Probe {
         let message = match self {
             Self::NoneIsSet => return Ok(()),
             Self::Set(name) => format!(
-                "the pooler sets `{name}` when it connects, and the reset between callers empties it: set the same value with \
+                "the pooler sets `{name}` when it connects, and the reset between callers loses that value: set the same value with \
                  `ALTER ROLE ... SET`, and make the pooler reconnect"
             ),
             Self::Unclear(name) => format!(
@@ -59,49 +61,44 @@ fn unless_denied(names: Result<Vec<String>, Error>) -> Result<Vec<String>, Error
     }
 }
 
-/// The custom variables that `script` passes to `current_setting`, also in the quoted body of a function.
-pub(crate) fn read_by(script: &str) -> BTreeSet<String> {
-    let is_in_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.');
-    let script = script.to_ascii_lowercase();
-    let calls = script.split("current_setting").skip(1);
-    let names = calls.filter_map(|call| {
-        let argument = call
-            .trim_start_matches('"')
-            .trim_start()
-            .strip_prefix('(')?
-            .trim_start();
-        let quoted = argument.strip_prefix('\'')?.trim_start_matches('\'');
-        let (name, rest) = quoted.split_at(quoted.find(|c| !is_in_name(c))?);
-        (name.contains('.') && !name.ends_with('.') && rest.starts_with('\'')).then(|| name.to_owned())
-    });
-    names.collect()
+/// The constants in `script` that could name a custom variable, also in the quoted body of a function.
+pub(crate) fn named_in(script: &str) -> BTreeSet<String> {
+    let is_word = |word: &str| {
+        word.starts_with(|c: char| !c.is_ascii_digit())
+            && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    let code = pieces(script, Dialect::Postgres).filter(Piece::is_code);
+    let quoted = code.flat_map(|piece| piece.text.split('\'').skip(1));
+    let names = quoted.filter(|text| text.contains('.') && text.split('.').all(is_word));
+    names.map(str::to_ascii_lowercase).collect()
 }
 
-/// Looks at those of `names` that no stored code names yet. If the result is unclear, a transaction stays open, and the caller
-/// must close the connection, so that the pooler replaces its own.
+/// Examines the `names` that exist as variables and are new to stored code. If the result is unclear, a transaction stays open.
+/// The caller must then close the connection, so that the pooler replaces its own.
 pub(crate) async fn probe(client: &Client, names: &BTreeSet<String>) -> Result<Probe, Error> {
-    let named = unless_denied(values(client, NAMED).await)?;
-    let names: Vec<_> = names.iter().filter(|name| !named.contains(name)).collect();
-    // The prefix tells an empty variable from one that the connection has never had.
-    let read =
-        |name: &str| format!("SELECT coalesce('=' || pg_catalog.current_setting('{name}', true), ''); ");
-    let reads: String = names.iter().map(|name| read(name)).collect();
-    let before = values(client, &format!("BEGIN; {reads}{}", read("weft.was_reset"))).await?;
-    let was_reset = before.last().is_some_and(|mark| !mark.is_empty());
-    let mut found = names.iter().zip(&before);
-    if let Some((name, _)) = found.clone().find(|(_, value)| was_reset && *value == "=") {
-        return Ok(Probe::Unclear((*name).clone()));
-    }
+    let names = Vec::from_iter(names.iter().map(String::as_str)).join(",");
     // A reset keeps the listed settings of extensions.
-    let listed = values(
-        client,
-        "SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings",
-    )
-    .await?;
-    let after = values(client, &format!("RESET ALL; {reads}ROLLBACK")).await?;
-    let mut after = after.iter();
-    let emptied = found.find(|(name, value)| after.next() != Some(value) && !listed.contains(name));
-    Ok(emptied.map_or(Probe::NoneIsSet, |(name, _)| Probe::Set((*name).clone())))
+    let query = format!(
+        "SELECT name FROM pg_catalog.unnest('{{{names}}}'::text[]) name WHERE pg_catalog.current_setting(name, true) IS NOT NULL \
+         EXCEPT SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings EXCEPT ({NAMED})"
+    );
+    let names = unless_denied(values(client, &query).await)?;
+    let Some(first) = names.first() else {
+        return Ok(Probe::NoneIsSet);
+    };
+    let read = |name: &String| format!("SELECT coalesce(pg_catalog.current_setting('{name}', true), ''); ");
+    let reads: String = names.iter().map(read).collect();
+    let mark = "SELECT pg_catalog.current_setting('weft.was_reset', true)";
+    if !values(client, &format!("BEGIN; {mark}")).await?.is_empty() {
+        return Ok(Probe::Unclear(first.clone()));
+    }
+    let both = values(client, &format!("{reads}RESET ALL; {reads}ROLLBACK")).await?;
+    let (before, after) = both.split_at(both.len() / 2);
+    let lost = names
+        .into_iter()
+        .zip(before.iter().zip(after))
+        .find(|(_, (before, after))| before != after);
+    Ok(lost.map_or(Probe::NoneIsSet, |(name, _)| Probe::Set(name)))
 }
 
 #[cfg(test)]
@@ -109,9 +106,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_found_in_any_spelling_of_the_call() {
-        let script = "CURRENT_SETTING ( 'App.A', true) \"current_setting\"('a.b.c'::text) 'current_setting(''x.y'')' \
-                      current_setting('TimeZone') current_setting('p.' || q) current_setting(name) current_setting('é.";
-        assert_eq!(Vec::from_iter(read_by(script)), ["a.b.c", "app.a", "x.y"]);
+    fn constants_are_found_in_statements_and_bodies_but_not_in_comments() {
+        let script = "setting( 'App.A', true) f('a.b.c'::text) 'g(''x.y'')' $$ h('in.body') $$ /* 'no.comment' */ \
+                      public.t 'TimeZone' 'p.' || q '1.5' 'é.x' 'a@b.c' -- 'no.line'";
+        assert_eq!(
+            Vec::from_iter(named_in(script)),
+            ["a.b.c", "app.a", "in.body", "x.y"]
+        );
     }
 }

@@ -328,15 +328,20 @@ async fn resets_keep_the_custom_variables_of_the_pool_that_stored_code_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn script_is_refused_if_its_code_would_read_a_variable_that_a_reset_has_emptied() {
+async fn script_is_refused_if_its_code_would_read_a_variable_whose_value_a_reset_loses() {
     for mode in &MODES[..2] {
         let server = Postgres::start();
         let admin = open(&server.url());
         run(&admin, "CREATE TABLE t (n int)").await;
         let for_role = async |setting| run(&admin, &format!("ALTER ROLE CURRENT_USER SET {setting}")).await;
         for_role("app.blank = ''").await;
+        for_role("app.zone = fallback").await;
         let connect = || {
-            let pooler = PgBouncer::start_with(&server, "connect_query='SET app.tenant = a'", mode);
+            let pooler = PgBouncer::start_with(
+                &server,
+                "connect_query='SET app.tenant = a; SET app.zone = b'",
+                mode,
+            );
             (open(&server.url_at(pooler.port())), pooler)
         };
         let add_column = async |database: &dyn Sql, name: &str| {
@@ -362,8 +367,13 @@ async fn script_is_refused_if_its_code_would_read_a_variable_that_a_reset_has_em
         for name in ["caller", "blank", "unset"] {
             add_column(&database, name).await.unwrap();
         }
-        let refusal = add_column(&database, "tenant").await.unwrap_err().to_string();
-        assert!(refusal.contains("the pooler sets `app.tenant`"), "{refusal}");
+        for name in ["tenant", "zone"] {
+            let refusal = add_column(&database, name).await.unwrap_err().to_string();
+            assert!(
+                refusal.contains(&format!("the pooler sets `app.{name}`")),
+                "{refusal}"
+            );
+        }
 
         for_role("app.tenant = a").await;
         let (database, _reconnected) = connect();
