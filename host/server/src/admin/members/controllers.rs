@@ -3,6 +3,8 @@
 //! Changes that would leave no reachable majority are rejected. These requests are forwarded to the leader; see
 //! `lattice`.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -14,6 +16,10 @@ use weft_lattice::envelope::Standing;
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::transport::problem::{JsonBody, Problem};
+
+/// Raft abandons a transfer of the lead that takes longer than an election, so the transfer is repeated.
+const TRANSFER_TRIES: usize = 4;
+const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
 type Answer = Result<Json<Controllers>, Problem>;
 
@@ -114,16 +120,27 @@ pub(crate) async fn transfer(
         return Err(Problem::new(StatusCode::CONFLICT, "controllers", detail));
     }
     let store = mesh.controllers().store().ok_or_else(no_controller)?;
-    store.transfer(next.id).await;
     tracing::info!(
         by = sender.as_str(),
         to = next.name,
         "transferring leadership to another controller"
     );
     let mut status = store.status();
-    let led = status.wait_for(|status| status.leader == Some(next.id));
-    let _ = tokio::time::timeout(std::time::Duration::from_secs(2), led).await;
-    list(State(admin)).await
+    for _ in 0..TRANSFER_TRIES {
+        store.transfer(next.id).await;
+        let led = status.wait_for(|status| status.leader == Some(next.id));
+        if tokio::time::timeout(TRANSFER_WAIT, led)
+            .await
+            .is_ok_and(|led| led.is_ok())
+        {
+            return list(State(admin)).await;
+        }
+    }
+    let detail = format!(
+        "{} has not become the leader in time: see `weft get controllers`, and try again",
+        next.name
+    );
+    Err(Problem::new(StatusCode::CONFLICT, "controllers", detail))
 }
 
 fn no_controller() -> Problem {

@@ -46,8 +46,10 @@ providers: {{ carts: {{ capability: key-value, backend: redis, config: {{ url: '
         let path = format!("/default/{}", rand::random::<u64>());
         host.send("PUT", &path, vec![7; 40_000]).await.status == 200
     };
-    eventually("the store is nearly full", async || {
-        while put().await {}
+    assert!(put().await);
+    redis.cli(&["setrange", "filler", "4200000", "x"]);
+    assert!(!put().await);
+    eventually("the store is full", async || {
         share(host, "weft_provider_usage_bytes", "weft_provider_limit_bytes").await >= Some(0.95)
     })
     .await;
@@ -135,16 +137,14 @@ async fn the_leader_syncs_slowly() {
     .await;
 
     let mut book = Runbook::of("WeftSyncSlow");
+    // Regression test: the command succeeded although the slow controller still led.
+    let is_done = |said: &str| {
+        assert_has(said, "eu-1 (leader)");
+        true
+    };
     book.replace("NAME", "eu-1")
-        .until(&lattice, "weft controller transfer", |_| true)
+        .until(&lattice, "weft controller transfer", is_done)
         .await;
-    let listed = lattice.admin(&["get", "controllers"]);
-    assert!(
-        listed
-            .lines()
-            .any(|line| line.contains("eu-1") && line.contains("leader")),
-        "{listed}"
-    );
     lattice.expect_deploy();
 }
 
