@@ -708,7 +708,7 @@ impl Deployer {
     }
 }
 
-/// Rejects a deploy if one of its providers got another store after the deploy was checked, as at the end of a migration. The
+/// Rejects a deploy if one of its providers got another store after the deploy was checked, for example through a migration. The
 /// deploy would switch the provider back to the old store, which lacks the newest writes.
 fn refuse_after_switch(
     manifest: &Manifest,

@@ -395,6 +395,11 @@ impl Migrator {
                 && !runs.iter().any(|(name, _)| name == host.as_str())
                 && !pass.left.contains(*host)
         };
+        // A former leader of an older version can start a migration beside a rollout.
+        let (_, rollout) = self.rollout_of::<DriveError>(&name.app_name()).await?;
+        let beside_rollout = rollout.map(|revision| {
+            format!("revision {revision} is being rolled out, which would undo the move: try again after the rollout")
+        });
         let seen = Observed {
             provider: provider.as_ref().map(BackendConfig::of),
             same_runs: pass.began.as_ref() == Some(&(record.pass, runs.clone()))
@@ -404,7 +409,7 @@ impl Migrator {
             checked: pass.checked.clone(),
             copied: pass.copied,
             drained: pass.drained || self.tracks_writes(name) && pass.watched.is_none(),
-            refused: pass.refused.clone(),
+            refused: pass.refused.clone().or(beside_rollout),
             paused_too_long: is_paused && (pass.pause_ended || paused_since.elapsed() > PAUSE_TIMEOUT),
         };
         let mut write =

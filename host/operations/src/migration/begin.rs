@@ -446,22 +446,33 @@ impl Migrator {
             .is_some_and(|mesh| mesh.homes().is_available(host))
     }
 
+    /// Returns the condition that the app's rollout is unchanged, and the revision that is being rolled out, if any.
+    pub(super) async fn rollout_of<E>(&self, app: &AppName) -> Result<(Expected, Option<u64>), E>
+    where
+        E: From<ReadError> + From<RecordError>,
+    {
+        let rollout_key = key::rollout(app);
+        let Some(entry) = self.control.get(&rollout_key).await? else {
+            return Ok((Expected::Absent, None));
+        };
+        let rollout: RolloutRecord = decode(&rollout_key, &entry.value)?;
+        Ok((
+            Expected::Modified(entry.modified),
+            rollout.is_active().then_some(rollout.revision),
+        ))
+    }
+
     /// Writes the records of migrations in one transaction.
     async fn start(&self, starts: &[Start<'_>], by: &str) -> Result<Vec<BegunMove>, BeginError> {
         let mut write = Transaction::by(by);
         if let Some(start) = starts.first() {
             // The lock of the app keeps only this host from starting a rollout, and another host may have become the leader.
             let app = start.record.name.app_name();
-            let rollout_key = key::rollout(&app);
-            let entry = self.control.get(&rollout_key).await?;
-            let rollout = entry
-                .as_ref()
-                .map(|entry| decode::<RolloutRecord>(&rollout_key, &entry.value));
-            if let Some(active) = rollout.transpose()?.filter(RolloutRecord::is_active) {
-                return Err(BeginError::Rollout(app, active.revision));
+            let (unchanged, active) = self.rollout_of::<BeginError>(&app).await?;
+            if let Some(revision) = active {
+                return Err(BeginError::Rollout(app, revision));
             }
-            let expected = entry.map_or(Expected::Absent, |entry| Expected::Modified(entry.modified));
-            write = write.expect(rollout_key, expected);
+            write = write.expect(key::rollout(&app), unchanged);
         }
         let mut beginning = Beginning {
             write,
