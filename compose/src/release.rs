@@ -22,6 +22,18 @@ impl Release {
     /// The release that this build is, or will become.
     pub const CURRENT: Self = Self::V0_4;
 
+    /// The release of a version such as `0.3.1`, unless this build does not know it.
+    #[must_use]
+    pub fn of_version(version: &str) -> Option<Self> {
+        match version.strip_prefix("0.")?.split('.').next()? {
+            "1" => Some(Self::V0_1),
+            "2" => Some(Self::V0_2),
+            "3" => Some(Self::V0_3),
+            "4" => Some(Self::V0_4),
+            _ => None,
+        }
+    }
+
     /// The feature level that its hosts report. Each further release takes the next number.
     #[must_use]
     pub const fn level(self) -> u32 {

@@ -367,6 +367,9 @@ impl Reconciler {
         for (key, reason) in &desired.unreadable {
             found.push(Condition::of_object(ConditionKind::Record, key, reason.clone()));
         }
+        if let Some(mesh) = &self.mesh {
+            mesh.follow_departures(&desired);
+        }
         self.check_custody(&desired);
         self.follow_rollouts(&desired);
         self.secrets.follow(&desired, &self.rollouts.records()).await;

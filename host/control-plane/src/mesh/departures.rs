@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weft_compose::placement::GoneRecord;
+use weft_compose::release::Release;
+
+use super::{Mesh, seconds_now};
+use crate::desired::Desired;
 
 /// How long a host may take to restart, with its machine.
 const REMEMBERED_FOR: Duration = Duration::from_mins(5);
@@ -13,6 +18,8 @@ const REMEMBERED_FOR: Duration = Duration::from_mins(5);
 pub(super) struct Departures {
     present: BTreeMap<String, u32>,
     gone: BTreeMap<String, (u32, Instant)>,
+    /// The departures that a leader has recorded, with times in seconds since 1970. This host may have started after them.
+    recorded: Vec<(u32, u64)>,
 }
 
 impl Departures {
@@ -26,12 +33,26 @@ impl Departures {
             .retain(|name, (_, since)| !self.present.contains_key(name) && since.elapsed() < REMEMBERED_FOR);
     }
 
+    fn follow<'a>(&mut self, records: impl Iterator<Item = &'a GoneRecord>) {
+        let departure =
+            |record: &GoneRecord| Some((Release::of_version(&record.version)?.level(), record.since));
+        self.recorded = records.filter_map(departure).collect();
+    }
+
     pub(super) fn lowest_level(&self) -> Option<u32> {
-        let recent = self
-            .gone
-            .values()
-            .filter(|(_, since)| since.elapsed() < REMEMBERED_FOR);
-        recent.map(|(level, _)| *level).min()
+        let seen = self.gone.values().map(|(level, since)| (*level, since.elapsed()));
+        let age = |since: u64| Duration::from_secs(seconds_now().saturating_sub(since));
+        let recorded = self.recorded.iter().map(|(level, since)| (*level, age(*since)));
+        let recent = seen.chain(recorded).filter(|(_, age)| *age < REMEMBERED_FOR);
+        recent.map(|(level, _)| level).min()
+    }
+}
+
+impl Mesh {
+    /// Takes note of the hosts that `desired` lists as gone.
+    pub(crate) fn follow_departures(&self, desired: &Desired) {
+        let records = desired.gone.values().map(|record| &**record);
+        self.roster.departures.lock().follow(records);
     }
 }
 
@@ -56,5 +77,22 @@ mod tests {
         assert_eq!(after(&[("a", 4), ("c", 4)]), Some(3));
         tokio::time::advance(REMEMBERED_FOR).await;
         assert_eq!(departures.lowest_level(), None);
+    }
+
+    #[test]
+    fn host_that_starts_later_learns_of_a_departure_from_its_record() {
+        let records =
+            [("0.1.0", 400), ("0.3.0+0108790a", 10), ("0.4.0-dev", 0), ("", 0)].map(|(version, age)| {
+                GoneRecord {
+                    v: 1,
+                    since: seconds_now() - age,
+                    version: version.to_owned(),
+                    labels: BTreeMap::new(),
+                    actors: Vec::new(),
+                }
+            });
+        let mut departures = Departures::default();
+        departures.follow(records.iter());
+        assert_eq!(departures.lowest_level(), Some(Release::V0_3.level()));
     }
 }
