@@ -284,6 +284,8 @@ impl GarbageCollector {
                     .is_none_or(|last| *last + interval <= now);
                 if is_due && (is_known || self.buckets.len() < BUCKETS_MAX) {
                     self.buckets.insert(bucket.clone(), now);
+                    // The bucket may need the room before the next round of notes.
+                    self.put(now, Job::FollowNotes(bucket.clone()));
                     self.put(now, Job::Sweep(bucket));
                 }
             }
