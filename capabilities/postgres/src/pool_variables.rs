@@ -15,7 +15,7 @@ use crate::pooler::values;
 
 /// The names of custom variables that are constants in stored code.
 const NAMED: &str = include_str!("variables.sql");
-/// Defines a variable that only a connection has that Weft has reset.
+/// Defines a variable that marks the connections that Weft has reset.
 pub(crate) const MARK_AS_RESET: &str = "SET weft.was_reset = on";
 /// How many of the pooler's connections a script may close until it gets a new one.
 pub(crate) const PROBES_MAX: usize = 100;

@@ -155,16 +155,20 @@ async fn released_host_on_either_side_breaks_no_exchange() {
         }
         for (side, pair) in &mixed {
             let seen = pair.across(plan).await;
-            // A released callee rarely notices its actor's trap before the head of the response, and reports only the trap.
+            // If its actor traps while a released callee waits for the start of the body, it sends an error instead of the head.
             let traps = plan.steps.last().is_some_and(|step| step == "trap");
-            if *side == "callee" && traps && seen.client.contains("the actor failed") {
+            if *side == "callee" && traps && seen.client.contains("complete ErrorCode::") {
+                continue;
+            }
+            // One new host can repair an exchange that released hosts get wrong even on one host.
+            if seen == expected || seen == mixed[0].1.on_one_host(plan).await {
                 continue;
             }
             // Some exchanges of released hosts depend on a race that they lose only under load, and must not count as working.
             let repeated = stream::iter(0..500)
                 .map(|_| before.across(plan))
                 .buffer_unordered(12);
-            if seen != expected && repeated.all(|again| std::future::ready(again == expected)).await {
+            if repeated.all(|again| std::future::ready(again == expected)).await {
                 return Some(format!(
                     "  released hosts: {expected:?}\n  released {side}: {seen:?}"
                 ));
