@@ -1,4 +1,4 @@
-# Checks the example Conduit and the scripts of the web benchmark. The copies find this folder's packages.
+# Checks the examples Conduit and teams, and the scripts of the web benchmark. The copies find this folder's packages.
 set -e
 trap 'rm -rf .apps' EXIT
 rm -rf .apps && mkdir -p .apps/node_modules/@weft .apps/wit
@@ -7,6 +7,9 @@ for part in api db mailer tests web package.json; do cp -r ../examples/conduit/$
 cp ../../xtask/bench/web/*.js .apps/tests/
 grep -v wasi:http ../examples/conduit/wit/actors.wit >.apps/wit/actors.wit
 jco guest-types .apps/wit --world-name api-actor --out-dir .apps/node_modules/types --quiet
+mkdir .apps/booking .apps/payments && cp ../examples/teams/booking/api/app.ts .apps/booking/
+sed 's/@1.0.0//; s/export/import/' ../examples/teams/payments/wit/charges.wit >.apps/payments/payments.wit
+jco guest-types .apps/payments --out-dir .apps/node_modules/types --quiet
 eslint .apps
 prettier --check --log-level warn .apps
 flags="--strict --noEmit --checkJs --skipLibCheck --allowImportingTsExtensions --target es2022 --module preserve"

@@ -389,6 +389,7 @@ fn plan_revision(
         version: manifest.version.clone(),
         description: manifest.description.clone(),
         reserve: manifest.reserve,
+        protect_callers: manifest.protect_callers,
         record: manifest.record,
         record_since: before
             .and_then(|app| app.record.record_since.clone())

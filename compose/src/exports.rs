@@ -75,82 +75,15 @@ impl Exports {
         Ok(())
     }
 
-    /// Returns the name of the exported interface that serves `import`. `functions` are the names and types of the
-    /// imported functions.
-    ///
-    /// # Errors
-    /// One sentence that names the missing interface or function, or shows both types of a function.
-    pub fn serving<'f>(
-        &self,
-        import: &str,
-        functions: impl IntoIterator<Item = (&'f str, &'f str)>,
-    ) -> Result<&str, String> {
-        let wanted = import.parse::<InterfacePattern>().ok();
-        let compatible = || {
-            self.0
-                .iter()
-                .find(|(name, _)| wanted.as_ref().is_some_and(|wanted| wanted.matches(name)))
-        };
-        let (interface, served) = self.0.get_key_value(import).or_else(compatible).ok_or_else(|| {
-            let names: Vec<_> = self.0.keys().map(String::as_str).collect();
-            format!(
-                "the caller imports {import}, but the provider exports {}",
-                names.join(", ")
-            )
-        })?;
-        for (function, imported) in functions {
-            let exported = served.get(function).ok_or_else(|| {
-                format!("the caller imports the function `{function}` of {import}, which the provider does not export")
-            })?;
-            if !is_same_type(imported, exported) {
-                return Err(format!(
-                    "`{function}` of {import} is {imported} where it is imported and {exported} where it is exported"
-                ));
-            }
-        }
-        Ok(interface)
+    /// The type of a function.
+    pub fn signature(&self, interface: &str, function: &str) -> Option<&str> {
+        self.0.get(interface)?.get(function).map(String::as_str)
     }
-}
-
-/// Whether two functions have the same type. Spaces and the names of parameters are ignored.
-pub fn is_same_type(one: &str, other: &str) -> bool {
-    one == other || without_names(one) == without_names(other)
-}
-
-fn without_names(signature: &str) -> String {
-    let (mut text, mut braces) = (String::new(), 0_i64);
-    for letter in signature.chars().filter(|letter| !letter.is_whitespace()) {
-        braces += i64::from(letter == '{') - i64::from(letter == '}');
-        // Outside the braces of records, only the name of a parameter ends with a colon.
-        if letter == ':' && braces == 0 {
-            text.truncate(text.rfind(['(', ',']).map_or(0, |at| at + 1));
-        } else {
-            text.push(letter);
-        }
-    }
-    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_spaces_and_names_of_parameters_may_differ() {
-        let base = "func(to: tuple<u8, u8>, at: record { x: u8 }) -> result<_, string>";
-        assert!(is_same_type(
-            base,
-            "func(a:tuple<u8,u8>, b: record {x: u8})->result<_,string>"
-        ));
-        for (from, to) in [
-            ("x:", "y:"),
-            ("<u8,", "<u16,"),
-            ("<_, string>", ""),
-            ("})", "}, more: u8)"),
-        ] {
-            assert!(!is_same_type(base, &base.replace(from, to)), "{to}");
-        }
-    }
 
     #[test]
     fn interfaces_of_hosts_cannot_be_exported() {
@@ -163,18 +96,6 @@ mod tests {
             let error = Exports::default().add(name, "get", "func()").unwrap_err();
             assert!(error.contains("reserved for hosts"), "{error}");
         }
-    }
-
-    #[test]
-    fn a_compatible_version_serves_an_import() {
-        let mut exports = Exports::default();
-        exports.add("a:b/c@1.2.0", "get", "func()").unwrap();
-        assert_eq!(
-            exports.serving("a:b/c@1.0.0", [("get", "func()")]),
-            Ok("a:b/c@1.2.0")
-        );
-        assert!(exports.serving("a:b/c@2.0.0", [("get", "func()")]).is_err());
-        assert!(exports.serving("a:b/c@1.0.0", [("set", "func()")]).is_err());
     }
 
     #[test]

@@ -92,6 +92,24 @@ impl InterfacePattern {
     }
 }
 
+/// The export that serves `import`: the exact version, or else the first compatible version.
+pub fn serving_export<'e>(import: &str, exports: impl Iterator<Item = &'e str> + Clone) -> Option<&'e str> {
+    exports
+        .clone()
+        .find(|export| *export == import)
+        .or_else(|| first_compatible_export(import, exports))
+}
+
+/// The first export whose version is compatible with `import`.
+pub fn first_compatible_export<'e>(import: &str, exports: impl Iterator<Item = &'e str>) -> Option<&'e str> {
+    // Comparing the names first avoids parsing them, which each snapshot would do for every actor.
+    let name = import.split('@').next()?;
+    let mut named = exports.filter(|export| export.starts_with(name)).peekable();
+    named.peek()?;
+    let wanted: InterfacePattern = import.parse().ok()?;
+    named.find(|export| wanted.matches(export))
+}
+
 /// Whether two versions are compatible by Cargo's rules, applied in both directions, because a host may serve an older
 /// version than a guest was built against.
 fn compatible(a: &Version, b: &Version) -> bool {

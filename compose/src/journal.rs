@@ -22,6 +22,8 @@ pub const RUNS: &str = "~run/";
 pub const EVIDENCE: &str = "~evidence/";
 /// The prefix of the keys of [`GroupRecord`]s.
 pub const GROUPS: &str = "~group/";
+/// The prefix of the keys that order the changes of an app with the changes of its callers. The name of the app follows.
+pub const CALLERS: &str = "~callers/";
 
 /// A subscription for which a server stores messages, or has stored them. The record outlives the subscription until none of its
 /// messages is left.

@@ -55,7 +55,7 @@ pub use allow::AllowPattern;
 pub use capability::Capability;
 pub use deploy::{Change, CurrentApp, plan};
 pub use fault::{Fault, FaultKind, Faults};
-pub use interface::InterfacePattern;
+pub use interface::{InterfacePattern, first_compatible_export, serving_export};
 pub use limits::Limits;
 pub use link::options::{self as link_options, LinkOptions};
 pub use link::{DEFAULT_LINK, LinkKey, LinkTarget, check_link_conflict, check_provider};

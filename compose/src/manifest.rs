@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use keys::{ACTOR_LINK, HTTP_LINK, LIMITS, MANIFEST, PROVIDER_LINK};
-pub use layers::Layer;
+pub use layers::{Layer, empty_keys, trace_faults};
 pub use read::{parse, parse_layers};
 
 use crate::call::ActorCall;
@@ -52,6 +52,8 @@ pub struct Manifest {
     pub description: Option<String>,
     /// Slots for root calls that each host reserves for the app; `None` for a fair share.
     pub reserve: Option<u32>,
+    /// Whether a change that would break a caller in another app, or strand stored jobs, is refused.
+    pub protect_callers: bool,
     /// Which calls are recorded.
     pub record: Option<crate::recording::RecordPolicy>,
     /// How a new revision takes over.
@@ -199,6 +201,7 @@ impl Manifest {
             version: None,
             description: None,
             reserve: None,
+            protect_callers: false,
             record: None,
             rollout: None,
             actors: BTreeMap::new(),

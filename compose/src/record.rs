@@ -45,6 +45,9 @@ pub struct AppRecord {
     /// Slots for root calls that each host reserves for the app; `None` for a fair share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserve: Option<u32>,
+    /// Whether a change that would break a caller in another app, or strand stored jobs, is refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protect_callers: bool,
     /// Which calls are recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<crate::recording::RecordPolicy>,

@@ -69,6 +69,7 @@ pub enum Feature {
     Recordings,
     StorePromises,
     StoppingHosts,
+    Conversions,
 }
 
 impl Feature {
@@ -95,6 +96,7 @@ impl Feature {
             Self::CustomProviders => (Release::V0_3, "custom providers or external messaging providers"),
             Self::Exceptions => (Release::V0_3, "WebAssembly exceptions"),
             Self::Recordings => (Release::V0_3, "recordings"),
+            Self::Conversions => (Release::V0_4, "calls between different versions of an interface"),
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
             Self::StorePromises => (
                 Release::V0_4,

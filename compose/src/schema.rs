@@ -14,7 +14,7 @@ use crate::yaml::API_VERSION;
 use crate::yaml::shape::{Object, Shape};
 
 const LABEL: &str = "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$";
-const NAME: &str = "^[a-z0-9-]{1,63}(/[a-z0-9-]{1,63}/[a-z0-9-]{1,63})?$";
+const NAME: &str = "^[a-z0-9-]{1,63}(/[a-z0-9-]{1,63}){0,2}$";
 const LINK: &str = "^[A-Za-z][A-Za-z0-9-]*:[A-Za-z][A-Za-z0-9-]*(/[A-Za-z][A-Za-z0-9-]*)?(@[0-9]+\\.[0-9]+\\.[0-9]+([-+][^#]+)?)?(#[A-Za-z0-9_-]{1,63})?$";
 const FUNCTION: &str =
     "^[A-Za-z][A-Za-z0-9-]*:[A-Za-z][A-Za-z0-9-]*/[A-Za-z][A-Za-z0-9-]*(@.+)?\\.[A-Za-z][A-Za-z0-9-]*$";

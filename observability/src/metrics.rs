@@ -142,6 +142,7 @@ mod tests {
         [false, true]
             .into_iter()
             .for_each(|dropped| actor.log_lines(1, dropped));
+        actor.count_dropped_values(1);
         actor.instance_reused();
         actor.instance_restored();
         actor.reuse_refused(DiscardReason::Handles);

@@ -1,5 +1,6 @@
 apiVersion: weft/v1
 name: conduit
+protectCallers: true
 description: The RealWorld blogging platform, with live comments.
 actors:
   api:

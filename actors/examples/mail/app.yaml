@@ -1,5 +1,6 @@
 apiVersion: weft/v1
 name: mail
+protectCallers: true
 actors:
   desk:
     component: ../../../target/guests/mail.wasm

@@ -1,5 +1,6 @@
 apiVersion: weft/v1
 name: polyglot
+protectCallers: true
 description: One request that passes through actors in eight languages.
 actors:
   api:

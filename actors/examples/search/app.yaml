@@ -1,5 +1,6 @@
 apiVersion: weft/v1
 name: search
+protectCallers: true
 description: Semantic search with all-MiniLM-L6-v2, which runs inside the actor.
 actors:
   api:

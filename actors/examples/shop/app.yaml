@@ -1,6 +1,7 @@
 # A shop of six actors. README.md says what to try with it.
 apiVersion: weft/v1
 name: shop
+protectCallers: true
 description: Woven goods, sold by six actors
 
 actors:

@@ -78,7 +78,7 @@ impl OlderHosts {
     }
 
     /// Whether such hosts may be present.
-    pub(crate) fn are_present(&self) -> bool {
+    pub fn are_present(&self) -> bool {
         self.known().unwrap_or(true)
     }
 

@@ -1,7 +1,7 @@
 //! Converts between Rust values and WIT values. Only generated bindings use this module.
 
 pub use weft_lattice::codec::{Fields, Names, Type, Value};
-use weft_lattice::codec::{Limits, decode_all, encode_all};
+use weft_lattice::codec::{Limits, UnknownValues, decode_all, decode_converted, encode_all};
 
 use crate::Outcome;
 
@@ -83,7 +83,11 @@ pub(crate) fn encode_result<R: Payload>(types: &[Type], result: R) -> Outcome<Ve
 }
 
 pub(crate) fn decode_result<R: Payload>(bytes: &[u8]) -> Outcome<R> {
-    converted(decode_all("result", R::payload_ty().as_slice(), bytes, &Limits::default())?.pop())
+    converted(
+        decode_converted("result", R::payload_ty().as_slice(), bytes, UnknownValues::Drop)?
+            .values
+            .pop(),
+    )
 }
 
 fn converted<T: Payload>(value: Option<Value>) -> Outcome<T> {

@@ -85,6 +85,7 @@ impl CurrentApp {
             version: app.version.clone(),
             description: app.description.clone(),
             reserve: app.reserve,
+            protect_callers: app.protect_callers,
             record: app.record,
             rollout: app.rollout.clone(),
             actors,

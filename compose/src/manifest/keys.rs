@@ -3,7 +3,7 @@
 //! Each `about` is what an editor shows to authors of manifests: a noun phrase or an imperative, with default and unit.
 
 use crate::link::options::{CONCURRENT, ON_FAILURE, QUEUE, RETRIES, TIMEOUT};
-use crate::release::Release::{V0_1, V0_2, V0_3};
+use crate::release::Release::{V0_1, V0_2, V0_3, V0_4};
 use crate::trigger::{route, schedule, subscription, watch};
 use crate::yaml::shape::{Key, Object, Shape, optional, required};
 use crate::{call, limits as range, placement, rollout};
@@ -66,6 +66,12 @@ pub(crate) static MANIFEST: Object = Object {
             V0_1,
             "Number of slots in each host's instance pool that are reserved for requests to the app. Default: a fair share.",
             Shape::Count(range::RESERVE),
+        ),
+        optional(
+            "protectCallers",
+            V0_4,
+            "Refuse a later deploy, rollback or deletion that would break a caller in another app, or strand stored jobs. Default: `false`, which only warns.",
+            Shape::Bool,
         ),
         optional(
             "record",
@@ -349,7 +355,7 @@ pub(crate) static HTTP_LINK: Object = Object {
 const TO_PROVIDER: Key = required(
     "provider",
     V0_1,
-    "Provider to link to: the name of a provider in this app, or `NAMESPACE/APP/NAME`.",
+    "Provider to link to: the name of a provider in this app, `APP/NAME` in this namespace, or `NAMESPACE/APP/NAME`.",
     Shape::Name,
 );
 const BUCKET: Key = optional(
@@ -371,7 +377,7 @@ const SHARED: Key = optional(
 const TO_ACTOR: Key = required(
     "actor",
     V0_1,
-    "Actor to link to: the name of an actor in this app, or `NAMESPACE/APP/NAME`.",
+    "Actor to link to: the name of an actor in this app, `APP/NAME` in this namespace, or `NAMESPACE/APP/NAME`.",
     Shape::Name,
 );
 const TO_HTTP: Key = required(

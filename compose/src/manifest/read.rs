@@ -56,17 +56,7 @@ pub fn parse_layers(texts: &[Layer<'_>]) -> Result<Manifest, Faults> {
         capabilities: BTreeMap::new(),
     };
     let starts = layers::starts(texts);
-    let mut roots = Vec::new();
-    for (layer, before) in texts.iter().zip(&starts) {
-        roots.push(tree::read(layer.text, *before, &mut reader.faults));
-    }
-    // Stop if a layer cannot be parsed, because it may contain keys that would otherwise be reported as missing.
-    let roots: Option<Vec<_>> = roots.into_iter().collect();
-    let root = roots.and_then(|roots| {
-        roots
-            .into_iter()
-            .reduce(|base, over| layers::merged(&base, &over))
-    });
+    let root = layers::tree(texts, &mut reader.faults, &mut Vec::new());
     let root = root.filter(|root| {
         if root.is_too_large() {
             let max = tree::NODES_MAX;
@@ -144,6 +134,10 @@ impl Reader {
             version,
             description,
             reserve,
+            protect_callers: fields
+                .get("protectCallers")
+                .and_then(|e| self.boolean(e))
+                .unwrap_or_default(),
             record,
             rollout,
             actors,

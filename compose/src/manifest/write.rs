@@ -27,6 +27,7 @@ pub(super) fn tree(manifest: &Manifest) -> Yaml {
         version,
         description,
         reserve,
+        protect_callers,
         record,
         rollout,
         actors,
@@ -47,6 +48,9 @@ pub(super) fn tree(manifest: &Manifest) -> Yaml {
     }
     if let Some(places) = reserve {
         keys.put("reserve", Raw(places.to_string()));
+    }
+    if *protect_callers {
+        keys.put("protectCallers", Raw("true".to_owned()));
     }
     if let Some(record) = record {
         keys.text("record", &record.to_string());

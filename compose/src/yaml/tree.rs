@@ -87,6 +87,32 @@ impl Node {
         }
     }
 
+    /// Returns a copy of this list with its items replaced by `items`.
+    pub(crate) fn with_items(&self, items: Vec<Rc<Self>>) -> Self {
+        Self {
+            span: self.span,
+            weight: 1 + items.iter().map(|node| node.weight).sum::<usize>(),
+            height: 1 + items.iter().map(|node| node.height).max().unwrap_or(0),
+            value: Value::List(items),
+        }
+    }
+
+    /// The entry of a map with this key.
+    pub(crate) fn entry(&self, key: &str) -> Option<&Entry> {
+        let Value::Map(entries) = &self.value else {
+            return None;
+        };
+        entries.iter().find(|entry| entry.key == key)
+    }
+
+    /// The text of a scalar.
+    pub(crate) fn text(&self) -> Option<&str> {
+        let Value::Scalar { text, .. } = &self.value else {
+            return None;
+        };
+        Some(text)
+    }
+
     /// Whether the node contains more than [`NODES_MAX`] values.
     pub(crate) fn is_too_large(&self) -> bool {
         self.weight > NODES_MAX

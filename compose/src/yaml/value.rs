@@ -216,6 +216,7 @@ impl Reader {
         let parts: Vec<&str> = text.split('/').collect();
         let name = match parts[..] {
             [name] => join(&self.namespace, &self.app, name),
+            [app, name] => join(&self.namespace, app, name),
             [namespace, app, name] => join(namespace, app, name),
             _ => Err(NameError::Parts(excerpt(text))),
         };

@@ -6,5 +6,5 @@ actors:
   b:
     component: b.wasm
     links:
-      shop:a/a: { actor: shop/a }
+      shop:a/a: { actor: eu/default/shop/a }
       shop:c/c: { actor: Default/shop/a }

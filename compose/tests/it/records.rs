@@ -68,6 +68,7 @@ fn app() -> AppRecord {
         version: Some("1.2.0".into()),
         description: None,
         reserve: None,
+        protect_callers: false,
         record: None,
         record_since: None,
         manifest: "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855".into(),

@@ -45,6 +45,17 @@ pub struct Deploy {
     /// Start the rollout paused: the new revision is probed, but receives no calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Make the change even if `protectCallers` would refuse it, because it breaks a caller or strands stored jobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub break_callers: bool,
+}
+
+/// How an app is deleted.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeleteAppQuery {
+    /// Make the change even if `protectCallers` would refuse it, because it breaks a caller.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub break_callers: bool,
 }
 
 /// Links an import of an actor.
@@ -137,6 +148,9 @@ pub struct Changed {
     /// With `dry_run`: the difference from the deployed manifest, in the format of `git diff`. Empty if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub difference: Option<String>,
+    /// With `dry_run`: the changes of exported interfaces, one line each. Missing if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub interfaces: Vec<String>,
     /// The rollout of the new revision; missing if there is none. `/v1/rollouts` reports its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<crate::StartedRollout>,

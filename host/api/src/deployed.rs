@@ -142,6 +142,10 @@ pub struct Link {
     /// The linked import.
     #[schemars(with = "text::LinkKey")]
     pub interface: String,
+    /// The interfaces of an actor or a custom provider that the actor imports through the link, with their versions. Empty for
+    /// other links. Null if no reachable host can tell.
+    #[serde(default)]
+    pub imports: Option<Vec<String>>,
     /// Revision of the link. It increases with each change.
     pub revision: u64,
     /// The link's target.
@@ -157,8 +161,8 @@ pub struct Link {
     pub drift: bool,
     /// Whether calls through the link reach the target on this host.
     pub served: bool,
-    /// Why calls through the link fail at present: the target no longer allows it, or the provider does not answer.
-    /// Null if there is no such reason.
+    /// Why calls through the link fail at present: the target does not allow it, the two sides do not fit, or the provider
+    /// does not answer. Null if there is no such reason.
     pub condition: Option<String>,
     /// The sender that created the link or changed it last.
     pub by: String,
@@ -264,4 +268,22 @@ pub struct AppQuery {
     /// Count the conditions of all hosts in the lattice.
     #[serde(default)]
     pub hosts: bool,
+}
+
+/// Selects the actor whose exports are returned.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ExportsQuery {
+    /// Name of the actor. A short name works if it is unique.
+    pub name: String,
+}
+
+/// The interfaces that other actors can import from an actor.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ExportedWit {
+    /// Full name of the actor.
+    pub actor: String,
+    /// Full names of the exported interfaces.
+    pub exports: Vec<String>,
+    /// A WIT file for each exported interface, and for each interface whose types they use, by the interface's full name.
+    pub wit: std::collections::BTreeMap<String, String>,
 }

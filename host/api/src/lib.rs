@@ -53,13 +53,14 @@ pub use backup::{
 pub use call::{Call, Called};
 pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
 pub use change::{
-    Applied, AppliedQuery, Changed, DeleteLink, Deploy, LinkTo, Placement, PutLink, Reset, Restore, TakenOver,
+    Applied, AppliedQuery, Changed, DeleteAppQuery, DeleteLink, Deploy, LinkTo, Placement, PutLink, Reset,
+    Restore, TakenOver,
 };
 pub use condition::{Cause, Condition, ConditionKind, ConditionQuery, Conditions};
 pub use controller::{Controller, ControllerName, Controllers, ReplaceController};
 pub use deployed::{
-    Actor, ActorLink, Actors, App, AppQuery, Apps, Link, Links, Route, Subscription, Subscriptions, Target,
-    Watch, Watches,
+    Actor, ActorLink, Actors, App, AppQuery, Apps, ExportedWit, ExportsQuery, Link, Links, Route,
+    Subscription, Subscriptions, Target, Watch, Watches,
 };
 pub use diagnostics::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts, UsableQueue};
 pub use document::document;

@@ -187,6 +187,9 @@ pub struct PlannedDeploy {
     pub immediate: bool,
     /// Whether its rollout begins paused.
     pub paused: bool,
+    /// Make the change even if `protectCallers` would refuse it, because it breaks a caller or strands stored jobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub break_callers: bool,
 }
 
 /// Moves the data of a provider to another host.

@@ -62,4 +62,7 @@ pub struct RollBack {
     /// Only report what would change.
     #[serde(default)]
     pub dry_run: bool,
+    /// Make the change even if `protectCallers` would refuse it, because it breaks a caller or strands stored jobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub break_callers: bool,
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod files;
 pub(crate) mod generate;
+pub(crate) mod manifest_text;
 pub(crate) mod oci;
 pub(crate) mod overrides;
 pub(crate) mod packing;

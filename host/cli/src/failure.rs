@@ -31,14 +31,13 @@ pub(crate) enum Exit {
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) message: String,
+    /// The errors that a host has found in a manifest, with their positions in the text that the host received.
+    pub(crate) faults: Option<weft_compose::Faults>,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, error: &dyn Error) -> Self {
-        Self {
-            exit,
-            message: error_chain(error),
-        }
+        Self::text(exit, error_chain(error))
     }
 
     /// Returns a function that converts an I/O error on `path`. `act` is the verb for the message, such as "write".
@@ -55,6 +54,7 @@ impl Failure {
         Self {
             exit,
             message: message.into(),
+            faults: None,
         }
     }
 }

@@ -298,7 +298,7 @@ fn run_command() -> ExitCode {
         Command::Delete(delete) => delete::run(&delete, output),
         Command::Push(push) => push::run(&push, output),
         Command::Artifacts(artifacts) => artifacts::run(&artifacts, output),
-        Command::Validate(validate) => validate::files(&validate.files, &Default::default(), output),
+        Command::Validate(validate) => validate::files(&validate.files, &validate.overrides, output),
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
         Command::Top(top) => top::run(&top, output),

@@ -1,6 +1,6 @@
 //! Deploys apps, and changes links, placements and quotas.
 //!
-//! A deploy loads the components and checks that each link's target exports the imported interface with the same types.
+//! A deploy loads the components, and checks the links that leave the app or lead to it (`check`, `review`).
 //! It then plans a change from the current records, runs schema migrations, and commits the change in one transaction.
 //! After a conflict with a concurrent change, it plans again.
 //!
@@ -13,13 +13,13 @@ pub mod check;
 mod current;
 mod faults;
 mod history;
-mod jobs;
 mod links;
 mod outcome;
 pub(crate) mod placements;
 mod policies;
 mod quotas;
 pub mod repeat;
+mod review;
 pub(crate) mod rollouts;
 mod routes;
 pub mod schema;
@@ -41,6 +41,7 @@ use weft_capabilities::error_chain;
 use weft_compose::capability::is_single_host;
 pub use weft_compose::deploy::revision::BY_COMPONENT;
 use weft_compose::deploy::revision::NewRevision;
+use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{self, Change, CurrentApp, Stored};
 use weft_compose::encoding::decode;
 use weft_compose::fault::Collector;
@@ -65,6 +66,7 @@ use self::check::OtherActor;
 pub use self::outcome::DeployError;
 use self::outcome::app_index;
 pub use self::outcome::{DeployOptions, Deployed, Planned};
+use self::review::{Proposal, Revision};
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
 use crate::config::{Deployment, SchemaFiles};
@@ -267,7 +269,7 @@ impl Deployer {
         if !options.immediate && !options.dry_run {
             self.check_new_keys(manifest, &desired).await?;
         }
-        let stranded_jobs = self.stranded_jobs(manifest, &components).await;
+
         let digests = components
             .iter()
             .map(|(actor, component)| (actor.clone(), component.digest.to_string()))
@@ -275,14 +277,25 @@ impl Deployer {
         let homes = self.new_homes(manifest, &desired).await?;
         let app = manifest.app.value.clone();
         self.check_versions(manifest, &components, &options)?;
+        let proposal = Proposal {
+            app: &app,
+            after: Canary::of(manifest.resolved(&digests), 0, by, String::new())
+                .as_ref()
+                .map(Revision::of),
+            breaks_callers: options.break_callers,
+            lists_changes: options.dry_run,
+            by,
+        };
+        let review = self.review(&proposal, desired.clone()).await?;
         let revision = NewRevision {
             manifest,
             digests: &digests,
             homes: &homes,
             original_digest: options.digest.as_deref(),
-            needs_rollout: self
-                .needs_rollout(manifest, &components, &desired, &options)
-                .await,
+            needs_rollout: self.must_separate_revisions(&review, &options)?
+                || self
+                    .needs_rollout(manifest, &components, &desired, &options)
+                    .await,
             is_paused: options.paused,
             canary: desired.canaries.get(&app).map(|canary| &canary.manifest),
             follows_moves: !options.copied.is_empty(),
@@ -327,10 +340,12 @@ impl Deployer {
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
             let dry_run = |current: &CurrentApp, foreign: &deploy::Claims| {
-                let change = plan(current, foreign)?;
+                let mut change = plan(current, foreign)?;
+                change.warnings.extend(review.warnings.iter().cloned());
                 let planned = Planned {
                     app_index: app_index(current),
                     difference: deploy::difference(current, manifest, &digests),
+                    interfaces: review.changes.clone(),
                 };
                 Ok((change, planned))
             };
@@ -340,12 +355,11 @@ impl Deployer {
                 ..Deployed::new(index, &change, Vec::new())
             }
         } else {
-            self.write_new(&app, by, true, plan).await?
+            self.write_reviewed(&proposal, review, true, plan).await?
         };
         deployed.changed |= !migrated.summary.is_empty();
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
-        deployed.warnings.extend(stranded_jobs);
         deployed.warnings.extend(missing_files);
         deployed.warnings.extend(buckets);
         deployed
@@ -455,9 +469,22 @@ impl Deployer {
     ///
     /// # Errors
     /// [`DeployError`]; nothing was changed.
-    pub async fn delete_app(&self, app: &AppName, by: &str) -> Result<Deployed, DeployError> {
+    pub async fn delete_app(
+        &self,
+        app: &AppName,
+        breaks_callers: bool,
+        by: &str,
+    ) -> Result<Deployed, DeployError> {
+        let proposal = Proposal {
+            app,
+            after: None,
+            breaks_callers,
+            lists_changes: false,
+            by,
+        };
+        let review = self.review(&proposal, self.desired().await?).await?;
         size::shrink_for_delete(&*self.control, app, by).await?;
-        let deleted = self.write(app, by, delete).await?;
+        let deleted = self.write_reviewed(&proposal, review, false, delete).await?;
         self.forget(app, by).await?;
         Ok(deleted)
     }
@@ -479,7 +506,7 @@ impl Deployer {
                 .iter()
                 .any(|deployment| deployment.manifest.app.value == name);
             if record.by == BY_COMPONENT && !named {
-                self.delete_app(&name, BY_COMPONENT).await?;
+                self.delete_app(&name, false, BY_COMPONENT).await?;
             }
         }
         Ok(())
@@ -505,18 +532,30 @@ impl Deployer {
     pub async fn delete_stopped(
         control: &dyn ControlStore,
         app: &AppName,
+        breaks_callers: bool,
         by: &str,
-    ) -> Result<Vec<String>, DeployError> {
+    ) -> Result<Deployed, DeployError> {
+        let proposal = Proposal {
+            app,
+            after: None,
+            breaks_callers,
+            lists_changes: false,
+            by,
+        };
+        let warnings = review::of_stopped(&proposal, &Desired::read(control).await?)?;
         size::shrink_for_delete(control, app, by).await?;
         let (change, _) = current::planned(control, app, delete).await?;
-        control
+        let index = control
             .commit(events::with_summary(
                 transaction(&change, by),
                 Some(app),
                 &change.summary,
             ))
             .await?;
-        Ok(change.summary.0.iter().map(ToString::to_string).collect())
+        Ok(Deployed {
+            warnings,
+            ..Deployed::new(index, &change, Vec::new())
+        })
     }
 
     /// Plans a change to `app` from the current records and commits it, retrying after a conflict. Then waits until
@@ -559,7 +598,11 @@ impl Deployer {
                     deployed.warnings.extend(warning);
                     return Ok(deployed);
                 }
-                Err(CommitError::Conflict { .. }) if tries < TRIES_MAX => tries += 1,
+                Err(CommitError::Conflict { key, .. })
+                    if tries < TRIES_MAX && !review::is_fence(&key, app) =>
+                {
+                    tries += 1
+                }
                 Err(error) => return Err(error.into()),
             }
         }
@@ -658,6 +701,14 @@ impl Deployer {
             .iter()
             .map(|(name, component)| (name.clone(), &component.description));
         let others = |name: &ActorName| match elsewhere.get(name) {
+            // An app that may not call an actor must not learn its types.
+            _ if desired
+                .actors
+                .get(name)
+                .is_some_and(|actor| !actor.allows(&manifest.app.value)) =>
+            {
+                OtherActor::Unknown
+            }
             Some(component) => OtherActor::Deployed(&component.description),
             None => OtherActor::Missing,
         };

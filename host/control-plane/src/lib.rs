@@ -4,7 +4,7 @@
 //!
 //! - [`deploy`], [`desired`], [`reconcile`]: the desired state is written, read and applied. [`progress`] says how far the
 //!   reconciler has applied it, a [`condition`] says what it has not reached, and [`policy`] checks
-//!   it against the rules of namespaces.
+//!   it against the rules of namespaces. [`link_fit`] compares the two ends of a link.
 //! - [`leader`]: the work that runs once for each lattice. [`events`] records what has happened.
 //! - [`mesh`]: this host among the others of its lattice. [`lattice_identity`] and [`provenance`] tell a lattice from its copies.
 //! - [`secret`]: root keys and the values that they open. [`command`]: the processes of external providers.
@@ -23,6 +23,7 @@ pub mod events;
 pub mod groups;
 pub mod lattice_identity;
 pub mod leader;
+pub mod link_fit;
 pub mod locks;
 pub mod mesh;
 pub mod policy;

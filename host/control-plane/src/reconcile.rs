@@ -20,6 +20,7 @@ mod conditions;
 mod connections;
 mod files;
 mod handling;
+mod link_types;
 mod migrations;
 mod placing;
 mod probes;
@@ -79,6 +80,7 @@ use crate::command::ProviderProcesses;
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
+use crate::link_fit::Descriptions;
 use crate::mesh::{LatticeView, Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
 use crate::progress::{NewestBackups, Progress, Withheld};
 use crate::secret::Vault;
@@ -126,6 +128,8 @@ pub struct Reconciler {
     passes: BTreeMap<ProviderName, u64>,
     actors: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
     placing: PlacementTracker,
+    /// The types of the callers on this host, and of their callees.
+    descriptions: Descriptions,
     rollouts: Rollouts,
     web: web::WebState,
     invoker: Invoker,
@@ -228,6 +232,7 @@ impl Reconciler {
             passes: BTreeMap::new(),
             actors: BTreeMap::new(),
             placing: PlacementTracker::new(),
+            descriptions: Descriptions::default(),
             rollouts: Rollouts::default(),
             web: web::WebState::default(),
             invoker,
@@ -265,7 +270,7 @@ impl Reconciler {
             };
             let succeeded = matches!(&reconciled, Ok((_, true)));
             self.metrics.reconciled(succeeded, started.elapsed());
-            let settled = succeeded && self.retiring.is_empty();
+            let settled = succeeded && self.retiring.is_empty() && self.descriptions.missing().is_empty();
             if settled {
                 backoff.reset();
             }
@@ -393,6 +398,7 @@ impl Reconciler {
         self.load_actors(&desired, &mut found).await;
         self.load_routes(&desired, &mut found).await;
         self.load_canaries(&desired, &mut found).await;
+        self.compare_links(&desired, &mut found).await;
         let state = self.snapshot(&desired, &BTreeMap::new(), &mut found);
         let push = &self.invoker.push;
         let before = push.apply(self.pushing_apps(&desired), || self.state.swap(Arc::new(state)));

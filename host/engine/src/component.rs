@@ -13,6 +13,7 @@ pub(crate) mod abi;
 pub mod aot;
 pub mod compile;
 pub mod description;
+pub mod exported;
 mod functions;
 pub mod imports;
 pub mod inspect;

@@ -5,8 +5,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weft_compose::exports::{Exports, is_same_type};
+use weft_compose::exports::Exports;
 use weft_compose::text::one_line;
+use weft_lattice::codec::Fit;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_remote::{External, ExternalCall};
 
@@ -58,7 +59,7 @@ impl Custom {
                     .iter()
                     .find(|(of, name, _)| of == interface && name == function);
                 let problem = match found {
-                    Some((.., signature)) if is_same_type(signature, deployed) => continue,
+                    Some((.., signature)) if Fit::of(deployed, signature).is_exact() => continue,
                     Some(_) => "has another type for",
                     None => "does not serve",
                 };

@@ -10,6 +10,7 @@
 //! Each `<sha256>.wasm` has its [`Description`] in `<sha256>.json`. That file begins with an authentication code that
 //! only this host can create, because the types in the description decide which links are accepted.
 
+mod descriptions;
 mod exchange;
 pub mod files;
 pub mod lazy;
@@ -66,6 +67,11 @@ pub type FetchFailure = Box<dyn std::error::Error + Send + Sync>;
 pub trait Fetch: Send + Sync + 'static {
     /// Ensures that the component is stored on this host. Dropping the future stops the wait, but not the fetch.
     fn fetch(&self, digest: Digest) -> BoxFuture<'static, Result<(), FetchFailure>>;
+
+    /// Asks for the description of a component, and waits only briefly. Returns `None` if no host sends it.
+    fn describe(&self, _: Digest) -> BoxFuture<'_, Option<Description>> {
+        Box::pin(std::future::ready(None))
+    }
 }
 
 /// How long components stay loaded.
@@ -103,6 +109,7 @@ pub struct Components {
     residency: Residency,
     metrics: HostMetrics,
     known: Mutex<Known>,
+    descriptions: Mutex<HashMap<Digest, Arc<Description>>>,
     /// The components whose machine code is loaded. Some of them may no longer be deployed.
     loaded: Mutex<Vec<Weak<LazyComponent>>>,
     clock: Arc<AtomicU32>,
@@ -223,6 +230,7 @@ impl Components {
             residency,
             metrics,
             known: Mutex::default(),
+            descriptions: Mutex::default(),
             loaded: Mutex::default(),
             clock: Arc::default(),
             loads: TaskTracker::new(),
@@ -498,7 +506,10 @@ impl Components {
     }
 
     /// The component's bytes, fetched from another host if they are missing here or damaged.
-    async fn bytes_of(&self, digest: Digest) -> Result<ComponentBytes, ArtifactError> {
+    ///
+    /// # Errors
+    /// [`ArtifactError`].
+    pub async fn bytes_of(&self, digest: Digest) -> Result<ComponentBytes, ArtifactError> {
         match self.read(digest) {
             Ok(bytes) => {
                 self.touch(digest);

@@ -2,7 +2,7 @@
 //!
 //! This module defines the host functions behind imports that are linked to an actor. Each function runs the callee in
 //! an instance on this host, or forwards the call to another host ([`remote`]). On this host, values are passed without
-//! serialization: bytes and strings in typed form ([`typed`]), and other values by reflection. This module must not
+//! serialization, and the link's plan converts them if the two sides have different types. This module must not
 //! know where a link comes from (see [`crate::link`]). A call through a link with options takes the path in `handled`.
 //! An import can also be linked to a provider, which `custom` calls.
 
@@ -12,228 +12,49 @@ pub mod failure;
 mod handled;
 mod observed;
 pub mod remote;
+mod steps;
 mod taped;
-mod typed;
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
-use bytes::Bytes;
 use serde_json::Value as Json;
-use wasmtime::Store;
-use wasmtime::component::{ComponentExportIndex, Instance, Linker, Val, types};
+use wasmtime::component::{Accessor, ComponentExportIndex, Instance, Linker};
+use wasmtime::{Store, StoreContextMut};
 use weft_engine::component::imports::ActorImport;
 use weft_engine::component::inspect::is_replaceable;
-use weft_lattice::codec::{Type, Value};
+use weft_lattice::codec::Value;
 use weft_observability::metrics::CallPath;
 
 use self::observed::Observed;
+pub use self::steps::{ByValue, ValueStep};
 use crate::admission::Permit;
 use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
 use crate::callee::Callee;
-use crate::entry::{CallEnding, CallSource, Entry};
+use crate::entry::{CallEnding, CallSource};
 use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::{Invocation, Metered};
-use crate::link::{Import, Linked};
-use crate::record::{Answer, Record, classify};
-use crate::spy::{Capture, json_of_val, json_of_value};
+use crate::link::Import;
+use crate::record::{Record, classify};
+use crate::spy::Capture;
 use crate::step::Step;
 use crate::store::{InstanceState, current_call};
-use crate::tape::json::{Out, Put as _, With};
-use crate::value::wire::{LazySignature, Signature, WireError};
-use crate::value::{ValueError, val_of, value_of};
+use crate::tape::json::With;
+use crate::value::abi::{self, HostFunction, Returned};
+use crate::value::wire::{LazySignature, Signature};
 
 /// A function among a component's imports, by position.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ImportedFunction {
     import: usize,
     function: usize,
-}
-
-/// A step that can also run on another host.
-pub(crate) trait SerializableStep: Step + Clone + Sync {
-    /// Encodes the arguments for a callee on another host.
-    ///
-    /// # Errors
-    /// If the wire format can't represent them.
-    fn encode(&self, types: &Signature) -> Result<Bytes, WireError>;
-
-    /// Converts the result of the function, which is `None` if it has none. Returns `None` if the value has another type.
-    fn output_of(&self, result: Option<Value>) -> Option<Self::Output>;
-}
-
-/// A call whose values are only known by reflection. Each byte of a `list<u8>` takes 40 bytes here.
-#[derive(Clone, Copy)]
-struct Reflected<'a> {
-    params: &'a [Val],
-    has_result: bool,
-}
-
-impl Step for Reflected<'_> {
-    type Output = Option<Val>;
-
-    fn put_arguments(&self, out: &mut Out) {
-        self.params.put(out);
-    }
-
-    fn put_result(result: &Self::Output, out: &mut Out) {
-        result.put(out);
-    }
-
-    fn answer(result: &Self::Output) -> Answer {
-        Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
-    }
-
-    fn show_arguments(&self) -> Vec<Json> {
-        self.params.iter().map(json_of_val).collect()
-    }
-
-    fn show_result(result: &Self::Output) -> Option<Json> {
-        result.as_ref().map(json_of_val)
-    }
-
-    async fn run(
-        self,
-        store: &mut Store<InstanceState>,
-        instance: &Instance,
-        export: &ComponentExportIndex,
-    ) -> wasmtime::Result<Self::Output> {
-        let function = instance.get_func(&mut *store, export).ok_or_else(|| {
-            wasmtime::format_err!("the called actor does not export the requested function")
-        })?;
-        let mut result = self.has_result.then_some(Val::Bool(false));
-        function
-            .call_async(store, self.params, result.as_mut_slice())
-            .await?;
-        Ok(result)
-    }
-}
-
-impl SerializableStep for Reflected<'_> {
-    fn encode(&self, types: &Signature) -> Result<Bytes, WireError> {
-        let args = values_of(types.params(), self.params)?;
-        types.encode_args(&args)
-    }
-
-    fn output_of(&self, result: Option<Value>) -> Option<Self::Output> {
-        (result.is_some() == self.has_result).then(|| result.map(val_of))
-    }
-}
-
-/// A reflected call that owns its values, for calls that no guest makes.
-pub struct ByValue {
-    /// The arguments.
-    pub params: Vec<Val>,
-    /// Whether the function has a result.
-    pub has_result: bool,
-}
-
-impl Step for ByValue {
-    type Output = Option<Val>;
-
-    fn put_arguments(&self, out: &mut Out) {
-        self.params.put(out);
-    }
-
-    fn put_result(result: &Self::Output, out: &mut Out) {
-        result.put(out);
-    }
-
-    fn answer(result: &Self::Output) -> Answer {
-        Answer::of_result(matches!(result, Some(Val::Result(Err(_)))))
-    }
-
-    fn show_arguments(&self) -> Vec<Json> {
-        self.params.iter().map(json_of_val).collect()
-    }
-
-    fn show_result(result: &Self::Output) -> Option<Json> {
-        result.as_ref().map(json_of_val)
-    }
-
-    async fn run(
-        self,
-        store: &mut Store<InstanceState>,
-        instance: &Instance,
-        export: &ComponentExportIndex,
-    ) -> wasmtime::Result<Option<Val>> {
-        let (params, has_result) = (&self.params[..], self.has_result);
-        Reflected { params, has_result }
-            .run(store, instance, export)
-            .await
-    }
-}
-
-/// A call with values of the lattice's codec, for a caller on another host.
-pub struct RemoteStep {
-    /// The function's types, which the codec supports.
-    pub types: Arc<LazySignature>,
-    /// The arguments, which have these types.
-    pub args: Vec<Value>,
-}
-
-impl Step for RemoteStep {
-    /// The result, if there is one.
-    type Output = Vec<Value>;
-
-    fn put_arguments(&self, out: &mut Out) {
-        self.args.put(out);
-    }
-
-    fn put_result(result: &Self::Output, out: &mut Out) {
-        result.first().put(out);
-    }
-
-    fn answer(result: &Self::Output) -> Answer {
-        Answer::of_result(matches!(result.first(), Some(Value::Result(Err(_)))))
-    }
-
-    fn show_arguments(&self) -> Vec<Json> {
-        self.args.iter().map(json_of_value).collect()
-    }
-
-    fn show_result(result: &Self::Output) -> Option<Json> {
-        result.first().map(json_of_value)
-    }
-
-    async fn run(
-        self,
-        store: &mut Store<InstanceState>,
-        instance: &Instance,
-        export: &ComponentExportIndex,
-    ) -> wasmtime::Result<Vec<Value>> {
-        let types = self.types.get()?;
-        if let Some(run) = typed::run_of(types) {
-            return run(self.args, store, instance, export).await;
-        }
-        let step = ByValue {
-            params: self.args.into_iter().map(val_of).collect(),
-            has_result: types.result().is_some(),
-        };
-        let result = step.run(store, instance, export).await?;
-        let of: Vec<Type> = types.result().cloned().into_iter().collect();
-        let result: Vec<Val> = result.into_iter().collect();
-        Ok(values_of(&of, &result)?)
-    }
-}
-
-/// Converts wasmtime values to values of the lattice's codec.
-///
-/// # Errors
-/// If they are not of these types.
-fn values_of(types: &[Type], vals: &[Val]) -> Result<Vec<Value>, ValueError> {
-    if types.len() != vals.len() {
-        return Err(ValueError::Mismatch);
-    }
-    std::iter::zip(types, vals)
-        .map(|(ty, val)| value_of(ty, val))
-        .collect()
 }
 
 /// Adds the functions of `import`, the component's import number `number`, to `linker`.
@@ -244,7 +65,6 @@ pub(crate) fn add_to_linker(
     linker: &mut Linker<InstanceState>,
     number: usize,
     import: &ActorImport,
-    types: &types::Component,
 ) -> wasmtime::Result<()> {
     let mut instance = linker.instance(&import.interface)?;
     for (position, function) in import.functions.iter().enumerate() {
@@ -252,128 +72,109 @@ pub(crate) fn add_to_linker(
             import: number,
             function: position,
         };
-        let signature = Arc::new(LazySignature::new(function.ty.clone()));
-        if typed::add(&mut instance, function, at, &signature, types)? {
-            continue;
-        }
-        let fallback =
-            is_replaceable(&import.interface).then(|| spin::Fallback::of(&import.interface, &function.ty));
-        let imported = Arc::new(ReflectedImport {
+        let imported = Imported {
             at,
-            signature,
-            fallback,
-        });
-        if function.ty.async_() {
-            instance.func_new_concurrent(&function.name, move |accessor, _, params, results| {
-                let (imported, params, mut own) = (imported.clone(), params.to_vec(), results.to_vec());
-                Box::pin(async move {
-                    let (caller, _held) = begin_async(accessor, &params)?;
-                    let inner = caller.clone();
-                    let called = async move { imported.call(inner, &params, &mut own).await.map(|()| own) };
-                    results.swap_with_slice(&mut caller.outside(Box::pin(called)).await?);
-                    Ok(())
-                })
-            })?;
-        } else {
-            instance.func_new_async(&function.name, move |mut store, _, params, results| {
-                let (caller, imported) = (current_call(&mut store), imported.clone());
-                Box::new(async move { imported.call(caller, params, results).await })
-            })?;
-        }
+            signature: LazySignature::new(function.ty.clone()),
+            fallback: is_replaceable(&import.interface)
+                .then(|| spin::Fallback::of(&import.interface, &function.ty)),
+        };
+        abi::define(&mut instance, (&function.name, &function.ty), Arc::new(imported))?;
     }
     Ok(())
 }
 
-/// An imported function whose values are passed by reflection.
-struct ReflectedImport {
+/// The host function behind an import.
+struct Imported {
     at: ImportedFunction,
-    signature: Arc<LazySignature>,
+    signature: LazySignature,
     /// Answers the call if the import is not linked.
     fallback: Option<spin::Fallback>,
 }
 
-impl ReflectedImport {
-    async fn call(
-        &self,
-        caller: Arc<Invocation>,
-        params: &[Val],
-        results: &mut [Val],
-    ) -> wasmtime::Result<()> {
-        let Self {
-            at,
-            signature,
-            fallback,
-        } = self;
-        let is_linked = || {
-            let links = caller.links(Import::actor(at.import));
-            links.function(at.import, at.function).is_some() || links.custom(at.import).is_some()
-        };
-        match fallback {
-            Some(fallback) if !is_linked() => fallback.answer(&caller, params, results),
-            _ => {
-                let has_result = !results.is_empty();
-                let result = call(caller, *at, signature, Reflected { params, has_result }).await?;
-                if let (Some(place), Some(result)) = (results.first_mut(), result) {
-                    *place = result;
-                }
-                Ok(())
-            }
-        }
+impl HostFunction<InstanceState> for Imported {
+    fn call(
+        self: Arc<Self>,
+        mut store: StoreContextMut<'_, InstanceState>,
+        args: Vec<Value>,
+    ) -> Returned<'_> {
+        Box::pin(call(current_call(&mut store), self, args))
+    }
+
+    fn call_concurrently(
+        self: Arc<Self>,
+        accessor: &Accessor<InstanceState>,
+        args: Vec<Value>,
+    ) -> Returned<'_> {
+        Box::pin(async move {
+            let (caller, _held) = begin_async(accessor, &args)?;
+            caller.outside(Box::pin(call(caller.clone(), self, args))).await
+        })
     }
 }
 
 /// Makes a call on behalf of a guest. A failure traps the guest, unless the link's options say otherwise.
-async fn call<S: SerializableStep>(
+async fn call(
     caller: Arc<Invocation>,
-    at: ImportedFunction,
-    signature: &LazySignature,
-    step: S,
-) -> wasmtime::Result<S::Output> {
-    let recorded = caller.active_tape().map(|tape| (tape, step.clone()));
+    imported: Arc<Imported>,
+    args: Vec<Value>,
+) -> wasmtime::Result<Vec<Value>> {
+    let at = imported.at;
+    let links = caller.links(Import::actor(at.import));
+    if let Some(fallback) = &imported.fallback
+        && links.actor(at.import).is_none()
+        && links.custom(at.import).is_none()
+    {
+        return Ok(vec![fallback.answer(&caller, &args)?]);
+    }
+    let types = imported.signature.get()?;
+    let exchange = caller
+        .active_tape()
+        .map(|tape| taped::begin(tape, (&caller, at), types, &args));
     let real = pin!(async {
-        match caller.links(Import::actor(at.import)).handling(at.import) {
-            None => attempt(&caller, at, signature, step, caller.deadline()).await,
+        match links.handling(at.import) {
+            None => attempt(&caller, at, types, args.into(), caller.deadline()).await,
             // Boxing keeps the future of a plain call small.
-            Some(handling) => Box::pin(handled::call(&caller, handling, at, signature, step)).await,
+            Some(handling) => Box::pin(handled::call(&caller, handling, at, types, args)).await,
         }
     });
-    let result = match recorded {
+    let result = match exchange {
         None => real.await,
-        Some((tape, step)) => taped::call(tape, (&caller, at), signature, step, real).await,
+        Some(exchange) => taped::finish(exchange, types, real).await,
     };
     result.map_err(wasmtime::Error::new)
 }
 
 /// Calls the linked actor once. The call ends at `due` at the latest.
-async fn attempt<S: SerializableStep>(
+async fn attempt(
     caller: &Invocation,
     at: ImportedFunction,
-    signature: &LazySignature,
-    step: S,
+    types: &Signature,
+    args: Cow<'_, [Value]>,
     due: Instant,
-) -> Result<S::Output, CallError> {
+) -> Result<Vec<Value>, CallError> {
     let mut observed = Observed::start(caller, at);
-    let result = resolve_and_run(caller, at, signature, step, due, &mut observed).await;
+    let result = resolve_and_run(caller, at, types, args, due, &mut observed).await;
     observed.end(result.as_ref().err());
     result
 }
 
-async fn resolve_and_run<'a, S: SerializableStep>(
+async fn resolve_and_run<'a>(
     caller: &'a Invocation,
     at: ImportedFunction,
-    signature: &LazySignature,
-    step: S,
+    types: &Signature,
+    mut args: Cow<'_, [Value]>,
     due: Instant,
     observed: &mut Observed<'a>,
-) -> Result<S::Output, CallError> {
+) -> Result<Vec<Value>, CallError> {
     let links = caller.links(Import::actor(at.import));
-    let Some(linked) = links.function(at.import, at.function) else {
+    let import = &caller.target().actor.component.description.actor_imports[at.import];
+    let Some(link) = links.actor(at.import) else {
         if let Some(link) = links.custom(at.import) {
             observed.provider = Some(&link.provider.name);
-            let called = custom::run(caller, link, at, signature, &observed.span, step, due);
+            let called = custom::run(caller, link, at, types, &observed.span, args, due);
             return without_cpu_charge(caller, Box::pin(called)).await;
         }
-        let interface = &caller.target().actor.component.description.actor_imports[at.import].interface;
+        let interface = &import.interface;
         let (kind, cause) = if links.is_denied(interface) {
             (
                 ErrorKind::Denied,
@@ -390,11 +191,19 @@ async fn resolve_and_run<'a, S: SerializableStep>(
         return Err(CallError::refused(kind, Some(cause)));
     };
     let state = &caller.state;
-    observed.callee = Some(state.info(linked.callee()));
-    caller.note_callee(&state.info(linked.callee()).name, &observed.span);
-    let (linked, entry) = enter(caller, at, linked)?;
-    let (mut other_hosts, mut permit) = (state.other_hosts_for(linked.callee()), None);
-    if let (None, Linked::Local(target, _)) = (other_hosts, linked)
+    let info = state.info(link.callee);
+    observed.callee = Some(info);
+    caller.note_callee(&info.name, &observed.span);
+    // A call into another app that is being rolled out may go to the new revision, and then counts for that revision.
+    let entry = state.enter(&info.name, CallSource::Actor(&caller.actor.name));
+    let callee = entry.canary().unwrap_or(link.callee);
+    let plan = &link.plans(import, callee, state.description(callee))[at.function];
+    if let Err(mismatch) = plan.check_arguments(&args) {
+        entry.finish(CallEnding::Failed);
+        return Err(mismatch);
+    }
+    let (mut other_hosts, mut permit) = (state.other_hosts_for(callee), None);
+    if let (None, Callee::Local(target)) = (other_hosts, callee)
         && let target = state.actor(target)
         && target.elsewhere.is_some()
     {
@@ -412,18 +221,17 @@ async fn resolve_and_run<'a, S: SerializableStep>(
             }
         }
     }
-    let ran = match (other_hosts, linked) {
+    let ran = match (other_hosts, callee) {
         (Some(remote), _) => {
-            let import = &caller.target().actor.component.description.actor_imports[at.import];
             let function = &import.functions[at.function].name;
             observed.path = CallPath::Far;
             let called = remote::run(
                 caller,
                 remote,
                 (&import.interface, function),
-                signature,
+                types,
                 &observed.span,
-                step,
+                &args,
                 due,
             );
             // Boxing keeps the future of a local call small.
@@ -437,56 +245,21 @@ async fn resolve_and_run<'a, S: SerializableStep>(
                 output
             })
         }
-        (None, Linked::Local(target, function)) => {
+        (None, Callee::Local(target)) => {
+            info.metrics
+                .count_dropped_values(plan.convert_arguments(&mut args)?);
             let call = caller.child(target, &observed.span, observed.name, Some(due))?;
-            let ran = within_deadline(caller, &call, function, step, permit).await;
+            let step = ValueStep::new(plan.export(types), args);
+            let ran = within_deadline(caller, &call, plan.position, step, permit).await;
             if call.causes.reports_failure() {
                 observed.answer_failed(call.causes.dependency());
             }
-            ran
+            ran.and_then(|result| plan.convert_result(types, result, &caller.actor.metrics))
         }
-        (None, Linked::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
+        (None, Callee::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
     entry.finish(CallEnding::of_call(&ran));
     ran
-}
-
-/// Chooses the target of a call. A call into another app that is being rolled out may go to the new revision, and then
-/// counts toward that revision's statistics.
-fn enter(
-    caller: &Invocation,
-    at: ImportedFunction,
-    linked: Linked,
-) -> Result<(Linked, Entry<'_>), CallError> {
-    let state = &caller.state;
-    let name = &state.info(linked.callee()).name;
-    let entry = state.enter(name, CallSource::Actor(&caller.actor.name));
-    let target = match entry.canary() {
-        None => return Ok((linked, entry)),
-        Some(Callee::Remote(target)) => return Ok((Linked::Remote(target), entry)),
-        Some(Callee::Local(target)) => target,
-    };
-    let import = &caller.target().actor.component.description.actor_imports[at.import];
-    let function = &import.functions[at.function];
-    match state
-        .actor(target)
-        .actor
-        .component
-        .description
-        .export(&import.interface, &function.name)
-    {
-        Some((position, export)) if export.types == function.types => {
-            Ok((Linked::Local(target, position), entry))
-        }
-        _ => {
-            entry.finish(CallEnding::Failed);
-            let cause = wasmtime::format_err!(
-                "the new revision of {name} does not export `{}` with the type that the caller imports",
-                function.name
-            );
-            Err(CallError::refused(ErrorKind::NotFound, Some(cause)))
-        }
-    }
 }
 
 /// Awaits a call on another host, whose time is not charged to the caller.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Instant;
 
+use weft_lattice::codec::CodecError;
 use weft_observability::metrics::{Outcome, ShedReason, Timing};
 use weft_observability::trace::Span;
 
@@ -17,6 +18,30 @@ pub struct CallError {
     /// The cause, which only the operator sees.
     #[source]
     pub source: Option<wasmtime::Error>,
+}
+
+/// A call has failed because the two sides have different types. The text names parts of types but no data, so the caller may see it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TypeMismatch {
+    #[error("the callee did not run, because the call does not fit its interface: {0}")]
+    BeforeCall(String),
+    #[error("the callee ran, but its result does not fit the caller's interface: {0}")]
+    InResult(CodecError),
+}
+
+impl From<TypeMismatch> for CallError {
+    fn from(mismatch: TypeMismatch) -> Self {
+        let has_run = matches!(mismatch, TypeMismatch::InResult(_));
+        Self {
+            kind: if has_run {
+                ErrorKind::Trap
+            } else {
+                ErrorKind::Unavailable
+            },
+            may_have_started: has_run,
+            source: Some(mismatch.into()),
+        }
+    }
 }
 
 /// The typed errors of the data plane (docs/reference/errors.md).
@@ -126,6 +151,11 @@ impl CallError {
             may_have_started: true,
             source: None,
         }
+    }
+
+    /// The difference of types that has caused the failure, if any.
+    pub(crate) fn type_mismatch(&self) -> Option<&TypeMismatch> {
+        self.source.as_ref()?.downcast_ref()
     }
 
     /// Ends `span` with this failure and its first cause.

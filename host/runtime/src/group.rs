@@ -10,6 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use weft_compose::{HostName, Limits};
+use weft_engine::component::description::Description;
 use weft_lattice::rpc::{Candidate, Client, Locality, Targets};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::Address;
@@ -34,6 +35,8 @@ pub struct RemoteActor {
     pub app_revision: u64,
     /// The hosts that it runs on.
     pub hosts: Arc<HostGroup>,
+    /// Its exports, if an actor of this host calls it, and another host has described it.
+    pub description: Option<Arc<Description>>,
 }
 
 impl RemoteActor {

@@ -5,16 +5,19 @@
 //! `selected` for links that a guest selects by name. [`handling`] applies the options of a link.
 
 pub mod breaker;
+pub mod changes;
 pub mod check;
 pub mod fault;
 pub mod handling;
 mod http;
+pub mod job_types;
+pub(crate) mod plan;
 pub mod queue;
 mod selected;
 mod taped;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
 use weft_compose::platform::{Need, is_for_spin, need};
@@ -30,9 +33,11 @@ use weft_providers::quota::{Quota, Quotas};
 use weft_providers::{Backend, Provider};
 use weft_secrets::Secret;
 
+use self::check::Exporter;
 use self::fault::Fault;
 use self::handling::Handling;
 pub use self::http::{HTTP_IMPORTS, HttpActor, HttpLink, HttpRoute};
+use self::plan::CallPlan;
 use self::queue::QueueLink;
 pub use self::selected::{Import, NameIndex, SelectedLinks};
 use crate::callee::{ActorIndex, Callee, RemoteIndex};
@@ -116,16 +121,31 @@ struct Named {
 
 /// An imported interface that another actor or a custom provider exports.
 enum ActorLink {
-    /// On this host.
-    Local {
-        target: ActorIndex,
-        /// The functions' positions among all that the target exports, in the order of the import.
-        functions: Vec<usize>,
-    },
-    /// On other hosts, which look the function up by its name.
-    Remote(RemoteIndex),
+    /// In an actor, on this host or on other hosts.
+    Actor(LinkedActor),
     /// In the processes of a custom provider.
     Custom(Box<CustomLink>),
+}
+
+/// An interface of an actor.
+pub struct LinkedActor {
+    /// The actor's current revision.
+    pub callee: Callee,
+    /// The plans for the current revision, and for the revision that is being rolled out. The first call makes them.
+    plans: [OnceLock<Vec<CallPlan>>; 2],
+}
+
+impl LinkedActor {
+    /// The plans for the functions of `import`. `callee` is either [`Self::callee`] or its new revision.
+    pub(crate) fn plans(
+        &self,
+        import: &Interface,
+        callee: Callee,
+        target: Option<&Description>,
+    ) -> &[CallPlan] {
+        self.plans[usize::from(callee != self.callee)]
+            .get_or_init(|| CallPlan::of_import(import, target.map(Exporter::Actor)))
+    }
 }
 
 /// An interface of a custom provider.
@@ -135,6 +155,8 @@ pub struct CustomLink {
     pub(crate) backend: Arc<Custom>,
     /// The interface, in the version that the provider exports.
     pub(crate) interface: String,
+    /// The plans for the imported functions.
+    pub(crate) plans: Vec<CallPlan>,
 }
 
 impl CustomLink {
@@ -146,30 +168,16 @@ impl CustomLink {
                 import.interface
             ));
         };
+        let target = Exporter::Provider(&backend.exports);
         Ok(Self {
             provider: provider.clone(),
             backend: backend.clone(),
-            interface: check::provides(import, &backend.exports)?.to_owned(),
+            interface: target
+                .serving(&import.interface)
+                .unwrap_or(&import.interface)
+                .to_owned(),
+            plans: CallPlan::of_import(import, Some(target)),
         })
-    }
-}
-
-/// The target of a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Linked {
-    /// An actor on this host, and the function's position among all that it exports.
-    Local(ActorIndex, usize),
-    /// An actor on other hosts.
-    Remote(RemoteIndex),
-}
-
-impl Linked {
-    /// The actor that answers.
-    pub fn callee(self) -> Callee {
-        match self {
-            Self::Local(at, _) => Callee::Local(at),
-            Self::Remote(at) => Callee::Remote(at),
-        }
     }
 }
 
@@ -229,6 +237,13 @@ pub struct Targets<'a> {
     pub remotes: &'a HashMap<ActorName, RemoteIndex>,
     /// The quotas of namespaces.
     pub quotas: &'a Quotas,
+}
+
+impl Targets<'_> {
+    fn callee(&self, name: &ActorName) -> Option<Callee> {
+        let here = self.actors.get(name).map(|(at, _)| Callee::Local(*at));
+        here.or_else(|| self.remotes.get(name).copied().map(Callee::Remote))
+    }
 }
 
 impl LinkTable {
@@ -367,7 +382,7 @@ impl LinkTable {
     }
 
     /// Resolves the imports of `component` with `links`, which are all of the actor's links. For each link that cannot
-    /// be resolved, a one-sentence error is returned, and calls through that link fail.
+    /// be resolved, a one-sentence error is returned, and calls through that link fail. Types are not compared here.
     pub fn resolve(
         actor: &ActorName,
         component: &Description,
@@ -456,13 +471,12 @@ impl Links {
         }
     }
 
-    /// The actor that serves an imported function.
-    pub fn function(&self, import: usize, function: usize) -> Option<Linked> {
-        Some(match self.actors.get(import)?.as_ref()? {
-            ActorLink::Local { target, functions } => Linked::Local(*target, *functions.get(function)?),
-            ActorLink::Remote(target) => Linked::Remote(*target),
-            ActorLink::Custom(_) => return None,
-        })
+    /// The actor that an import is linked to.
+    pub fn actor(&self, import: usize) -> Option<&LinkedActor> {
+        match self.actors.get(import)? {
+            Some(ActorLink::Actor(link)) => Some(link),
+            _ => None,
+        }
     }
 
     /// Resolves imports through the links of one name.
@@ -477,24 +491,15 @@ impl Links {
         let mut resolved = Self::default();
         for import in &component.actor_imports {
             let link = match linked(links, name, &import.interface) {
-                Some(LinkTarget::Actor { name }) => match targets.actors.get(name) {
-                    Some((index, target)) => check::exports(import, target)
-                        .map(|functions| {
-                            Some(ActorLink::Local {
-                                target: *index,
-                                functions,
-                            })
-                        })
-                        .map_err(|fault| format!("{actor} can't be linked to {name}: {fault}")),
-                    // Its types were compared when the link was made, and are compared again on the host that runs it.
-                    None => match targets.remotes.get(name) {
-                        Some(index) => Ok(Some(ActorLink::Remote(*index))),
-                        None => Err(format!(
-                            "{} is linked to {name}, which does not exist",
-                            import.interface
-                        )),
-                    },
-                },
+                Some(LinkTarget::Actor { name }) => targets
+                    .callee(name)
+                    .map(|callee| {
+                        Some(ActorLink::Actor(LinkedActor {
+                            callee,
+                            plans: Default::default(),
+                        }))
+                    })
+                    .ok_or_else(|| format!("{} is linked to {name}, which does not exist", import.interface)),
                 Some(LinkTarget::Provider { name, .. }) => {
                     CustomLink::resolve(import, targets.providers.get(name))
                         .map(|link| Some(ActorLink::Custom(Box::new(link))))
@@ -628,6 +633,19 @@ pub fn scope_of(actor: &ActorName, shared: bool) -> Scope {
 /// Returns the target of the most specific link that is named `name` and matches `import`.
 pub fn linked<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkTarget> {
     record_of(links, name, import).map(|link| &link.target)
+}
+
+/// The imports of `component` that `link` serves. `all` are the actor's links, of which a more specific link wins.
+pub fn imports_of<'a>(
+    component: &'a Description,
+    link: &LinkRecord,
+    all: &[LinkRecord],
+) -> Vec<&'a Interface> {
+    let is_served = |import: &&Interface| {
+        record_of(all, link.interface.name(), &import.interface)
+            .is_some_and(|best| best.interface == link.interface)
+    };
+    component.actor_imports.iter().filter(is_served).collect()
 }
 
 fn record_of<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkRecord> {

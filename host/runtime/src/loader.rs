@@ -314,7 +314,7 @@ impl Loader {
         let types = component.component_type();
         bindings::add_imported(&mut linker, &types, abi).map_err(refused)?;
         for (number, import) in imports.iter().enumerate() {
-            call::add_to_linker(linker.to_mut(), number, import, &types).map_err(refused)?;
+            call::add_to_linker(linker.to_mut(), number, import).map_err(refused)?;
         }
         let pre = linker.instantiate_pre(&component).map_err(refused)?;
         let (functions, signatures) = exported_interfaces(&component)

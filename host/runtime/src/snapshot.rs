@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use weft_compose::{ActorName, AppName, AppPattern};
+use weft_engine::component::description::Description;
 use weft_providers::OlderHosts;
 
 use crate::actor::Actor;
@@ -178,6 +179,14 @@ impl Snapshot {
         match callee {
             Callee::Local(at) => &self.actor(at).actor.info,
             Callee::Remote(at) => &self.remote(at).info,
+        }
+    }
+
+    /// The imports and exports of an actor, if this host knows them.
+    pub fn description(&self, callee: Callee) -> Option<&Description> {
+        match callee {
+            Callee::Local(at) => Some(&self.actor(at).actor.component.description),
+            Callee::Remote(at) => self.remote(at).description.as_deref(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Converts component values to and from the values of the lattice's codec.
 //!
 //! wasmtime's reflected types and the types of [`weft_lattice::codec`] both mirror the component model. Resources,
-//! streams and futures belong to one instance, so converting them is an error. [`wire`] handles the bytes. This module
-//! must not know callers or callees.
+//! streams and futures belong to one instance, so converting them is an error. [`wire`] handles the bytes, and `abi`
+//! passes values to guests. This module must not know callers or callees.
 
+pub(crate) mod abi;
 #[cfg(test)]
 mod tests;
 pub mod wire;
@@ -88,83 +89,8 @@ pub(crate) fn type_of(ty: &ValType) -> Result<Type, ValueError> {
     })
 }
 
-/// Converts a value of type `ty` to one of the lattice's codec. The type distinguishes bytes from other lists, and is
-/// not checked further: encoding does that.
-///
-/// # Errors
-/// [`ValueError::Unsupported`], or [`ValueError::Mismatch`] if the value has another shape than its type.
-pub fn value_of(ty: &Type, val: &Val) -> Result<Value, ValueError> {
-    let boxed = |ty: Option<&Type>, val: Option<&Val>| match (ty, val) {
-        (Some(ty), Some(val)) => Ok(Some(Box::new(value_of(ty, val)?))),
-        (None, None) => Ok(None),
-        _ => Err(ValueError::Mismatch),
-    };
-    Ok(match (ty, val) {
-        (_, Val::Bool(value)) => Value::Bool(*value),
-        (_, Val::S8(value)) => Value::S8(*value),
-        (_, Val::U8(value)) => Value::U8(*value),
-        (_, Val::S16(value)) => Value::S16(*value),
-        (_, Val::U16(value)) => Value::U16(*value),
-        (_, Val::S32(value)) => Value::S32(*value),
-        (_, Val::U32(value)) => Value::U32(*value),
-        (_, Val::S64(value)) => Value::S64(*value),
-        (_, Val::U64(value)) => Value::U64(*value),
-        (_, Val::Float32(value)) => Value::F32(*value),
-        (_, Val::Float64(value)) => Value::F64(*value),
-        (_, Val::Char(value)) => Value::Char(*value),
-        (_, Val::String(value)) => Value::String(value.clone()),
-        (Type::Bytes, Val::List(vals)) => {
-            let byte = |val: &Val| match val {
-                Val::U8(byte) => Ok(*byte),
-                _ => Err(ValueError::Mismatch),
-            };
-            Value::Bytes(vals.iter().map(byte).collect::<Result<_, _>>()?)
-        }
-        (Type::List(element), Val::List(vals)) => {
-            let vals = vals.iter().map(|val| value_of(element, val));
-            Value::List(vals.collect::<Result<_, _>>()?)
-        }
-        (Type::Map(key, value), Val::Map(pairs)) => {
-            let pairs = pairs
-                .iter()
-                .map(|(k, v)| Ok((value_of(key, k)?, value_of(value, v)?)));
-            Value::Map(pairs.collect::<Result<_, ValueError>>()?)
-        }
-        (Type::Record(fields), Val::Record(vals)) if fields.len() == vals.len() => {
-            let vals = std::iter::zip(fields.iter(), vals)
-                .map(|((_, ty), (name, val))| Ok((name.clone(), value_of(ty, val)?)));
-            Value::Record(vals.collect::<Result<_, ValueError>>()?)
-        }
-        (Type::Tuple(types), Val::Tuple(vals)) if types.len() == vals.len() => {
-            let vals = std::iter::zip(types, vals).map(|(ty, val)| value_of(ty, val));
-            Value::Tuple(vals.collect::<Result<_, _>>()?)
-        }
-        (Type::Variant(cases), Val::Variant(case, val)) => {
-            let (_, ty) = cases
-                .iter()
-                .find(|(name, _)| name == case)
-                .ok_or(ValueError::Mismatch)?;
-            Value::Variant(case.clone(), boxed(ty.as_ref(), val.as_deref())?)
-        }
-        (Type::Enum(_), Val::Enum(case)) => Value::Enum(case.clone()),
-        (Type::Flags(_), Val::Flags(set)) => Value::Flags(set.clone()),
-        (Type::Option(_), Val::Option(None)) => Value::Option(None),
-        (Type::Option(ty), Val::Option(val)) => Value::Option(boxed(Some(ty), val.as_deref())?),
-        (Type::Result { ok, err }, Val::Result(result)) => Value::Result(match result {
-            Ok(val) => Ok(boxed(ok.as_deref(), val.as_deref())?),
-            Err(val) => Err(boxed(err.as_deref(), val.as_deref())?),
-        }),
-        (_, Val::Resource(_)) => return Err(ValueError::Unsupported("a resource")),
-        (_, Val::Future(_)) => return Err(ValueError::Unsupported("a future")),
-        (_, Val::Stream(_)) => return Err(ValueError::Unsupported("a stream")),
-        (_, Val::ErrorContext(_)) => return Err(ValueError::Unsupported("an error context")),
-        (_, Val::FixedLengthList(_)) => return Err(ValueError::Unsupported("a list of fixed length")),
-        _ => return Err(ValueError::Mismatch),
-    })
-}
-
 /// Converts a codec value to a wasmtime value. Decoding has already checked that it has the callee's type. A byte list
-/// becomes 40 times as large, so callers prefer the typed form if it exists.
+/// becomes 40 times as large, so calls between actors do not use this.
 pub(crate) fn val_of(value: Value) -> Val {
     let boxed = |value: Option<Box<Value>>| value.map(|value| Box::new(val_of(*value)));
     match value {

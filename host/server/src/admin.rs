@@ -43,7 +43,9 @@ use weft_operations::migration::Migrator;
 use weft_runtime::admission::PoolSlots;
 
 use self::apps::uploads::Uploads;
-use self::apps::{artifacts, changes, faults, invoke, placements, revisions, rollouts, schedules, views};
+use self::apps::{
+    artifacts, changes, faults, invoke, links, placements, revisions, rollouts, schedules, views,
+};
 use self::data::{backups, jobs, messages, migrations, stores};
 use self::members::{archive, controller, controllers, hosts};
 use self::observe::{conditions, diagnostics, events, logs, profile, recordings, spy, stats, traces};
@@ -249,7 +251,8 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(Method::GET, "/v1/apps", views::apps),
         route(Method::GET, "/v1/actors", views::actors),
         route(Method::GET, "/v1/providers", views::providers),
-        route(Method::GET, "/v1/links", views::links),
+        route(Method::GET, "/v1/links", links::list),
+        route(Method::GET, "/v1/exports", links::exports),
         route(Method::GET, "/v1/subscriptions", views::subscriptions),
         route(Method::GET, "/v1/watches", views::watches),
         route(Method::GET, "/v1/conditions", conditions::list),

@@ -57,11 +57,54 @@ pub fn decode_all(
     Ok(values)
 }
 
+/// What a receiver does with an optional field or parameter that its own types lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnknownValues {
+    /// The value is dropped, because the sender was built against another version of the interface.
+    Drop,
+    /// The value is an error, because the sender may have misspelled a name.
+    Reject,
+}
+
+/// Values in the types of their receiver.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Converted {
+    /// The values.
+    pub values: Vec<Value>,
+    /// How many values other than `none` the receiver has no place for.
+    pub dropped: u64,
+}
+
+/// Like [`decode_all`], for a sender with other types. An optional field or last parameter that is missing becomes `none`.
+///
+/// # Errors
+/// If the bytes do not fit `types`, or exceed the default limits.
+pub fn decode_converted(
+    root: &'static str,
+    types: &[Type],
+    bytes: &[u8],
+    unknown: UnknownValues,
+) -> Result<Converted, CodecError> {
+    let mut reader = Reader {
+        conversion: Some(unknown),
+        ..Reader::new(bytes, &Limits::default())
+    };
+    let values = reader.parameters(types).map_err(|error| error.under(root))?;
+    reader.end().map_err(|problem| CodecError::root(root, problem))?;
+    Ok(Converted {
+        values,
+        dropped: reader.dropped,
+    })
+}
+
 struct Reader<'b> {
     cbor: Decoder<'b>,
     limits: Limits,
     depth_left: usize,
     memory_left: usize,
+    /// `None` if the sender must have the receiver's types.
+    conversion: Option<UnknownValues>,
+    dropped: u64,
 }
 
 impl<'b> Reader<'b> {
@@ -71,6 +114,8 @@ impl<'b> Reader<'b> {
             limits: *limits,
             depth_left: limits.depth,
             memory_left: limits.memory,
+            conversion: None,
+            dropped: 0,
         }
     }
 
@@ -186,6 +231,38 @@ impl<'b> Reader<'b> {
         self.many(found, size_of::<Value>(), |reader, at| reader.value(&types[at]))
     }
 
+    /// Like [`Self::values`], but either side may have further options at the end.
+    fn parameters(&mut self, types: &[Type]) -> Result<Vec<Value>, CodecError> {
+        let found = self.length(Item::Array, "an array")?;
+        let wrong_count = Problem::Count {
+            expected: types.len(),
+            found: found as u64,
+        };
+        if !types.iter().skip(found).all(|ty| matches!(ty, Type::Option(_))) {
+            return Err(wrong_count.into());
+        }
+        let mut values = self.many(found.min(types.len()), size_of::<Value>(), |reader, at| {
+            reader.value(&types[at])
+        })?;
+        (types.len()..found)
+            .try_for_each(|_| self.drop_option())
+            .ok_or(wrong_count)?;
+        values.resize(types.len(), Value::Option(None));
+        Ok(values)
+    }
+
+    /// Skips an option that the receiver has no place for. Returns `None` if the next item is no option, or must not be dropped.
+    fn drop_option(&mut self) -> Option<()> {
+        match (self.conversion?, self.length(Item::Array, "an option").ok()?) {
+            (UnknownValues::Drop, 0) => Some(()),
+            (UnknownValues::Drop, 1) => {
+                self.dropped += 1;
+                self.cbor.skip().ok()
+            }
+            _ => None,
+        }
+    }
+
     fn pair(&mut self, ty: &Type, key: &Type, value: &Type) -> Result<(Value, Value), CodecError> {
         match self.array(ty)? {
             2 => Ok((self.value(key).at(0)?, self.value(value).at(1)?)),
@@ -202,18 +279,26 @@ impl<'b> Reader<'b> {
         self.take(fields.len().saturating_mul(size_of::<(String, Value)>()))?;
         let mut found: Vec<Option<Value>> = Vec::new();
         found.resize_with(fields.len(), || None);
+        let mut may_lack_options = self.conversion.is_some();
         for _ in 0..len {
             let name = self.text(&Type::String)?;
-            let at = fields
-                .find(name)
-                .ok_or_else(|| Problem::Unknown(name.to_owned()))?;
+            let Some(at) = fields.find(name) else {
+                self.drop_option()
+                    .ok_or_else(|| Problem::Unknown(name.to_owned()))?;
+                // An unknown field beside a missing field may be a renamed field, whose value must not be lost.
+                may_lack_options = false;
+                continue;
+            };
             if found[at].is_some() {
                 return Err(Problem::Repeated(name.to_owned()).into());
             }
             found[at] = Some(self.value(fields.at(at).1).in_field(name)?);
         }
-        let field = |(value, (name, _)): (Option<Value>, (&str, &Type))| {
-            let value = value.ok_or_else(|| Problem::Missing(name.to_owned()))?;
+        let field = |(value, (name, ty)): (Option<Value>, (&str, &Type))| {
+            let none = || (may_lack_options && matches!(ty, Type::Option(_))).then_some(Value::Option(None));
+            let value = value
+                .or_else(none)
+                .ok_or_else(|| Problem::Missing(name.to_owned()))?;
             Ok((self.owned(name)?, value))
         };
         found.into_iter().zip(fields.iter()).map(field).collect()

@@ -181,7 +181,7 @@ impl Value {
 
 /// Unique names of cases or flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Names(Fields<()>);
+pub struct Names(pub(super) Fields<()>);
 
 /// Unique names with a value each, in the order of the type.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 mod artifact;
 mod codec;
 mod envelope;
+mod fit;
 mod fuzz;
 mod hosts;
 mod lost_messages;

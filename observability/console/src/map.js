@@ -58,6 +58,10 @@ export function map(app, links, subscriptions, stats, state) {
     for (const id of [from, to]) graph.setNode(id, nodeOf(id, app, stats, state));
     graph.setEdge(from, to, {
       row,
+      condition: links.find(
+        ({ actor, target, condition }) =>
+          condition && from === `actor ${actor}` && "name" in target && to === `${target.kind} ${target.name}`,
+      )?.condition,
       labelpos: "c",
       width: to.startsWith("actor") && innerWidth >= NARROW ? 116 : 0,
       height: 32,
@@ -112,8 +116,8 @@ function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
   return kind === "route" || isBuiltIn(name) ? box : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
 }
 
-/** @param {{ row?: Api["StatsRow"], points: { x: number, y: number }[], x: number, y: number }} edge */
-function arrow({ row, points, x, y }) {
+/** @param {{ row?: Api["StatsRow"], condition?: string, points: { x: number, y: number }[], x: number, y: number }} edge */
+function arrow({ row, condition, points, x, y }) {
   // Draw the line horizontally where it passes below its label.
   const corners = points.flatMap((at) =>
     innerWidth >= NARROW && at.x === x && at.y === y
@@ -124,6 +128,6 @@ function arrow({ row, points, x, y }) {
     row &&
     svg`<text x=${x} y=${y - 6}>${figures(row)}</text>
     <text x=${x} y=${y + 15}>${row.errors ? `${percent(row)} errors` : ""}</text>`;
-  return svg`<g class="arrow ${fails(row) ? "failing" : ""}">
+  return svg`<g class="arrow ${fails(row) || condition ? "failing" : ""}"><title>${condition}</title>
     <polyline points=${corners.map((at) => `${at.x},${at.y}`).join(" ")} marker-end="url(#tip)" />${label}</g>`;
 }

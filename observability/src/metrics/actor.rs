@@ -56,6 +56,7 @@ pub struct ActorMetrics {
     shed: [Counter; ShedReason::ALL.len()],
     calls: [[Counter; Outcome::ALL.len()]; CallPath::ALL.len()],
     log_lines: [Counter; 2],
+    dropped_values: Counter,
     guest_spans: [Counter; 2],
     guest_points: [Counter; 2],
     guest: GuestMetrics,
@@ -110,6 +111,7 @@ impl ActorMetrics {
             shed: Default::default(),
             calls: Default::default(),
             log_lines: Default::default(),
+            dropped_values: Default::default(),
             guest_spans: Default::default(),
             guest_points: Default::default(),
             guest: GuestMetrics::of(name.unwrap_or_default()),
@@ -310,6 +312,13 @@ impl ActorMetrics {
     /// Counts lines that the actor's guests logged; `dropped` if the rate limit dropped them.
     pub fn log_lines(&self, lines: u64, dropped: bool) {
         self.log_lines[usize::from(dropped)].add(lines);
+    }
+
+    /// Counts optional values of calls that their receiver has no place for.
+    pub fn count_dropped_values(&self, values: u64) {
+        if values > 0 {
+            self.dropped_values.add(values);
+        }
     }
 
     /// Counts a span that the guest recorded.
@@ -590,6 +599,13 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
             0 => vec![],
             reused => vec![actor.point(vec![], PointValue::Number(reused))],
         }),
+        family(
+            &CALL_DROPPED_VALUES,
+            &|actor| match actor.dropped_values.value() {
+                0 => vec![],
+                dropped => vec![actor.point(vec![], PointValue::Number(dropped))],
+            },
+        ),
         family(&INSTANCE_RESTORED, &|actor| match actor.restored.value() {
             0 => vec![],
             restored => vec![actor.point(vec![], PointValue::Number(restored))],

@@ -105,6 +105,9 @@ catalog! {
             "Calls from this actor to other actors, by distance: `local` (same host), `zone`, `region`, `far`. Outcomes as for invocations.";
         CALL_DURATION: Histogram, SECONDS, "weft.call.duration", [WEFT_ACTOR, WEFT_CALLEE, WEFT_OUTCOME],
             "Time that an actor waited for another actor, including network time: `ok`, `failed`.";
+        CALL_DROPPED_VALUES: Counter, count("{value}"), "weft.call.dropped_values", [WEFT_ACTOR],
+            "Optional fields and parameters with a value that were dropped, because the receiver's version of the \
+             interface lacks them. The actor is the receiver, or the caller of a custom provider.";
         MESSAGE_COUNT: Counter, count("{message}"), "weft.message.count", [WEFT_ACTOR, WEFT_OUTCOME],
             "Messages of the actor's subscriptions: `handled`; `returned` to a backend that stores messages, for redelivery; `lost` because the handler failed or got no slot and the backend stores none; `dropped` because the subscription's queue was full.";
         CHANGE_COUNT: Counter, count("{change}"), "weft.change.count", [WEFT_ACTOR, WEFT_OUTCOME],

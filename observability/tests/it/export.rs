@@ -180,6 +180,7 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.record_http(&http::Method::GET, 500, time);
     actor.shed(ShedReason::PoolFull);
     actor.call(CallPath::Local, Outcome::Ok);
+    actor.count_dropped_values(1);
     actor.instance_reused();
     actor.instance_restored();
     actor.instance_discarded(DiscardReason::Grown);

@@ -6,6 +6,7 @@ import { polyfillsFor, reportGaps } from "./gaps.js";
 import { nodeModules } from "./node-modules.js";
 import { BuildError, SDK } from "./project.js";
 import { SourceMap } from "./source-map.js";
+import { withVersion } from "./world.js";
 
 /**
  * @typedef {object} Script
@@ -22,7 +23,7 @@ const weft = {
   setup(esbuild) {
     // The host resolves imports such as wasi:keyvalue/store.
     esbuild.onResolve({ filter: /^[a-z][\w-]*:[\w-]+\// }, ({ path }) =>
-      path.startsWith("node:") ? null : { external: true },
+      path.startsWith("node:") ? null : { path: withVersion(path), external: true },
     );
     esbuild.onLoad({ filter: /node_modules\/drizzle-orm\/utils\.js$/ }, ({ path }) => ({
       contents: withFastRows(readFileSync(path, "utf8")),

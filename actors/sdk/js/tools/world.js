@@ -39,6 +39,32 @@ const witFiles = (folder) =>
 const packageOf = (text) => text.match(/^\s*package\s+([^\s;{]+)\s*;/m)?.[1];
 
 /**
+ * Adds the version to the name of an interface, if the project's WIT has exactly one version of its package. A new version of
+ * an interface thus needs no change of the code that imports it.
+ * @param {string} name
+ */
+export function withVersion(name) {
+  if (name.includes("@")) return name;
+  const packages = witFiles("wit").map(([, text]) => packageOf(text)?.replaceAll("%", "").split("@") ?? []);
+  const versions = new Set(packages.filter(([own]) => name.startsWith(`${own}/`)).map(([, version]) => version));
+  const [version] = versions;
+  return versions.size === 1 && version ? `${name}@${version}` : name;
+}
+
+/**
+ * Declares each interface in the folder `types` again without its version.
+ * @param {string} types
+ */
+function writeAliases(types) {
+  const folder = join(types, "interfaces");
+  const aliases = readdirSync(folder).flatMap((file) => {
+    const [, full, name] = read(join(folder, file)).match(/^declare module '(([^@']+)@[^']+)'/m) ?? [];
+    return name && withVersion(name) === full ? [`declare module '${name}' { export * from '${full}'; }\n`] : [];
+  });
+  writeFileSync(join(types, "aliases.d.ts"), aliases.join(""));
+}
+
+/**
  * Returns the project's WIT files, the SDK's files for packages that the project lacks, and a world that also imports
  * the SDK's interfaces among `imports`.
  * @param {string} actor
@@ -80,7 +106,7 @@ export function writeWorld(folder, files) {
  */
 function writeTypes(actor) {
   const [files, types] = [worldFiles(actor, INTERFACES), `types/${actor}`];
-  if (read(`${types}/.digest`) === digest(files)) return;
+  if (read(`${types}/.digest`) === digest(files) && existsSync(`${types}/aliases.d.ts`)) return;
   rmSync(types, { recursive: true, force: true });
   const wit = writeWorld(`build/.cache/${actor}/all-wit`, files);
   const jco = fileURLToPath(new URL("jco.js", import.meta.resolve("@bytecodealliance/jco")));
@@ -90,6 +116,7 @@ function writeTypes(actor) {
     const reason = stderr.replaceAll(wit, "wit").replace(/^\s+at .*\n/gm, "");
     throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.trim()}`);
   }
+  writeAliases(types);
   writeFileSync(`${types}/.digest`, digest(files));
 }
 

@@ -6,6 +6,7 @@ Values have the same form as in actors that are written in Python.
 import enum
 import struct
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
 
@@ -13,6 +14,9 @@ import cbor2
 
 T = TypeVar("T")
 E = TypeVar("E")
+
+# An actor may return a record with more or fewer optional fields. Arguments must fit exactly, because the host converts them.
+_reads_result = ContextVar("reads_result", default=False)
 
 
 @dataclass
@@ -50,6 +54,7 @@ class Type:
 
     write: Callable[[Any], Any]
     read: Callable[[Any], Any]
+    is_option: bool = False
 
 
 def _expect(is_valid: bool, expected: str, value: Any) -> Any:
@@ -112,6 +117,7 @@ def option_of(item: Type) -> Type:
     return Type(
         lambda value: [] if value is None else [item.write(value)],
         lambda value: item.read(_items(value, 1)[0]) if _items(value) else None,
+        is_option=True,
     )
 
 
@@ -122,6 +128,13 @@ def some(item: Type) -> Type:
     )
 
 
+def _with_own_options(value: dict[str, Any], members: dict[str, Type]) -> dict[str, Any]:
+    """Drops unknown optional fields, or adds missing ones. Doing both would lose the value of a renamed field."""
+    if value.keys() >= members.keys():
+        return {name: own for name, own in value.items() if name in members or not isinstance(own, list) or own[1:]}
+    return {name: [] for name, member in members.items() if member.is_option} | value
+
+
 def record(cls: type[Any], members: dict[str, Type]) -> Type:
     attributes = dict(zip(members, (field.name for field in fields(cls)), strict=True))
 
@@ -130,6 +143,8 @@ def record(cls: type[Any], members: dict[str, Type]) -> Type:
         return {name: _at(name, member.write, getattr(value, attributes[name])) for name, member in members.items()}
 
     def read(value: Any) -> Any:
+        if isinstance(value, dict) and _reads_result.get():
+            value = _with_own_options(value, members)
         _expect(isinstance(value, dict) and value.keys() == members.keys(), f"the fields of {cls.__name__}", value)
         return cls(*(_at(name, member.read, value[name]) for name, member in members.items()))
 
@@ -203,7 +218,11 @@ class Function:
 
     def read_result(self, encoded: bytes) -> Any:
         values = _items(cbor2.loads(encoded), int(self.result is not None))
-        value = self.result.read(values[0]) if self.result else None
+        token = _reads_result.set(True)
+        try:
+            value = self.result.read(values[0]) if self.result else None
+        finally:
+            _reads_result.reset(token)
         if isinstance(value, Err) and self.raises:
             raise value
         return value.value if isinstance(value, Ok) and self.raises else value

@@ -43,11 +43,16 @@ pub(super) fn all() -> Vec<Operation> {
             .answers::<Changed>("The revision is deployed, and this host has applied the change."),
         delete("/v1/apps/{namespace}/{app}", Namespace, Leader, ById).brief()
             .summary("Deletes an app; data that its providers stored stays on disk")
+            .query::<crate::DeleteAppQuery>()
         .answers::<Changed>("The app is deleted, and this host has applied the change."),
         get("/v1/actors", Namespace, AnyHost, Safe).reading_records()
             .summary("Lists the deployed actors and their state on this host")
             .query::<ByName>()
             .answers::<Actors>("The actors."),
+        get("/v1/exports", Namespace, AnyHost, Safe).reading_records()
+            .summary("Returns the interfaces that an actor exports, as WIT")
+            .query::<crate::ExportsQuery>()
+            .answers::<crate::ExportedWit>("The interfaces."),
         get("/v1/providers", Namespace, AnyHost, Safe).reading_records()
             .summary("Lists the deployed providers and their state on this host")
             .query::<ProviderQuery>()

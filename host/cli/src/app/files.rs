@@ -16,6 +16,7 @@ use weft_control_plane::deploy::check::{self, OtherActor};
 use weft_control_plane::deploy::{BY_COMPONENT, BY_MANIFEST};
 use weft_engine::component::description::Description;
 
+use super::manifest_text::ManifestText;
 use super::oci::Registries;
 use super::overrides::Overrides;
 use super::provider_world::ProviderWorld;
@@ -150,7 +151,7 @@ pub(crate) fn one(
     file: &Path,
     overrides: &Overrides,
     registries: &RegistryArgs,
-) -> Result<(Deployment, String), Failure> {
+) -> Result<(Deployment, ManifestText), Failure> {
     if is_component(file) || is_reference(&file.to_string_lossy()) {
         if !overrides.is_empty() {
             let text = "--overlay and --set are for manifests, not components: generate a manifest with `weft up \
@@ -159,7 +160,7 @@ pub(crate) fn one(
         }
         let registries = registries.registries(file.to_str())?;
         let made = component(file, true, &Limits::default(), &[], &registries)?;
-        let text = made.manifest.to_yaml();
+        let text = ManifestText::generated(made.manifest.to_yaml());
         return Ok((made, text));
     }
     let (manifest, text) = overrides.apply(file)?;
@@ -169,7 +170,7 @@ pub(crate) fn one(
 
 /// Checks a manifest against its components, without a host and without compiling them. Reports all errors at once.
 /// Returns notes about links whose options do not apply to all of their functions.
-pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn check(deployment: &Deployment, text: &ManifestText) -> Result<Vec<String>, Failure> {
     let manifest = &deployment.manifest;
     // Several actors may run the same component.
     let mut known = HashMap::new();
@@ -185,7 +186,7 @@ pub(crate) fn check(deployment: &Deployment, text: &str) -> Result<Vec<String>, 
     let (descriptions, mut faults) = (descriptions.collect(), Collector::new(manifest.file.clone()));
     check::manifest(manifest, &descriptions, |_| OtherActor::Unknown, &mut faults);
     let checked = faults.finish(Some(check::notes(manifest, &descriptions)));
-    checked.map_err(|faults| Failure::text(Exit::Input, faults.render(text)))
+    checked.map_err(|faults| text.failure(faults))
 }
 
 /// The deployment of a component without a manifest.
@@ -238,7 +239,7 @@ pub(crate) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
 /// Replaces the `wit` of each provider with its `exports`. Reports all errors at once.
 pub(crate) fn with_components(
     mut manifest: Manifest,
-    text: &str,
+    text: &ManifestText,
     file: &Path,
     registries: &Registries,
 ) -> Result<Deployment, Failure> {
@@ -324,10 +325,7 @@ pub(crate) fn with_components(
     } else {
         let more = faults.len().saturating_sub(FAULTS_MAX);
         faults.truncate(FAULTS_MAX);
-        Err(Failure::text(
-            Exit::Input,
-            Faults { listed: faults, more }.render(text),
-        ))
+        Err(text.failure(Faults { listed: faults, more }))
     }
 }
 
@@ -397,10 +395,16 @@ pub(crate) fn read_within(file: &Path, len_max: u64) -> std::io::Result<Option<V
 }
 
 /// Reads a manifest without its components. Returns it with its text.
-pub(crate) fn parsed(file: &Path) -> Result<(Manifest, String), Failure> {
+pub(crate) fn parsed(file: &Path) -> Result<(Manifest, ManifestText), Failure> {
     let text = text(file)?;
     match parse(&file.display().to_string(), &text) {
-        Ok(manifest) => Ok((manifest, text)),
+        Ok(manifest) => Ok((
+            manifest,
+            ManifestText {
+                files: vec![(file.display().to_string(), text.clone())],
+                text,
+            },
+        )),
         Err(faults) => Err(Failure::text(Exit::Input, faults.render(&text))),
     }
 }

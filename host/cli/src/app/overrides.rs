@@ -2,22 +2,28 @@
 
 use std::path::{Path, PathBuf};
 
-use weft_compose::manifest::{Layer, parse_layers};
+use weft_compose::manifest::{empty_keys, parse_layers};
 use weft_compose::{Manifest, parse};
 
 use super::files;
+use super::manifest_text::ManifestText;
 use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Overrides {
     /// YAML file that overrides parts of the manifest, for example for staging. Maps are merged key by key, other
-    /// values are replaced, and null removes a key. Component paths are relative to the manifest. May be repeated.
+    /// values are replaced, and null removes a key. Under `routes`, a map changes the routes with the paths that it names.
+    /// Component paths are relative to the manifest. May be repeated.
     #[arg(long = "overlay", value_name = "FILE")]
     overlays: Vec<PathBuf>,
     /// Override one value of the manifest, after all overlays: `--set actors.front.limits.timeout=5s`. Put double
     /// quotes around a key that contains a dot. May be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// The last warnings. Several commands read the manifest more than once, and must not repeat them.
+    #[arg(skip)]
+    warned: parking_lot::Mutex<Vec<weft_compose::fault::Fault>>,
 }
 
 impl Overrides {
@@ -32,7 +38,7 @@ impl Overrides {
     }
 
     /// Reads the manifest in `file` and applies the overrides. Returns the resulting manifest and its text.
-    pub(crate) fn apply(&self, file: &Path) -> Result<(Manifest, String), Failure> {
+    pub(crate) fn apply(&self, file: &Path) -> Result<(Manifest, ManifestText), Failure> {
         if self.is_empty() {
             return files::parsed(file);
         }
@@ -44,22 +50,22 @@ impl Overrides {
             let refused = |why: &str| Failure::text(Exit::Usage, format!("--set {set}: {why}"));
             texts.push((format!("--set {set}"), assigned(set).map_err(refused)?));
         }
-        let layers: Vec<_> = texts.iter().map(|(file, text)| Layer { file, text }).collect();
-        let merged = parse_layers(&layers).map_err(|faults| {
-            let lines = faults.listed.iter().map(|fault| {
-                let text = texts.iter().find(|(file, _)| **file == *fault.file);
-                fault.render(text.map_or("", |(_, text)| text))
-            });
-            let mut lines: Vec<_> = lines.collect();
-            lines.extend((faults.more > 0).then(|| format!("and {} more", faults.more)));
-            Failure::text(Exit::Input, lines.join("\n"))
-        })?;
-        // Parse the merged text, so that later errors, such as mismatched interfaces, point at positions in that text.
-        let (name, text) = (format!("{} with its overrides", file.display()), merged.to_yaml());
-        match parse(&name, &text) {
-            Ok(manifest) => Ok((manifest, text)),
-            Err(faults) => Err(Failure::text(Exit::Input, faults.render(&text))),
+        let mut source = ManifestText {
+            text: String::new(),
+            files: texts,
+        };
+        let warnings = empty_keys(&source.layers());
+        let warned = std::mem::replace(&mut *self.warned.lock(), warnings.clone());
+        for warning in warnings.iter().filter(|_| warnings != warned) {
+            print_stderr(&format!("weft: warning: {warning}"));
         }
+        let merged = parse_layers(&source.layers())
+            .map_err(|faults| Failure::text(Exit::Input, source.render(&faults)))?;
+        // Hosts get the merged text, so the positions of all later errors refer to that text.
+        source.text = merged.to_yaml();
+        let manifest =
+            parse(&file.display().to_string(), &source.text).map_err(|faults| source.failure(faults))?;
+        Ok((manifest, source))
     }
 }
 

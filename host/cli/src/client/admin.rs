@@ -25,6 +25,7 @@ use tokio::net::UnixStream;
 use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
 use weft_api::{Problem, Pushed};
+use weft_compose::fault::{Fault, FaultKind, Faults, Span};
 use weft_control_plane::data::{admin_socket, socket_address};
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::settings::artifact_len_max;
@@ -680,7 +681,26 @@ fn refused(status: StatusCode, document: &[u8]) -> Failure {
             exit_of(status),
             format!("{detail} ({code}; the request has not run)"),
         ),
-        None => Failure::text(exit_of(status), detail),
+        None => Failure {
+            faults: problem.faults.map(|listed| faults_of(listed, problem.more)),
+            ..Failure::text(exit_of(status), detail)
+        },
+    }
+}
+
+fn faults_of(listed: Vec<weft_api::Fault>, more: Option<u64>) -> Faults {
+    let listed = listed.into_iter().map(|fault| {
+        let [line, column, len] =
+            [fault.line, fault.column, fault.len].map(|number| u32::try_from(number).unwrap_or(0));
+        Fault {
+            file: "the manifest".into(),
+            span: Span { line, column, len },
+            kind: FaultKind::Found(fault.text),
+        }
+    });
+    Faults {
+        listed: listed.collect(),
+        more: more.unwrap_or_default() as usize,
     }
 }
 

@@ -16,6 +16,7 @@ mod examples;
 mod faults;
 mod homes;
 mod idle;
+mod interfaces;
 mod jobs;
 mod local_lattice;
 mod malformed_messages;

@@ -2,6 +2,7 @@
 //! compiles a project in TypeScript, `languages.rs` compiles projects in Go and C, and `cargo xtask soak --only templates`
 //! compiles a project in each language.
 
+mod callees;
 mod dev;
 mod files;
 mod languages;

@@ -1,5 +1,6 @@
 //! Helpers that start hosts and send them requests and commands.
 
+pub(crate) mod echoes;
 pub(crate) mod small_disk;
 pub(crate) mod terminal;
 

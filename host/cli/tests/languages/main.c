@@ -62,7 +62,7 @@ static void fetch(void) {
 static void call(void) {
     actor_string_t name, text;
     actor_string_set(&name, "Zoë");
-    app_actors_short_codes_greet(&name, &text);
+    app_shop_short_codes_greet(&name, &text);
     weft_write(text.ptr, text.len);
 }
 

@@ -44,7 +44,7 @@ std::string post(const std::string &url) try {
 
 std::string call() {
     actor_string_t name = weft::lend("Zoë"), result;
-    app_actors_short_codes_greet(&name, &result);
+    app_shop_short_codes_greet(&name, &result);
     return weft::take(&result);
 }
 

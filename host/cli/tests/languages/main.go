@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	callee "weft/actors/api/app_actors_short_codes"
+	callee "weft/actors/api/app_shop_short_codes"
 	"weft/kv"
 	_ "weft/sql"
 )

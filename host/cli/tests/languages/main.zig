@@ -49,9 +49,9 @@ fn handle(request: weft.Request) !void {
         .call => {
             var name = weft.list(actor.actor_string_t, try weft.allocator.alloc(u8, 0));
             var text: actor.actor_string_t = undefined;
-            actor.app_actors_short_codes_greet(&name, &text);
+            actor.app_shop_short_codes_greet(&name, &text);
             name = weft.list(actor.actor_string_t, "Zoë");
-            actor.app_actors_short_codes_greet(&name, &text);
+            actor.app_shop_short_codes_greet(&name, &text);
             try weft.write(weft.slice(&text));
         },
         .random => try weft.print("{d} {d}", .{ arc4random(), arc4random() }),

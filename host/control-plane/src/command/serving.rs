@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use weft_compose::Capability;
-use weft_compose::exports::is_same_type;
 use weft_compose::record::ProviderRecord;
+use weft_lattice::codec::Fit;
 use weft_remote::{MESSAGING, ServedFunctions};
 
 use crate::mesh::seconds_now;
@@ -154,7 +154,7 @@ pub(super) fn missing<'r>(served: &ServedFunctions, record: &'r ProviderRecord) 
     for (interface, functions) in record.exports.interfaces() {
         for (name, deployed) in functions {
             if !served.iter().any(|(of, function, signature)| {
-                of == interface && function == name && is_same_type(signature, deployed)
+                of == interface && function == name && Fit::of(deployed, signature).is_exact()
             }) {
                 missing.push((interface.as_str(), name.as_str()));
             }

@@ -1,7 +1,7 @@
 //! Checks a manifest against its components.
 //!
-//! Each import that needs a link must have one. Each link's target must export the imported interface with the same
-//! types. The actors of routes, subscriptions and watches must export the matching handlers. Each provider must have
+//! Each import that needs a link must have one. Each link's target must export the imported interface with types
+//! that fit. The actors of routes, subscriptions and watches must export the matching handlers. Each provider must have
 //! the options that its backend requires.
 //!
 //! The check is a pure function of the manifest and the component descriptions, so the CLI reports the same errors
@@ -18,8 +18,9 @@ use weft_engine::component::description::{Description, Function, Interface};
 use weft_engine::component::inspect::{Provision, is_replaceable, provision};
 use weft_ingress::invoker;
 use weft_ingress::triggers::missing_export;
+use weft_lattice::codec::Severity;
 use weft_runtime::call::failure::can_be_returned_by;
-use weft_runtime::link::check::{exports, provides};
+use weft_runtime::link::check::{Exporter, InterfaceFit, Misfit};
 
 /// The available information about an actor of another app.
 pub enum OtherActor<'a> {
@@ -115,7 +116,11 @@ pub fn manifest<'a>(
             for link in links(&import.interface) {
                 if let LinkTarget::Actor { name: target } = &link.target.value
                     && let OtherActor::Deployed(component) = target_of(target)
-                    && let Err(difference) = exports(import, component)
+                    && let Err(difference) = check_import(
+                        import,
+                        Exporter::Actor(component),
+                        target.app_name() == manifest.app.value,
+                    )
                 {
                     faults.push(link.target.span, || {
                         FaultKind::Found(format!("{name} can't be linked to {target}: {difference}"))
@@ -153,11 +158,23 @@ pub fn manifest<'a>(
     custom_links(manifest, components, faults, |import, name| {
         match manifest.providers.get(name.name()) {
             Some(own) if own.name.value == *name && own.project.wit.is_none() => {
-                check_custom(import, Some(&own.exports))
+                check_import(import, Exporter::Provider(&own.exports), true)
             }
             _ => Ok(()),
         }
     });
+}
+
+/// Rejects an import whose calls would fail. Moved parameters, and a case that another app lacks, are left to the review of a
+/// deploy, because a link that already runs with them must stay deployable.
+pub(super) fn check_import(import: &Interface, target: Exporter<'_>, is_own_app: bool) -> Result<(), String> {
+    let misfits = InterfaceFit::of(import, target).misfits();
+    let fails = |misfit: &Misfit| {
+        misfit.severity == Severity::AllCallsFail || is_own_app && misfit.severity == Severity::SomeCallsFail
+    };
+    Misfit::summary(&misfits)
+        .filter(|_| misfits.iter().any(fails))
+        .map_or(Ok(()), Err)
 }
 
 /// Applies `check` to each import that is linked to a custom provider.
@@ -194,7 +211,7 @@ pub(super) fn check_custom(import: &Interface, provider: Option<&Exports>) -> Re
         Some(exports) if exports.is_empty() => {
             Err(format!("that provider does not export {}", import.interface))
         }
-        Some(exports) => provides(import, exports).map(drop),
+        Some(exports) => check_import(import, Exporter::Provider(exports), false),
     }
 }
 
@@ -256,7 +273,7 @@ pub(super) fn no_http_handler(actor: &str, target: &ActorName) -> String {
 }
 
 /// Names the functions to which an option of their link does not apply. Such a link is valid, because it may cover other
-/// functions too.
+/// functions too. Also names the parameters that have moved within the app.
 pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -> Vec<String> {
     let mut notes = Vec::new();
     for (name, actor) in &manifest.actors {
@@ -270,8 +287,24 @@ pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -
             let Some((key, link)) = actor.link_named(link_name, &import.interface) else {
                 continue;
             };
-            let is_durable =
-                |function: &Function| link.options.queue.is_some() && !function.signature.contains(") -> ");
+            let target = match &link.target.value {
+                LinkTarget::Actor { name } if name.app_name() == manifest.app.value => {
+                    components.get(name.name()).map(|actor| Exporter::Actor(actor))
+                }
+                LinkTarget::Provider { name, .. } if name.app_name() == manifest.app.value => manifest
+                    .providers
+                    .get(name.name())
+                    .map(|provider| Exporter::Provider(&provider.exports)),
+                _ => None,
+            };
+            if let Some(moved) =
+                target.and_then(|target| Misfit::summary(&InterfaceFit::of(import, target).misfits()))
+            {
+                notes.push(format!(
+                    "actor `{name}`, link {key}: a deploy is refused unless this link runs already: {moved}"
+                ));
+            }
+            let is_durable = |function: &Function| link.options.queue.is_some() && !function.has_result();
             let mut note = |is_affected: &dyn Fn(&Function) -> bool, text: &str| {
                 let names: Vec<_> = import
                     .functions

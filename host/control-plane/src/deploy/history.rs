@@ -66,8 +66,9 @@ impl Deployer {
     /// Forgets the replaced revisions of an app that was deleted.
     pub(super) async fn forget(&self, app: &AppName, by: &str) -> Result<(), DeployError> {
         let (known, _) = read_all(&*self.control, &[&key::revisions_of(app)]).await?;
+        let callers = self.control.get(&super::review::callers_key(app)).await?;
         let change = Change {
-            deletes: known.into_iter().map(|entry| entry.key).collect(),
+            deletes: known.into_iter().chain(callers).map(|entry| entry.key).collect(),
             ..Change::default()
         };
         if !change.is_empty() {

@@ -1,13 +1,15 @@
 //! Links that are changed at run time.
 
 use weft_compose::LinkTarget;
-use weft_compose::deploy::{self, CurrentApp};
+use weft_compose::deploy::{self, Change, CurrentApp};
+use weft_compose::encoding::decode;
 use weft_compose::platform::{Need, need};
-use weft_compose::{ActorName, FaultKind, LinkKey};
+use weft_compose::{ActorName, AppName, FaultKind, LinkKey, key};
 use weft_engine::component::description::{Description, Interface};
-use weft_runtime::link::check::exports;
+use weft_runtime::link::check::Exporter;
 
-use super::check::{check_custom, is_selected_by_host, no_http_handler, unselectable_link};
+use super::check::{check_custom, check_import, is_selected_by_host, no_http_handler, unselectable_link};
+use super::review::{Proposal, Revision};
 use super::{DeployError, Deployed, Deployer};
 use crate::desired::Desired;
 
@@ -57,7 +59,16 @@ impl Deployer {
         let plan = |current: &CurrentApp, _: &deploy::Claims| {
             deploy::put_link(current, actor, interface, target.clone(), by).map_err(DeployError::Refused)
         };
-        self.write(&actor.app_name(), by, plan).await
+        let app = &actor.app_name();
+        let proposal = proposal(
+            app,
+            &desired,
+            (actor, interface),
+            &self.planned(app, plan).await?.0,
+            by,
+        )?;
+        let review = self.review(&proposal, desired).await?;
+        self.write_reviewed(&proposal, review, false, plan).await
     }
 
     /// Deletes a link, until the app's next changed deploy.
@@ -73,7 +84,32 @@ impl Deployer {
         let plan = |current: &CurrentApp, _: &deploy::Claims| {
             deploy::delete_link(current, actor, interface, by).map_err(DeployError::Refused)
         };
-        self.write(&actor.app_name(), by, plan).await
+        let (app, desired) = (&actor.app_name(), self.desired().await?);
+        let proposal = proposal(
+            app,
+            &desired,
+            (actor, interface),
+            &self.planned(app, plan).await?.0,
+            by,
+        )?;
+        let warnings = self
+            .warnings_of(&proposal, &desired, &Revision::deployed(&desired, app))
+            .await;
+        let mut deleted = self.write(app, by, plan).await?;
+        deleted.warnings.extend(warnings);
+        let link = desired
+            .links_of(actor)
+            .iter()
+            .find(|link| link.interface == *interface);
+        let target = link
+            .and_then(|link| link.target.name())
+            .filter(|target| !target.starts_with(actor.app_prefix()));
+        deleted
+            .warnings
+            .extend(target.map(|target| {
+                format!("after this change, {actor} cannot call {target} through {interface}")
+            }));
+        Ok(deleted)
     }
 
     /// Checks a link from one deployed actor to another.
@@ -104,12 +140,35 @@ impl Deployer {
                 .ok_or_else(|| refused(no_http_handler(actor.name(), target)));
         }
         for import in linked_imports(actor, link, &caller.description)? {
-            exports(import, &callee.description).map_err(|difference| {
+            check_import(import, Exporter::Actor(&callee.description), false).map_err(|difference| {
                 refused(format!("{actor} can't be linked to {target}: {difference}"))
             })?;
         }
         Ok(())
     }
+}
+
+/// The deployed app with the `change` of one link.
+fn proposal<'a>(
+    app: &'a AppName,
+    desired: &Desired,
+    (actor, interface): (&ActorName, &LinkKey),
+    change: &Change,
+    by: &'a str,
+) -> Result<Proposal<'a>, DeployError> {
+    let (mut after, key) = (Revision::deployed(desired, app), key::link(actor, interface));
+    if let Some((_, links)) = after.actors.get_mut(actor).filter(|_| !change.is_empty()) {
+        links.retain(|link| link.interface != *interface);
+        let written = change.puts.iter().find(|(put, _)| *put == key);
+        links.extend(written.map(|(_, value)| decode(&key, value)).transpose()?);
+    }
+    Ok(Proposal {
+        app,
+        after: Some(after),
+        breaks_callers: true,
+        lists_changes: false,
+        by,
+    })
 }
 
 /// Returns the imports of an actor that a link covers, and fails if there are none.

@@ -38,6 +38,8 @@ pub struct Planned {
     pub app_index: u64,
     /// A line-by-line diff of the manifest.
     pub difference: String,
+    /// The changes of exported interfaces.
+    pub interfaces: Vec<String>,
 }
 
 /// How an app is deployed.
@@ -54,6 +56,8 @@ pub struct DeployOptions {
     pub immediate: bool,
     /// Whether its rollout begins paused.
     pub paused: bool,
+    /// Whether to make a change that `protectCallers` would refuse.
+    pub break_callers: bool,
     /// The schema migrations that the manifest names.
     pub migrations: SchemaFiles,
     /// How to handle schema migrations that an earlier version skipped.
@@ -78,18 +82,18 @@ impl From<Deployed> for Changed {
             planned,
             rollout,
         } = deployed;
-        let (app_index, difference) = match planned {
-            Some(planned) => (Some(planned.app_index), Some(planned.difference)),
-            None => (None, None),
-        };
         Self {
             index,
             changed,
             summary,
             conditions: conditions.into_iter().map(Into::into).collect(),
             warnings,
-            app_index,
-            difference,
+            app_index: planned.as_ref().map(|planned| planned.app_index),
+            interfaces: planned
+                .iter()
+                .flat_map(|planned| planned.interfaces.clone())
+                .collect(),
+            difference: planned.map(|planned| planned.difference),
             rollout: rollout.map(|(app, revision)| StartedRollout {
                 app: app.to_string(),
                 revision,

@@ -16,6 +16,7 @@ use weft_compose::{AppName, LinkTarget, Manifest, ProviderRecord};
 use weft_providers::health::HealthState;
 use weft_runtime::artifact::lazy::LazyComponent;
 
+use super::review::{Proposal, Review, Revision};
 use super::{DeployError, DeployOptions, Deployed, Deployer};
 use crate::desired::Desired;
 
@@ -152,6 +153,63 @@ impl Deployer {
         self.advance_rollout((app, active), &transition, &why, by).await
     }
 
+    /// Names the callers and jobs that only the revision of a rolled-back rollout could serve. They also become an event, because
+    /// nobody sees the result of an automatic rollback.
+    async fn warn_of_rollback(&self, app: &AppName, desired: &Desired, by: &str) -> Vec<String> {
+        let Some(canary) = desired.canaries.get(app) else {
+            return Vec::new();
+        };
+        let proposal = Proposal {
+            app,
+            after: Some(Revision::deployed(desired, app)),
+            breaks_callers: true,
+            lists_changes: false,
+            by,
+        };
+        let warnings = self.warnings_of(&proposal, desired, &Revision::of(canary)).await;
+        if !warnings.is_empty() {
+            let message = format!(
+                "revision {} is rolled back: {}",
+                canary.revision,
+                warnings.join("; ")
+            );
+            crate::events::record(&*self.control, by, "rollout", Some(app), &message).await;
+        }
+        warnings
+    }
+
+    /// Whether parameters that move at both ends of a link need a rollout, in which each call names its revision.
+    ///
+    /// # Errors
+    /// A call could reach the other revision, and no rollout can prevent that.
+    pub(super) fn must_separate_revisions(
+        &self,
+        review: &Review,
+        options: &DeployOptions,
+    ) -> Result<bool, DeployError> {
+        let has_other_hosts = self.mesh.as_ref().is_some_and(|mesh| mesh.members().len() > 1);
+        let actors = review.mixed_actors.as_ref().filter(|_| has_other_hosts);
+        let can_roll_out = !options.immediate && self.require(Feature::Rollouts).is_ok();
+        let (moved, reason) = match (&review.mixed_provider, actors) {
+            (Some(moved), _) => (
+                moved,
+                "a provider's process is not replaced together with its callers: give the function a new name",
+            ),
+            (None, Some(moved)) if !can_roll_out => (
+                moved,
+                "hosts do not switch at the same moment: use `weft deploy` without --immediate",
+            ),
+            _ => return Ok(actors.is_some()),
+        };
+        if options.break_callers {
+            return Ok(actors.is_some() && can_roll_out);
+        }
+        Err(DeployError::refused(format!(
+            "{moved}. Calls could get the wrong arguments during this change, because {reason}, or pass --break-callers while the \
+             app gets no calls"
+        )))
+    }
+
     /// Applies `transition` if the rollout still equals `seen`. A rollback is allowed even if the step has changed.
     ///
     /// # Errors
@@ -193,18 +251,23 @@ impl Deployer {
             }
             Transition::Undo(phase) => {
                 let in_use = |provider: &_| desired.foreign_user(provider).is_some();
-                self.write(app, by, |current, _| {
-                    check(current)?;
-                    let mut change = rollout::undo(current, *phase, why, in_use);
-                    keep_canary_files(
-                        current,
-                        desired.canaries.get(app).map(|canary| &canary.manifest),
-                        &Timestamp::now().to_string(),
-                        &mut change,
-                    );
-                    Ok(change)
-                })
-                .await
+                let mut undone = self
+                    .write(app, by, |current, _| {
+                        check(current)?;
+                        let mut change = rollout::undo(current, *phase, why, in_use);
+                        keep_canary_files(
+                            current,
+                            desired.canaries.get(app).map(|canary| &canary.manifest),
+                            &Timestamp::now().to_string(),
+                            &mut change,
+                        );
+                        Ok(change)
+                    })
+                    .await?;
+                undone
+                    .warnings
+                    .extend(self.warn_of_rollback(app, &desired, by).await);
+                Ok(undone)
             }
             Transition::Promote => {
                 let canary = desired

@@ -34,6 +34,8 @@ pub(super) async fn shrink_for_delete(
 ) -> Result<(), DeployError> {
     loop {
         let (mut whole, _) = current::planned(control, app, delete).await?;
+        // The last transaction also checks that the app has no new caller.
+        whole.expects.push((super::review::callers_key(app), None));
         if whole.deletes.len() <= STEP_LEN || check(&whole, by).is_ok() {
             return Ok(());
         }

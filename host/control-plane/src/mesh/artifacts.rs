@@ -4,23 +4,33 @@
 //! component. It tries all other hosts last, because the controller may be down and one of them stores the second copy.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use tokio::time::{Instant, timeout_at};
+use weft_compose::release::Feature;
+use weft_engine::component::description::Description;
 use weft_engine::digest::Digest;
 use weft_lattice::artifact::ArtifactDigest;
 use weft_lattice::envelope::Standing;
-use weft_lattice::rpc::Locality;
+use weft_lattice::rpc::{Call, Locality};
 use weft_lattice::subject::Address;
 use weft_runtime::artifact::{Fetch, FetchFailure};
 use weft_runtime::group::RemoteHost;
 
-use super::Mesh;
+use super::service::{DESCRIPTIONS, HOST_TARGET};
+use super::{Mesh, api_call};
 
 /// How many nearby hosts are asked before the controllers. Most hosts have a component that is in use.
 const NEAR_MAX: usize = 3;
 /// Hosts that are asked to store a second copy while a client waits for its push.
 const REPLICA_CANDIDATES_MAX: usize = 8;
+
+/// Hosts that are asked for a description at once, so that a silent host delays nothing.
+const ASKED_AT_ONCE: usize = 6;
+/// How long hosts may take to send a description. The reconciler waits meanwhile, and asks again later.
+const DESCRIPTION_WAIT: Duration = Duration::from_secs(1);
 
 /// Fetches components from the other hosts.
 pub struct FetchFromHosts(pub Arc<Mesh>);
@@ -43,6 +53,35 @@ impl Fetch for FetchFromHosts {
             Ok(())
         }
         .boxed()
+    }
+
+    fn describe(&self, digest: Digest) -> BoxFuture<'_, Option<Description>> {
+        let mesh = &self.0;
+        let members = mesh.members();
+        let able = members.iter().filter(|member| {
+            member.host.name != mesh.name.as_str()
+                && !member.is_lost()
+                && Feature::Conversions.is_known_at(member.details.level)
+        });
+        let deadline = Instant::now() + DESCRIPTION_WAIT;
+        let ask = move |host: Address| async move {
+            let reach = mesh.host(&host.host().parse().ok()?).reach()?;
+            let call = Call {
+                interface: DESCRIPTIONS.to_owned(),
+                function: "get".to_owned(),
+                body: digest.to_string().into(),
+                deadline,
+                ..api_call(HOST_TARGET, mesh.name.as_str())
+            };
+            let answer = reach.client.call(&reach.targets, call).await.ok()?;
+            serde_json::from_slice::<Description>(&answer.body).ok()
+        };
+        let hosts = stream::iter(in_order(able.map(|member| &member.host), &mesh.place()));
+        let mut answers = hosts
+            .map(ask)
+            .buffer_unordered(ASKED_AT_ONCE)
+            .filter_map(std::future::ready);
+        async move { timeout_at(deadline, answers.next()).await.ok()? }.boxed()
     }
 }
 

@@ -21,6 +21,7 @@ use weft_ingress::invoker::{Invoker, Purpose, SCHEDULE};
 use weft_ingress::lattice_http::{
     HTTP, HostBody, IncomingRequest, PartialBody, ResponseStream, request_of, response_of,
 };
+use weft_lattice::codec::UnknownValues;
 use weft_lattice::control::{ControlStore, Index, replica};
 use weft_lattice::envelope::{Failure, FailureKind, RecordsRequest};
 use weft_lattice::rpc::{self, CallOrigin, Service};
@@ -44,6 +45,8 @@ use super::{Mesh, permissions};
 pub const HOST_TARGET: &str = "_host/weft/host";
 /// The records of the control store.
 pub(crate) const RECORDS: &str = "weft:host/records@1.0.0";
+/// The descriptions of components.
+pub(super) const DESCRIPTIONS: &str = "weft:host/descriptions@1.0.0";
 /// The admin API.
 pub const API: &str = "weft:host/api@1.0.0";
 
@@ -141,6 +144,7 @@ impl HostService {
             RECORDS => async move { self.records(&invocation).await }.boxed(),
             API => async move { self.api(invocation).await }.boxed(),
             ADDRESS => async move { self.address() }.boxed(),
+            DESCRIPTIONS => async move { Ok(self.description(&invocation.body).unwrap_or_default()) }.boxed(),
             HTTP => self.http(invocation).boxed(),
             SCHEDULE => async move { self.schedule(&invocation).await }.boxed(),
             KEY_VALUE | SQL | BLOB_STORE | PARTS | MIGRATION => {
@@ -203,6 +207,14 @@ impl HostService {
             Ok(served)
         });
         served.await?.provided.call(invocation).await
+    }
+
+    /// The description of the component with this digest as JSON, if this host has it.
+    fn description(&self, digest: &[u8]) -> Option<Bytes> {
+        let description = self
+            .components
+            .known_description(str::from_utf8(digest).ok()?.parse().ok()?)?;
+        serde_json::to_vec(&*description).ok().map(Bytes::from)
     }
 
     /// This host's address, for callers that used a subject of several hosts.
@@ -372,13 +384,14 @@ impl HostService {
         let signature =
             signature.ok_or_else(|| denied(&"this function cannot be called from another host"))?;
         let types = signature.get().map_err(|error| denied(&error))?;
-        let args = types
-            .decode_args(&invocation.body)
-            .map_err(|error| denied(&error))?;
-        let step = call::RemoteStep {
-            types: signature.clone(),
-            args,
+        // A deploy has compared the types of an actor, but a client may have misspelled a name.
+        let unknown = if invocation.origin == CallOrigin::Host {
+            UnknownValues::Drop
+        } else {
+            UnknownValues::Reject
         };
+        let args = types.decode_args(&invocation.body, unknown, &call.actor.metrics);
+        let step = call::ValueStep::new(types, args.map_err(|error| denied(&error))?);
         let result = self
             .tasks
             .run(&call, call::run(call.clone(), position, step))

@@ -295,6 +295,7 @@ impl Reconciler {
         Some(Arc::new(RemoteActor {
             hosts: self.mesh.as_ref()?.group(name.namespace(), hosts),
             idempotent: record.idempotent.clone().into(),
+            description: self.descriptions.get(record).cloned(),
             info: here.map_or_else(info, |actor| actor.info.clone()),
             revision,
             app_revision,

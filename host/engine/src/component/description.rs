@@ -75,7 +75,7 @@ pub struct Interface {
 pub struct Function {
     /// Its name.
     pub name: String,
-    /// Its type as WIT writes it, for display.
+    /// Its type as WIT writes it, with all named types written out. The rule of compatibility reads this text.
     pub signature: String,
     /// A digest of the types of its parameters and result, by which two functions are compared; names of parameters are
     /// not part of it. `None` if one of the types can't be passed between actors.
@@ -83,6 +83,11 @@ pub struct Function {
 }
 
 impl Function {
+    /// Whether the function has a result. Only a function without a result can be stored as a job.
+    pub fn has_result(&self) -> bool {
+        self.signature.contains(") -> ")
+    }
+
     fn new(name: &str, signature: &Signature) -> Self {
         Self {
             name: name.to_owned(),
@@ -285,19 +290,9 @@ impl Description {
 
     /// An exported function with its [position](Self::position). Versions of the interface match as they do for links.
     pub fn export(&self, interface: &str, function: &str) -> Option<(usize, &Function)> {
-        let exact = self.exports.iter().find(|export| export.interface == interface);
-        let export = exact.or_else(|| {
-            // Comparing the names first avoids parsing them, which each snapshot would do for every actor.
-            let name = interface.split('@').next()?;
-            let mut named = self
-                .exports
-                .iter()
-                .filter(|export| export.interface.starts_with(name))
-                .peekable();
-            named.peek()?;
-            let wanted: weft_compose::InterfacePattern = interface.parse().ok()?;
-            named.find(|export| wanted.matches(&export.interface))
-        })?;
+        let name =
+            weft_compose::serving_export(interface, self.exports.iter().map(|export| &*export.interface))?;
+        let export = self.exports.iter().find(|export| export.interface == name)?;
         let found = export.functions.iter().find(|own| own.name == function)?;
         Some((self.position(&export.interface, function)?, found))
     }

@@ -37,8 +37,8 @@ impl From<&ComponentFunc> for Signature {
 }
 
 impl Signature {
-    /// A digest of the parameter and result types, without the parameter names. Functions with equal digests can be
-    /// linked to each other. Returns `None` if a type cannot be passed between actors.
+    /// A digest of the parameter and result types, without the parameter names. Calls between functions with equal
+    /// digests need no conversion. Returns `None` if a type cannot be passed between actors.
     pub fn types(&self) -> Option<String> {
         let params = self.params.iter().map(|(_, ty)| ty.as_str());
         let all: Vec<&str> = params.chain(["->"]).chain(self.result.as_deref()).collect();

@@ -10,15 +10,17 @@ use weft_capabilities::sql::jobs::{Claimed, Release};
 use weft_compose::link_options::JOB_RETRIES_DEFAULT;
 use weft_compose::text::one_line;
 use weft_compose::{ActorName, LinkOptions};
+use weft_lattice::codec::{self, DifferenceKind, Fit, Severity, Side, UnknownValues};
 use weft_observability::Outcome;
 use weft_observability::metrics::Value;
 use weft_observability::trace::{Kind, Name};
 use weft_remote::called_by;
-use weft_runtime::call::{self, RemoteStep};
+use weft_runtime::call::{self, ValueStep};
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::{CurrentJob, Invocation, RemoteCall};
+use weft_runtime::link::job_types::{JobTypes, SIDES};
 use weft_runtime::link::queue::QueueLink;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::trace_context::parent_of_stored;
@@ -192,25 +194,49 @@ fn retry_pause(attempt: u32) -> Duration {
         .mul_f64(rand::random_range(0.8..=1.0))
 }
 
-/// Chooses the revision that runs a job, and returns whether it is the new one. During a rollout, a job goes to a revision
-/// that has the types with which the job was stored.
+/// Chooses the revision that runs a job, and returns whether it is the new one. During a rollout, a job goes to the revision
+/// that fits it better.
 fn choose(state: &Snapshot, actor: &ActorName, job: &Claimed) -> Option<(ActorIndex, bool)> {
     let [current, canary] = revisions(state, actor);
     let mut order = [current.map(|at| (at, false)), canary.map(|at| (at, true))];
     if state.split(actor).is_some_and(|split| split.takes(None)) {
         order.reverse();
     }
-    let fits = |(at, _): &(ActorIndex, bool)| {
-        let export = state
-            .actor(*at)
-            .actor
-            .component
-            .description
-            .export(&job.interface, &job.function);
-        export.is_some_and(|(_, export)| export.types.as_ref() == Some(&job.types))
+    let export = |at| {
+        Some(
+            state
+                .actor(at)
+                .actor
+                .component
+                .description
+                .export(&job.interface, &job.function)?
+                .1,
+        )
     };
-    let mut revisions = order.into_iter().flatten();
-    revisions.clone().find(fits).or_else(|| revisions.next())
+    let misfit = |(at, _): &(ActorIndex, bool)| {
+        let known = [current, canary].into_iter().flatten().filter_map(export);
+        match export(*at).map(|export| JobTypes(&job.types).fit(known, export)) {
+            None => (Severity::AllCallsFail, true),
+            Some(None) => (Severity::SomeCallsFail, true),
+            Some(Some(fit)) => (fit.severity(), drops_values(&fit)),
+        }
+    };
+    order
+        .into_iter()
+        .flatten()
+        .min_by(|one, other| misfit(one).cmp(&misfit(other)))
+}
+
+fn drops_values(fit: &Fit) -> bool {
+    fit.differences.iter().any(|difference| {
+        matches!(
+            difference.kind,
+            DifferenceKind::OnlyIn {
+                side: Side::Caller,
+                ..
+            }
+        )
+    })
 }
 
 async fn call(
@@ -286,10 +312,10 @@ async fn step(
     at: ActorIndex,
     queue: &QueueLink,
     job: &Claimed,
-) -> Result<(usize, RemoteStep), AttemptError> {
+) -> Result<(usize, ValueStep<Vec<codec::Value>>), AttemptError> {
     let component = &state.actor(at).actor.component;
     let missing = || AttemptError::Failed("the actor no longer exports the job's function".to_owned());
-    let (position, _) = component
+    let (position, export) = component
         .description
         .export(&job.interface, &job.function)
         .ok_or_else(missing)?;
@@ -312,12 +338,20 @@ async fn step(
     let mismatch = |error: &dyn std::fmt::Display| {
         AttemptError::Failed(format!("the actor can't take the stored arguments: {error}"))
     };
-    let args = types
-        .get()
-        .map_err(|error| mismatch(&error))?
-        .decode_args(&args)
-        .map_err(|error| mismatch(&error))?;
-    Ok((position, RemoteStep { types, args }))
+    let fit = JobTypes(&job.types).fit([], export).unwrap_or_default();
+    if let Some(worst) = fit
+        .differences
+        .first()
+        .filter(|worst| worst.severity >= Severity::AllCallsFail)
+    {
+        return Err(mismatch(&worst.describe(SIDES)));
+    }
+    let types = types.get().map_err(|error| mismatch(&error))?;
+    let args = types.decode_args(&args, UnknownValues::Drop, &state.actor(at).actor.info.metrics);
+    Ok((
+        position,
+        ValueStep::new(types, args.map_err(|error| mismatch(&error))?),
+    ))
 }
 
 #[cfg(test)]

@@ -13,10 +13,11 @@ use std::task::Poll;
 use futures::future::BoxFuture;
 use wasmtime::component::{
     Accessor, ComponentNamedList, Destination, FutureReader, Lift, LinkerInstance, Lower, Resource,
-    ResourceType, StreamProducer, StreamReader, StreamResult, Val, VecBuffer,
+    ResourceType, StreamProducer, StreamReader, StreamResult, VecBuffer,
 };
 use wasmtime::{AsContextMut as _, StoreContextMut};
 use weft_engine::engine::Abi;
+use weft_lattice::codec::Value;
 
 use crate::invocation::Invocation;
 use crate::store::{InstanceState, current_call};
@@ -258,7 +259,7 @@ macro_rules! tuples {
 }
 tuples!((A 0) (A 0, B 1) (A 0, B 1, C 2) (A 0, B 1, C 2, D 3));
 
-impl HeapLen for Val {
+impl HeapLen for Value {
     fn heap_len(&self) -> usize {
         let boxed = |inner: &Option<Box<Self>>| {
             inner
@@ -267,6 +268,7 @@ impl HeapLen for Val {
         };
         match self {
             Self::String(text) | Self::Enum(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
             Self::List(items) | Self::Tuple(items) => items.heap_len(),
             Self::Record(fields) => fields.heap_len(),
             Self::Flags(names) => names.heap_len(),

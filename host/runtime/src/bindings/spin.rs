@@ -15,10 +15,12 @@ use wasmtime::component::{Type, Val};
 use weft_compose::text::excerpt;
 use weft_engine::component::inspect::is_variables;
 use weft_engine::engine::Abi;
+use weft_lattice::codec::Value;
 
 use super::function::{Interface, resource};
 use crate::invocation::Invocation;
 use crate::link::Links;
+use crate::value::val_of;
 
 /// Generated bindings, used only for their types. Later versions use the types of version 2, except for Postgres.
 mod wit {
@@ -109,12 +111,13 @@ pub(super) fn add_refused<'a>(
             interface.func_new_concurrent(name, move |accessor, _, params, results| {
                 let refusal = refusal.clone();
                 Box::pin(async move {
-                    accessor.with(|mut store| refusal.answer(store.data_mut().call(), params, results))
+                    accessor
+                        .with(|mut store| refusal.answer_reflected(store.data_mut().call(), params, results))
                 })
             })?;
         } else {
             interface.func_new(name, move |store, _, params, results| {
-                refusal.answer(store.data().call(), params, results)
+                refusal.answer_reflected(store.data().call(), params, results)
             })?;
         }
     }
@@ -149,14 +152,23 @@ impl Fallback {
         }
     }
 
-    pub(crate) fn answer(
+    fn answer_reflected(
         &self,
         call: &Invocation,
         params: &[Val],
         results: &mut [Val],
     ) -> wasmtime::Result<()> {
+        let name = match params {
+            [Val::String(name)] => Some(Value::String(name.clone())),
+            _ => None,
+        };
+        results.fill(val_of(self.answer(call, name.as_slice())?));
+        Ok(())
+    }
+
+    pub(crate) fn answer(&self, call: &Invocation, params: &[Value]) -> wasmtime::Result<Value> {
         let answer = match (self, params) {
-            (Self::Variables, [Val::String(name)]) => variable(call, name),
+            (Self::Variables, [Value::String(name)]) => variable(call, name),
             (Self::Variables, _) => wasmtime::bail!(
                 "the component imports Spin's variables interface with an \
                 unexpected function signature"
@@ -169,11 +181,10 @@ impl Fallback {
             }
         };
         let boxed = |value| Some(Box::new(value));
-        results.fill(Val::Result(match answer {
-            Ok(value) => Ok(boxed(Val::String(value))),
-            Err((case, text)) => Err(boxed(Val::Variant(case.to_owned(), boxed(Val::String(text))))),
-        }));
-        Ok(())
+        Ok(Value::Result(match answer {
+            Ok(value) => Ok(boxed(Value::String(value))),
+            Err((case, text)) => Err(boxed(Value::Variant(case.to_owned(), boxed(Value::String(text))))),
+        }))
     }
 }
 

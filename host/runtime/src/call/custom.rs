@@ -1,55 +1,60 @@
 //! Calls from an actor to a custom provider. Values and failures have the same form as in calls to other hosts.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use weft_lattice::codec::{Problem, Severity, Value};
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_observability::trace::{Span, service_name};
 use weft_providers::health::BackendError as _;
 use weft_remote::ExternalCall;
 
-use super::{ImportedFunction, SerializableStep, remote};
-use crate::error::{CallError, ErrorKind};
+use super::{ImportedFunction, remote};
+use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::invocation::Invocation;
 use crate::link::CustomLink;
 use crate::trace_context::wire_trace;
-use crate::value::ValueError;
-use crate::value::wire::{LazySignature, WireError};
+use crate::value::wire::Signature;
 
 /// A call ends this long before its caller's deadline, so that the timeout is recorded as a failure of the provider.
 const REPORT_TIME: Duration = Duration::from_millis(5);
 
-pub(super) async fn run<S: SerializableStep>(
+pub(super) async fn run(
     caller: &Invocation,
     link: &CustomLink,
     at: ImportedFunction,
-    signature: &LazySignature,
+    types: &Signature,
     span: &Span,
-    step: S,
+    mut args: Cow<'_, [Value]>,
     due: Instant,
-) -> Result<S::Output, CallError> {
-    let denied = |error: WireError| CallError::refused(ErrorKind::Denied, Some(error.into()));
-    let types = signature.get().map_err(|error| denied(error.into()))?;
+) -> Result<Vec<Value>, CallError> {
+    // A provider accepts only its own types, so the host converts the arguments for it.
+    let (plan, metrics) = (&link.plans[at.function], &caller.actor.metrics);
+    metrics.count_dropped_values(plan.convert_arguments(&mut args)?);
+    let args = plan.export(types).encode_args(&args);
     let function =
         &caller.target().actor.component.description.actor_imports[at.import].functions[at.function].name;
     let call = ExternalCall {
         interface: &link.interface,
         function,
-        args: step.encode(types).map_err(denied)?,
+        args: args.map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?,
         caller: caller.actor.name.as_str(),
         deadline: due.min(caller.deadline() - REPORT_TIME).into(),
         trace: Some(wire_trace(span)),
     };
-    let decode = |results: Bytes| {
-        let result = types.decode_result(&results);
-        result
-            .and_then(|result| step.output_of(result).ok_or(ValueError::Mismatch.into()))
-            .map_err(|error| {
-                Failure::started(
-                    FailureKind::Trap,
-                    format!("`{function}` returned a value of another type: {error}"),
-                )
-            })
+    let decode = |results: Bytes| match types.decode_result(&results, metrics) {
+        Ok(result) => Ok(Ok(result)),
+        // A case that only the caller lacks is no failure of the provider.
+        Err(error)
+            if plan.severity > Some(Severity::Compatible) && matches!(error.problem(), Problem::Case(_)) =>
+        {
+            Ok(Err(TypeMismatch::InResult(error).into()))
+        }
+        Err(error) => Err(Failure::started(
+            FailureKind::Trap,
+            format!("`{function}` returned a value of another type: {error}"),
+        )),
     };
     let called = link
         .backend
@@ -71,5 +76,5 @@ pub(super) async fn run<S: SerializableStep>(
             source: Some(wasmtime::Error::msg(cause)),
             ..remote::failed(Failure { kind, ..failure })
         }
-    })
+    })?
 }

@@ -62,7 +62,10 @@ pub(super) fn result_of(result: &Type, callee: &str, error: &CallError) -> Optio
         | ErrorKind::MemoryExhausted
         | ErrorKind::RefusedByGuest => ("trap", "failed"),
     };
-    let message = format!("{callee} {what}");
+    let message = match error.type_mismatch() {
+        Some(mismatch) => format!("the call of {callee} failed: {mismatch}"),
+        None => format!("{callee} {what}"),
+    };
     let record = || {
         Value::Record(vec![
             ("kind".to_owned(), Value::Enum(kind.to_owned())),

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{ARGS_LEN_MAX, NewJob};
-use weft_observability::metrics::{Operation, Value};
+use weft_lattice::codec::{Severity, Value};
+use weft_observability::metrics::Operation;
 use weft_observability::trace::service_name;
 use weft_remote::called_by;
 
 use super::observed::Observed;
-use super::{ImportedFunction, SerializableStep, attempt, failure};
+use super::{ImportedFunction, attempt, failure};
 use crate::bindings::operation::Running;
 use crate::error::{CallError, ErrorKind};
 use crate::group::is_listed;
@@ -18,29 +19,28 @@ use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::link::fault::Injectable as _;
 use crate::link::handling::{Handling, Verdict, verdict};
+use crate::link::job_types::JobTypes;
 use crate::link::queue::QueueLink;
 use crate::trace_context::stored_trace;
-use crate::value::wire::{LazySignature, Signature};
+use crate::value::wire::Signature;
 
 /// The most time that a caller keeps for handling a failure.
 const HANDLING_TIME_MAX: Duration = Duration::from_secs(1);
 
-pub(super) async fn call<S: SerializableStep>(
+pub(super) async fn call(
     caller: &Invocation,
     handling: &Handling,
     at: ImportedFunction,
-    signature: &LazySignature,
-    step: S,
-) -> Result<S::Output, CallError> {
-    let types = signature.get().ok();
+    types: &Signature,
+    mut args: Vec<Value>,
+) -> Result<Vec<Value>, CallError> {
     let links = caller.links(Import::actor(at.import));
-    let callee = links
-        .function(at.import, at.function)
-        .map(|linked| caller.state.info(linked.callee()));
+    let callee = links.actor(at.import).map(|link| caller.state.info(link.callee));
     let import = &caller.target().actor.component.description.actor_imports[at.import];
-    if let Some(types) = types.filter(|types| handling.options.queue.is_some() && types.result().is_none()) {
-        enqueue(caller, handling, at, types, &step).await?;
-        return step.output_of(None).ok_or(CallError::started(ErrorKind::Trap));
+    if handling.options.queue.is_some() && types.result().is_none() {
+        return enqueue(caller, handling, at, types, &args)
+            .await
+            .map(|()| Vec::new());
     }
     let provider = links.custom(at.import).map(|link| &link.provider.name);
     let name = match (callee, provider) {
@@ -63,7 +63,13 @@ pub(super) async fn call<S: SerializableStep>(
         let result = match attempts.begin().await {
             Ok(due) => {
                 let due = due.map_or(deadline, |due| due.min(deadline));
-                attempt(caller, at, signature, step.clone(), due).await
+                // The last attempt can convert the arguments without a copy.
+                let args = if attempts.is_last() {
+                    std::mem::take(&mut args).into()
+                } else {
+                    args[..].into()
+                };
+                attempt(caller, at, types, args, due).await
             }
             Err(stopped) => {
                 let (mut observed, error) = (Observed::start(caller, at), CallError::from(stopped));
@@ -93,11 +99,8 @@ pub(super) async fn call<S: SerializableStep>(
         (None, Some(_)) => format!("the provider {}", service_name(name)),
         (None, None) => format!("the link of {name}"),
     };
-    let returned = types
-        .and_then(Signature::result)
-        .filter(|_| handling.options.returns_failures);
-    let returned = returned.and_then(|result| failure::result_of(result, &who, &error));
-    let Some(output) = returned.and_then(|result| step.output_of(Some(result))) else {
+    let returned = types.result().filter(|_| handling.options.returns_failures);
+    let Some(output) = returned.and_then(|result| failure::result_of(result, &who, &error)) else {
         return Err(error);
     };
     handling.state.returned.fetch_add(1, Relaxed);
@@ -105,19 +108,19 @@ pub(super) async fn call<S: SerializableStep>(
         .causes
         .dependency_failed(&format_args!("{who}: {}", error.kind));
     caller.count_for_rollout(name);
-    Ok(output)
+    Ok(vec![output])
 }
 
 /// Stores a call as a job.
 ///
 /// # Errors
 /// The job could not be stored, and there is no transaction that could report the failure to the guest.
-async fn enqueue<S: SerializableStep>(
+async fn enqueue(
     caller: &Invocation,
     handling: &Handling,
     at: ImportedFunction,
     types: &Signature,
-    step: &S,
+    args: &[Value],
 ) -> Result<(), CallError> {
     let import = &caller.target().actor.component.description.actor_imports[at.import];
     let function = &import.functions[at.function];
@@ -134,15 +137,15 @@ async fn enqueue<S: SerializableStep>(
         id: new_id(),
         interface: import.interface.clone(),
         function: function.name.clone(),
-        types: function.types.clone().unwrap_or_default(),
-        args: step
-            .encode(types)
+        types: JobTypes::column(function, records_signature(caller, at)),
+        args: types
+            .encode_args(args)
             .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?,
         trace: stored_trace(&running.span),
         schedule,
     };
     running.span.set_attributes([
-        ("weft.job.id", Value::from(job.id.as_str())),
+        ("weft.job.id", job.id.as_str().into()),
         ("weft.callee", queue.state.name.actor.as_str().into()),
     ]);
     let job = async {
@@ -177,6 +180,17 @@ async fn enqueue<S: SerializableStep>(
         },
         _ => unavailable(&error),
     })
+}
+
+/// Whether a job is stored with its signature. An older host would take that for other types. A link whose parameters have moved
+/// already must keep running, so its jobs must not be compared either.
+fn records_signature(caller: &Invocation, at: ImportedFunction) -> bool {
+    let import = &caller.target().actor.component.description.actor_imports[at.import];
+    let link = caller.links(Import::actor(at.import)).actor(at.import);
+    let severity = link.and_then(|link| {
+        link.plans(import, link.callee, caller.state.description(link.callee))[at.function].severity
+    });
+    severity != Some(Severity::WrongResults) && !caller.state.older_hosts.are_present()
 }
 
 async fn store(caller: &Invocation, queue: &QueueLink, job: NewJob) -> Result<(), SqlError> {

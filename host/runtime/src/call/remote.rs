@@ -5,37 +5,33 @@
 
 use std::time::Instant;
 
+use weft_lattice::codec::Value;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{self, Ring};
 use weft_observability::metrics::{CallPath, ShedReason};
 use weft_observability::trace::Span;
 
-use super::SerializableStep;
-use crate::error::{CallError, ErrorKind};
+use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::group::RemoteActor;
 use crate::invocation::Invocation;
 use crate::trace_context::wire_trace;
-use crate::value::ValueError;
-use crate::value::wire::LazySignature;
+use crate::value::wire::Signature;
 
 /// Calls `function` of `interface` of an actor on another host.
 ///
 /// # Errors
 /// [`CallError`]
-pub(super) async fn run<S: SerializableStep>(
+pub(super) async fn run(
     caller: &Invocation,
     callee: &RemoteActor,
     (interface, function): (&str, &str),
-    signature: &LazySignature,
+    types: &Signature,
     span: &Span,
-    step: S,
+    args: &[Value],
     due: Instant,
-) -> Result<(S::Output, rpc::Answer), CallError> {
-    let types = signature
-        .get()
-        .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?;
-    let body = step
-        .encode(types)
+) -> Result<(Vec<Value>, rpc::Answer), CallError> {
+    let body = types
+        .encode_args(args)
         .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?;
     let hops = caller.next_hop()?;
     let call = rpc::Call {
@@ -56,12 +52,8 @@ pub(super) async fn run<S: SerializableStep>(
     // The callee's time is charged to its own account, and nothing is computed here meanwhile.
     let answer = reach.client.call(&reach.targets, call).await.map_err(failed)?;
     let output = types
-        .decode_result(&answer.body)
-        .and_then(|result| step.output_of(result).ok_or(ValueError::Mismatch.into()));
-    let output = output.map_err(|error| CallError {
-        source: Some(error.into()),
-        ..CallError::started(ErrorKind::Unavailable)
-    })?;
+        .decode_result(&answer.body, &caller.actor.metrics)
+        .map_err(TypeMismatch::InResult)?;
     Ok((output, answer))
 }
 

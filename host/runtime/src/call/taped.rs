@@ -4,52 +4,56 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
+use weft_lattice::codec::Value;
 
-use super::{ImportedFunction, SerializableStep};
+use super::ImportedFunction;
 use crate::error::CallError;
 use crate::invocation::Invocation;
 use crate::step::Step;
 use crate::tape::format::FUNCTION;
 use crate::tape::json::{Out, Put as _, Take, With};
 use crate::tape::values::{FunctionCall, take_optional};
-use crate::tape::{Effect, Tape};
-use crate::value::wire::LazySignature;
+use crate::tape::{Effect, Exchange, Tape};
+use crate::value::wire::Signature;
 
-/// Records the call `real`, including its retries, as one exchange. A function without a result counts as a write.
-pub(super) async fn call<S: SerializableStep>(
+/// Begins to record a call, including its retries, as one exchange. A function without a result counts as a write.
+pub(super) fn begin(
     tape: &Arc<Tape>,
     (caller, at): (&Invocation, ImportedFunction),
-    signature: &LazySignature,
-    step: S,
-    real: Pin<&mut (dyn Future<Output = Result<S::Output, CallError>> + Send + '_)>,
-) -> Result<S::Output, CallError> {
+    types: &Signature,
+    args: &[Value],
+) -> Exchange {
     let import = &caller.target().actor.component.description.actor_imports[at.import];
-    let result_type = signature.get().ok().and_then(|types| types.result());
-    let effect = if result_type.is_some() {
+    let effect = if types.result().is_some() {
         Effect::Reads
     } else {
         Effect::Writes
     };
     let (interface, function) = (&import.interface, &import.functions[at.function].name);
-    let exchange = tape.clone().begin(
+    tape.clone().begin(
         FUNCTION,
         effect,
         &FunctionCall {
             interface,
             function,
-            args: &With(|out| step.put_arguments(out)),
+            args: &args,
         },
-    );
-    let put = |result: &Result<S::Output, CallError>, out: &mut Out| {
-        result
-            .as_ref()
-            .map(|output| With(move |out| S::put_result(output, out)))
-            .put(out);
+    )
+}
+
+/// Records the outcome of the call `real`, or returns the recorded outcome in a replay.
+pub(super) async fn finish(
+    exchange: Exchange,
+    types: &Signature,
+    real: Pin<&mut (dyn Future<Output = Result<Vec<Value>, CallError>> + Send + '_)>,
+) -> Result<Vec<Value>, CallError> {
+    let put = |result: &Result<Vec<Value>, CallError>, out: &mut Out| {
+        result.as_ref().map(|values| values.first()).put(out)
     };
     let take = |json: &Json| match json.get("ok") {
-        Some(result) => step
-            .output_of(take_optional(result_type, result)?.map(|value| *value))
-            .map(Ok),
+        Some(result) => Some(Ok(Vec::from_iter(
+            take_optional(types.result(), result)?.map(|value| *value),
+        ))),
         None => Take::take(&json["err"]).map(Err),
     };
     exchange.run(real, put, take).await

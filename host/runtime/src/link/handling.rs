@@ -118,6 +118,8 @@ impl From<Stopped> for CallError {
 pub(crate) fn verdict(error: &CallError, is_idempotent: bool) -> Verdict {
     let is_safe_to_retry = match error.kind {
         ErrorKind::Denied => return Verdict::Unknown,
+        // A retry would fail again, and an open circuit would stop the calls that fit.
+        _ if error.type_mismatch().is_some() => return Verdict::Unknown,
         // The same arguments would exceed the same limit again.
         ErrorKind::CpuExhausted | ErrorKind::MemoryExhausted => false,
         _ => is_idempotent || !error.may_have_started,
@@ -200,6 +202,11 @@ impl Attempts<'_> {
             injected.ok_or(Stopped::TimedOut)?.map_err(Stopped::Injected)?;
         }
         Ok(due)
+    }
+
+    /// Whether no retry can follow the current attempt.
+    pub(crate) fn is_last(&self) -> bool {
+        self.retries_left == 0
     }
 
     /// Records the outcome of an attempt. Returns the pause before the next attempt, if there should be one before

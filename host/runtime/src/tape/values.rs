@@ -65,8 +65,23 @@ impl Put for Value {
     }
 }
 
+/// Reads recorded arguments. The function may have gained optional parameters since.
+pub fn take_arguments(types: &[Type], json: &Json) -> Option<Vec<Value>> {
+    let (known, added) = types.split_at_checked(json.as_array()?.len())?;
+    take_all(known, json)?
+        .into_iter()
+        .map(Some)
+        .chain(added.iter().map(none_of))
+        .collect()
+}
+
+/// The value of a field or a parameter that a recording lacks, if it is optional.
+fn none_of(ty: &Type) -> Option<Value> {
+    matches!(ty, Type::Option(_)).then_some(Value::Option(None))
+}
+
 /// Reads recorded values. Returns `None` unless they have these types.
-pub fn take_all(types: &[Type], json: &Json) -> Option<Vec<Value>> {
+fn take_all(types: &[Type], json: &Json) -> Option<Vec<Value>> {
     let items = json.as_array().filter(|items| items.len() == types.len())?;
     std::iter::zip(types, items)
         .map(|(ty, item)| take(ty, item))
@@ -111,9 +126,20 @@ fn take(ty: &Type, json: &Json) -> Option<Value> {
             Value::Map(json.as_array()?.iter().map(entry).collect::<Option<_>>()?)
         }
         Type::Record(fields) => {
-            let fields = fields
+            // A missing field beside an unknown field may have been renamed.
+            let recorded = json.as_object()?;
+            let are_all_known = fields
                 .iter()
-                .map(|(name, ty)| Some((name.to_owned(), take(ty, json.get(name)?)?)));
+                .filter(|(name, _)| recorded.contains_key(*name))
+                .count()
+                == recorded.len();
+            let fields = fields.iter().map(|(name, ty)| {
+                let missing = || none_of(ty).filter(|_| are_all_known);
+                Some((
+                    name.to_owned(),
+                    recorded.get(name).map_or_else(missing, |json| take(ty, json))?,
+                ))
+            });
             Value::Record(fields.collect::<Option<_>>()?)
         }
         Type::Variant(cases) => {

@@ -1,5 +1,8 @@
 //! A value stays the same when it is encoded and decoded, and so does its type.
 
+mod conversions;
+mod reflection;
+
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
@@ -205,22 +208,9 @@ proptest! {
         let (params, result) = signature_of(&function).unwrap();
         prop_assert_eq!((&params[..], result.as_ref()), (&[ty.clone()][..], Some(&ty)));
         for value in values {
-            let val = val_of(value.clone());
-            let bytes = encode(&ty, &value_of(&ty, &val).unwrap()).unwrap();
-            let back = val_of(decode(&ty, &bytes, &Limits::default()).unwrap());
-            prop_assert_eq!(in_order(back), in_order(val));
+            let back = decode(&ty, &encode(&ty, &value).unwrap(), &Limits::default()).unwrap();
+            prop_assert_eq!(back, value);
         }
-    }
-}
-
-/// Sorts flags, which are a set.
-fn in_order(val: Val) -> Val {
-    match val {
-        Val::Flags(mut set) => {
-            set.sort();
-            Val::Flags(set)
-        }
-        other => other,
     }
 }
 
@@ -234,21 +224,5 @@ fn resources_cannot_be_passed_between_actors() {
     assert!(
         error.to_string().starts_with("a resource can't be passed"),
         "{error}"
-    );
-}
-
-#[test]
-fn value_of_a_different_type_is_refused() {
-    let point = Type::Record(Fields::new([("x", Type::U8)]).unwrap());
-    for val in [
-        Val::Record(Vec::new()),
-        Val::List(Vec::new()),
-        Val::Enum("x".to_owned()),
-    ] {
-        assert_eq!(value_of(&point, &val), Err(ValueError::Mismatch));
-    }
-    assert_eq!(
-        value_of(&Type::Bytes, &Val::List(vec![Val::U16(1)])),
-        Err(ValueError::Mismatch)
     );
 }

@@ -6,31 +6,23 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use wasmtime::component::types::ComponentFunc;
-use weft_lattice::codec::{CodecError, Limits, Type, Value, decode_all, encode_all};
+use weft_lattice::codec::{CodecError, Type, UnknownValues, Value, decode_converted, encode_all};
+use weft_observability::metrics::ActorMetrics;
 
-use super::{ValueError, signature_of};
+use super::{ValueError, abi, signature_of};
 
 /// The types of a function, in the form of the lattice's codec.
 pub struct Signature {
     params: Vec<Type>,
-    result: Vec<Type>,
+    result: Option<Type>,
+    /// The number of core values of the result.
+    pub(crate) result_len: usize,
 }
 
-/// A [`Signature`] that is created at first use, because most functions are never called from another host.
+/// A [`Signature`] that is created at first use, because many functions are never called.
 pub struct LazySignature {
     ty: ComponentFunc,
     known: OnceLock<Result<Signature, ValueError>>,
-}
-
-/// Values can't be passed to another actor.
-#[derive(Debug, thiserror::Error)]
-pub enum WireError {
-    /// Their types have no form on the wire.
-    #[error(transparent)]
-    Value(#[from] ValueError),
-    /// The values do not match their types, or the bytes are invalid.
-    #[error(transparent)]
-    Codec(#[from] CodecError),
 }
 
 impl LazySignature {
@@ -49,14 +41,21 @@ impl LazySignature {
     pub fn get(&self) -> Result<&Signature, ValueError> {
         let made = self.known.get_or_init(|| {
             let (params, result) = signature_of(&self.ty)?;
-            let result = result.into_iter().collect();
-            Ok(Signature { params, result })
+            Ok(Signature::new(params, result))
         });
         made.as_ref().map_err(Clone::clone)
     }
 }
 
 impl Signature {
+    pub(crate) fn new(params: Vec<Type>, result: Option<Type>) -> Self {
+        Self {
+            result_len: result.as_ref().map_or(0, abi::flat_len),
+            params,
+            result,
+        }
+    }
+
     /// The types of the parameters.
     pub fn params(&self) -> &[Type] {
         &self.params
@@ -64,38 +63,56 @@ impl Signature {
 
     /// The type of the result, if there is one.
     pub fn result(&self) -> Option<&Type> {
-        self.result.first()
+        self.result.as_ref()
+    }
+
+    /// The type of the result, as a list.
+    pub(crate) fn results(&self) -> &[Type] {
+        self.result.as_slice()
     }
 
     /// Encodes arguments.
     ///
     /// # Errors
-    /// [`WireError::Codec`]
-    pub(crate) fn encode_args(&self, args: &[Value]) -> Result<Bytes, WireError> {
+    /// If the values have other types.
+    pub(crate) fn encode_args(&self, args: &[Value]) -> Result<Bytes, CodecError> {
         Ok(encode_all("args", &self.params, args)?.into())
     }
 
-    /// Decodes arguments.
+    /// Decodes arguments, and converts them to these types. `receiver` counts the dropped values.
     ///
     /// # Errors
-    /// [`WireError::Codec`]
-    pub fn decode_args(&self, bytes: &[u8]) -> Result<Vec<Value>, WireError> {
-        Ok(decode_all("args", &self.params, bytes, &Limits::default())?)
+    /// If the bytes do not fit these types.
+    pub fn decode_args(
+        &self,
+        bytes: &[u8],
+        unknown: UnknownValues,
+        receiver: &ActorMetrics,
+    ) -> Result<Vec<Value>, CodecError> {
+        let args = decode_converted("args", &self.params, bytes, unknown)?;
+        receiver.count_dropped_values(args.dropped);
+        Ok(args.values)
     }
 
     /// Encodes a result.
     ///
     /// # Errors
-    /// [`WireError::Codec`]
-    pub fn encode_result(&self, result: &[Value]) -> Result<Bytes, WireError> {
-        Ok(encode_all("result", &self.result, result)?.into())
+    /// If the value has another type.
+    pub fn encode_result(&self, result: &[Value]) -> Result<Bytes, CodecError> {
+        Ok(encode_all("result", self.results(), result)?.into())
     }
 
-    /// Decodes a result.
+    /// Decodes a result, and converts it to this type. `receiver` counts the dropped values.
     ///
     /// # Errors
-    /// [`WireError::Codec`]
-    pub(crate) fn decode_result(&self, bytes: &[u8]) -> Result<Option<Value>, WireError> {
-        Ok(decode_all("result", &self.result, bytes, &Limits::default())?.pop())
+    /// If the bytes do not fit this type.
+    pub(crate) fn decode_result(
+        &self,
+        bytes: &[u8],
+        receiver: &ActorMetrics,
+    ) -> Result<Vec<Value>, CodecError> {
+        let result = decode_converted("result", self.results(), bytes, UnknownValues::Drop)?;
+        receiver.count_dropped_values(result.dropped);
+        Ok(result.values)
     }
 }

@@ -4,6 +4,7 @@ pub(super) mod artifacts;
 pub(super) mod changes;
 pub(super) mod faults;
 pub(super) mod invoke;
+pub(super) mod links;
 pub(super) mod placements;
 pub(super) mod revisions;
 pub(super) mod rollouts;

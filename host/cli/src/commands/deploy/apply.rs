@@ -11,6 +11,7 @@ use weft_control_plane::deploy::{self, BY_COMPONENT};
 
 use super::push;
 use crate::app::files;
+use crate::app::manifest_text::ManifestText;
 use crate::app::overrides::Overrides;
 use crate::app::source::{self, RegistryArgs};
 use crate::client::admin::{AdminClient, Answer, HostArgs};
@@ -50,6 +51,9 @@ pub(crate) struct Deploy {
     /// Return without waiting until the rollout has finished and all running hosts serve the app.
     #[arg(long)]
     detach: bool,
+    /// Make the change even if it breaks a caller in another app or strands stored jobs, which `protectCallers` refuses.
+    #[arg(long)]
+    break_callers: bool,
     /// Before deploying, copy the data of each key-value, sql or blob-store provider whose backend or address changes.
     ///
     /// Actors can use the providers during the copy. The host copies all data, briefly blocks writes while it copies
@@ -107,7 +111,11 @@ pub(crate) fn run(deploy: &Deploy, output: Output) -> Result<(), Failure> {
 
 /// Deploys the app, and returns the host's answer and the name of the app.
 fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<(Changed, AppName), Failure> {
-    let (mut request, app) = request_and_app(
+    let Prepared {
+        mut request,
+        app,
+        source,
+    } = prepare(
         client,
         (&deploy.file, &deploy.overrides),
         &deploy.registries,
@@ -119,40 +127,42 @@ fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<(Chang
     });
     (request.dry_run, request.expect) = (deploy.dry_run, deploy.expect);
     (request.immediate, request.paused) = (deploy.immediate, deploy.paused);
+    request.break_callers = deploy.break_callers;
+    let locate = |failure| source.locate(failure, &request.manifest);
     if deploy.copy {
         let options = crate::commands::operate::provider::MigrationOptions {
             replace: deploy.replace,
             force: deploy.force,
             leave_behind: deploy.leave_behind,
         };
-        crate::commands::operate::provider::migrate_data(client, &request, &options, output)?;
+        crate::commands::operate::provider::migrate_data(client, &request, &options, output)
+            .map_err(locate)?;
     }
     let deploying = || client.send(Method::POST, "/v1/deploy", &request);
-    let changed: Answer<Changed> = with_progress("deploying", output, deploying)?;
+    let changed: Answer<Changed> = with_progress("deploying", output, deploying).map_err(locate)?;
     show(&changed, output)?;
     Ok((changed.read()?, app))
 }
 
-/// Uploads the components that the host is missing, and returns the request that deploys the app or component in
-/// `file`.
-pub(crate) fn request(
-    client: &AdminClient,
-    source: (&Path, &Overrides),
-    registries: &RegistryArgs,
-    output: Output,
-) -> Result<weft_api::Deploy, Failure> {
-    Ok(request_and_app(client, source, registries, output)?.0)
+/// A deploy whose components are on the host.
+pub(crate) struct Prepared {
+    pub(crate) request: weft_api::Deploy,
+    app: AppName,
+    /// The files that the request's manifest comes from.
+    pub(crate) source: ManifestText,
 }
 
-/// Like [`request`], but also returns the name of the app.
-fn request_and_app(
+/// Uploads the components that the host is missing, and returns the request that deploys the app or component in
+/// `file`.
+pub(crate) fn prepare(
     client: &AdminClient,
     (file, overrides): (&Path, &Overrides),
     registries: &RegistryArgs,
     output: Output,
-) -> Result<(weft_api::Deploy, AppName), Failure> {
-    let (mut deployment, mut text) = files::one(file, overrides, registries)?;
-    files::check(&deployment, &text)?;
+) -> Result<Prepared, Failure> {
+    let (mut deployment, source) = files::one(file, overrides, registries)?;
+    files::check(&deployment, &source)?;
+    let mut text = source.text.clone();
     if deployment.by == BY_COMPONENT
         && let Some(holder) = app_with_root_route(client, &deployment.manifest.app.value)?
     {
@@ -165,7 +175,6 @@ fn request_and_app(
     }
     let signatures = required_signatures(client, &deployment, registries)?;
     let app = deployment.manifest.app.value.clone();
-    let mut name = file.display().to_string();
     // Hosts do not read WIT files, so they get a manifest that contains the types.
     if deployment
         .manifest
@@ -174,13 +183,12 @@ fn request_and_app(
         .any(|provider| provider.capability == weft_compose::Capability::Custom)
     {
         text = deployment.manifest.to_yaml();
-        name += " with its WIT";
     }
     let request = weft_api::Deploy {
         signatures,
-        ..pushed(client, deployment, text, Path::new(&name), output)?
+        ..pushed(client, deployment, text, file, output)?
     };
-    Ok((request, app))
+    Ok(Prepared { request, app, source })
 }
 
 /// Fetches the signatures of the components from registries, if the policy of the app's namespace asks for them.
@@ -245,6 +253,7 @@ pub(crate) fn pushed(
         expect: None,
         immediate: false,
         paused: false,
+        break_callers: false,
     })
 }
 

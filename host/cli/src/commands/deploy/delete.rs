@@ -38,6 +38,9 @@ enum What {
     App {
         /// Name of the app, or the file that it was deployed from. The namespace can be omitted if the name is unique.
         name: String,
+        /// Delete the app even if another app calls it, which `protectCallers` refuses.
+        #[arg(long)]
+        break_callers: bool,
         #[command(flatten)]
         host: HostArgs,
     },
@@ -48,8 +51,12 @@ enum What {
 }
 
 pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
-    let (name, host) = match &delete.what {
-        What::App { name, host } => (name, host),
+    let (name, break_callers, host) = match &delete.what {
+        What::App {
+            name,
+            break_callers,
+            host,
+        } => (name, *break_callers, host),
         What::Host(host) => return host.forget(output),
     };
     let name = files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
@@ -57,7 +64,7 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
     let found: Apps = match client.get(&format!("/v1/apps?name={}", percent_encoded(&name))) {
         Err(failure) if failure.exit == Exit::Unreachable => {
             return match host.stopped() {
-                Some(folder) => delete_stopped(folder, &name, output),
+                Some(folder) => delete_stopped(folder, &name, break_callers, output),
                 None => Err(failure),
             };
         }
@@ -69,7 +76,9 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
             format!("the host did not return exactly one app for the name `{name}`"),
         ));
     };
-    let deleted: Answer<Changed> = client.send(Method::DELETE, &format!("/v1/apps/{}", app.name), &())?;
+    let query = if break_callers { "?break_callers=true" } else { "" };
+    let deleted: Answer<Changed> =
+        client.send(Method::DELETE, &format!("/v1/apps/{}{query}", app.name), &())?;
     if output == Output::Json {
         return print_json(&deleted.json);
     }
@@ -84,7 +93,7 @@ fn print_deleted(app: &str) -> Result<(), Failure> {
 }
 
 /// Deletes an app in the data folder of a stopped host.
-fn delete_stopped(folder: &Path, name: &str, output: Output) -> Result<(), Failure> {
+fn delete_stopped(folder: &Path, name: &str, break_callers: bool, output: Output) -> Result<(), Failure> {
     let data = DataDir::open(folder)?;
     let failed = |error: &dyn std::error::Error| Failure::new(Exit::Failed, error);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -96,14 +105,16 @@ fn delete_stopped(folder: &Path, name: &str, output: Output) -> Result<(), Failu
         let known = Desired::read(&store).await.map_err(|error| failed(&error))?;
         let app = complete("app", name, known.apps.keys())
             .map_err(|problem| Failure::text(Exit::Input, problem.detail))?;
-        let deleted = Deployer::delete_stopped(&store, &app, BY).await;
+        let deleted = Deployer::delete_stopped(&store, &app, break_callers, BY).await;
         store.close().await;
         let deleted = deleted.map_err(|error| failed(&error))?;
         Ok::<_, Failure>((app, deleted))
     });
     let (app, deleted) = deleted?;
     match output {
-        Output::Json => print_json(&json!({ "changed": true, "summary": deleted, "conditions": [] })),
-        Output::Text => print_deleted(app.as_str()),
+        Output::Json => print_json(
+            &json!({ "changed": true, "summary": deleted.summary, "conditions": [], "warnings": deleted.warnings }),
+        ),
+        Output::Text => print_deleted(app.as_str()).map(|()| print_warnings_and_conditions(&deleted.into())),
     }
 }

@@ -34,6 +34,9 @@ pub(crate) struct Plan {
     /// Also replay recent recordings on the new revision. The exit code is 1 if a call that succeeded now fails.
     #[arg(long)]
     rehearse: bool,
+    /// Show the plan even if `protectCallers` would refuse the deploy.
+    #[arg(long)]
+    break_callers: bool,
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
@@ -45,10 +48,14 @@ pub(crate) struct Plan {
 /// Returns whether something would change.
 pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     let client = plan.host.client()?;
-    let mut request = apply::request(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
+    let apply::Prepared {
+        mut request, source, ..
+    } = apply::prepare(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
     request.dry_run = true;
+    request.break_callers = plan.break_callers;
     let planning = || client.send(Method::POST, "/v1/deploy", &request);
-    let mut answer: Answer<Changed> = with_progress("planning", output, planning)?;
+    let mut answer: Answer<Changed> = with_progress("planning", output, planning)
+        .map_err(|failure| source.locate(failure, &request.manifest))?;
     let planned = answer.read()?;
     match output {
         Output::Json => {}
@@ -93,11 +100,17 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     Ok(planned.changed)
 }
 
-/// Prints the diff of the manifests, followed by a summary.
+/// Prints the diff of the manifests, the changes of exported interfaces, and a summary.
 pub(crate) fn show(planned: &Changed) -> Result<(), Failure> {
     let difference = planned.difference.as_deref().unwrap_or_default().trim_end();
     let summary = planned.summary.join("\n");
-    let parts = [difference, summary.as_str()].into_iter();
+    let interfaces: Vec<_> = planned
+        .interfaces
+        .iter()
+        .map(|change| format!("interface of {}", text(change)))
+        .collect();
+    let interfaces = interfaces.join("\n");
+    let parts = [difference, &interfaces, &summary].into_iter();
     let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
     print(&parts.join("\n\n"))?;
     apply::print_warnings_and_conditions(planned);

@@ -37,6 +37,9 @@ pub(crate) struct Rollback {
     /// Show what would change, without deploying it.
     #[arg(long)]
     dry_run: bool,
+    /// Make the change even if it breaks a caller in another app or strands stored jobs, which `protectCallers` refuses.
+    #[arg(long)]
+    break_callers: bool,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -71,6 +74,7 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
         to: rollback.to,
         by: None,
         dry_run: rollback.dry_run,
+        break_callers: rollback.break_callers,
     };
     let rolling = || client.send(Method::POST, "/v1/rollback", &request);
     let changed: Answer<Changed> = with_progress("rolling back", output, rolling)?;

@@ -1,12 +1,18 @@
 //! `weft inspect`: shows what a component imports and exports.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use serde_json::json;
 use weft_api::{Provider, Providers};
 use weft_compose::Capability;
+use weft_engine::component::ComponentBytes;
+use weft_engine::component::description::Description;
+use weft_engine::component::exported::whole_wit;
 use weft_engine::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
 use weft_engine::component::preinitialize::start::why_not_restorable;
+use weft_runtime::link::changes::export_changes;
+use weft_runtime::link::check::Exporter;
 
 use crate::app::generate;
 use crate::app::source::{self, RegistryArgs};
@@ -18,11 +24,18 @@ use crate::output::{Output, print, print_json};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft inspect hello.wasm\n  weft inspect hello.wasm --output json\n  weft inspect carts.wasm --data .weft                    also list the providers for its imports\n  weft inspect carts.wasm --nats nats://10.0.0.1:4222     list the providers of a lattice instead"
+    after_help = "Examples:\n  weft inspect hello.wasm\n  weft inspect hello.wasm --output json\n  weft inspect pay.wasm --wit\n  weft inspect pay.wasm --against released/pay.wasm       check that old callers still fit\n  weft inspect carts.wasm --data .weft                    also list the providers for its imports\n  weft inspect carts.wasm --nats nats://10.0.0.1:4222     list the providers of a lattice instead"
 )]
 pub(crate) struct Inspect {
     /// Component to inspect (.wasm, oci://...).
     file: PathBuf,
+    /// Print the component's imports and exports as WIT, with all functions and types.
+    #[arg(long, conflicts_with = "against")]
+    wit: bool,
+    /// List how the exported interfaces differ from those of an older component. The exit code is 1 if a change can break a caller
+    /// of the older component.
+    #[arg(long, value_name = "OLD")]
+    against: Option<PathBuf>,
     /// Data folder of a running host. Lists the host's providers (stores and brokers) that could serve each import.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -31,15 +44,25 @@ pub(crate) struct Inspect {
 }
 
 pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
-    let registries = RegistryArgs::from_env().registries(args.file.to_str())?;
-    let component = source::component(&args.file, &registries)?;
-    component.validate()?;
-    let mut inspection = inspect(&component).map_err(|reason| {
-        Failure::text(
-            Exit::Input,
-            format!("failed to read the WIT of {}: {reason}", args.file.display()),
-        )
-    })?;
+    let files = args.against.iter().chain([&args.file]);
+    let registries = RegistryArgs::from_env().registries(files.filter_map(|file| file.to_str()))?;
+    let read = |file| {
+        let component = source::component(file, &registries)?;
+        component.validate()?;
+        Ok::<_, Failure>(component)
+    };
+    let component = read(&args.file)?;
+    if let Some(old) = &args.against {
+        return compare(&read(old)?, &component, output);
+    }
+    if args.wit {
+        let wit = whole_wit(&component.bytes).map_err(|reason| unreadable(&args.file, &reason))?;
+        return match output {
+            Output::Json => print_json(&json!({ "wit": wit })),
+            Output::Text => print(wit.trim_end()),
+        };
+    }
+    let mut inspection = inspect(&component).map_err(|reason| unreadable(&args.file, &reason))?;
     if let Some(host) = HostArgs::named(args.data.as_ref(), &args.lattice) {
         let known: Providers = host.client()?.get("/v1/providers")?;
         for import in &mut inspection.imports {
@@ -57,6 +80,42 @@ pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
         Output::Json => print_json(&report),
         Output::Text => print(text(&report).trim_end()),
     }
+}
+
+fn unreadable(file: &Path, reason: &dyn std::fmt::Display) -> Failure {
+    Failure::text(
+        Exit::Input,
+        format!("failed to read the WIT of {}: {reason}", file.display()),
+    )
+}
+
+/// Lists the changes of the exported interfaces, and fails if one of them can break a caller.
+fn compare(old: &ComponentBytes, new: &ComponentBytes, output: Output) -> Result<(), Failure> {
+    let describe = |component| {
+        Description::read(component)
+            .ok_or_else(|| unreadable(&component.path, &"WIT cannot describe its types"))
+    };
+    let changes = export_changes(Exporter::Actor(&describe(old)?), Exporter::Actor(&describe(new)?));
+    let is_compatible = changes.iter().all(|change| !change.breaking);
+    match output {
+        Output::Json => print_json(&json!({ "compatible": is_compatible, "changes": changes }))?,
+        Output::Text if changes.is_empty() => print("the exported interfaces are the same")?,
+        Output::Text => print(
+            &changes
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("\n"),
+        )?,
+    }
+    if is_compatible {
+        return Ok(());
+    }
+    let (old, new) = (old.path.display(), new.path.display());
+    Err(Failure::text(
+        Exit::Failed,
+        format!("{new} can break the callers of {old}: see docs/build/interfaces.md"),
+    ))
 }
 
 #[derive(serde::Serialize)]

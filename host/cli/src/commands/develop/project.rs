@@ -18,6 +18,7 @@ mod language;
 mod lattice;
 mod log;
 mod new;
+mod package;
 mod process;
 mod provider;
 mod requests;
@@ -44,7 +45,7 @@ pub(crate) enum Command {
     New(new::New),
     /// Add an actor or an external provider to the project.
     Add(add::Add),
-    /// List the WIT interfaces that Weft offers, or add one to an actor.
+    /// List the WIT interfaces that Weft offers, or add an interface of Weft or of another app to an actor.
     ///
     /// WIT is the language that describes the imports and exports of a WebAssembly component. Actors import these
     /// interfaces to use stores and services.

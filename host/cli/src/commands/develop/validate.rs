@@ -16,7 +16,7 @@ use crate::output::{Output, print, print_json, print_stderr};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft validate app.yaml\n  weft validate apps/*/app.yaml\n\n\
+    after_help = "Examples:\n  weft validate app.yaml\n  weft validate apps/*/app.yaml\n  weft validate app.yaml --overlay staging.yaml\n\n\
         Checks manifests and the components that they refer to, including interface types. No host is\n\
         needed. To check a manifest against what is deployed, use `weft deploy --dry-run`. The command\n\
         lists all errors, and exits with code 3 if there are any."
@@ -25,6 +25,8 @@ pub(crate) struct Validate {
     /// Manifests to check.
     #[arg(value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) overrides: Overrides,
 }
 
 pub(crate) fn files(files: &[PathBuf], overrides: &Overrides, output: Output) -> Result<(), Failure> {

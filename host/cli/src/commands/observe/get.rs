@@ -463,6 +463,11 @@ const LINKS: &[Column<Link>] = &[
         (false, _) => "-".to_owned(),
     }),
     ("BY", |link| sender(&link.by)),
+    ("IMPORTS", |link| match link.imports.as_deref() {
+        None => "unknown".to_owned(),
+        Some([]) => "-".to_owned(),
+        Some(imports) => text(&imports.join(",")),
+    }),
 ];
 
 const SUBSCRIPTIONS: &[Column<Subscription>] = &[

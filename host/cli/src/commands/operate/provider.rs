@@ -196,6 +196,7 @@ pub(crate) fn migrate_data(
             skipped_migrations: deploy.skipped_migrations,
             immediate: deploy.immediate,
             paused: deploy.paused,
+            break_callers: deploy.break_callers,
         }),
         by: None,
     };

@@ -24,6 +24,7 @@ use weft_runtime::reclaim;
 
 use super::serving::Serving;
 use crate::app::files;
+use crate::app::manifest_text::ManifestText;
 use crate::args::{allow, bytes, duration};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_verbatim};
@@ -127,7 +128,10 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
             for component in deployment.files.values() {
                 component.validate().and_then(|()| component.check_imports())?;
             }
-            files::check(deployment, &deployment.manifest.to_yaml())?;
+            files::check(
+                deployment,
+                &ManifestText::generated(deployment.manifest.to_yaml()),
+            )?;
         }
         let files: Vec<_> = up.files.iter().map(|file| file.display().to_string()).collect();
         let text = format!(
@@ -234,7 +238,7 @@ fn print_manifest(deployments: Vec<Deployment>) -> Result<(), Failure> {
     let deployment = files::printed(deployments)?;
     let text = deployment.manifest.to_yaml();
     // Only a manifest that can be deployed is printed.
-    files::check(&deployment, &text).map_err(|failure| {
+    files::check(&deployment, &ManifestText::generated(text.clone())).map_err(|failure| {
         let text = format!(
             "{}\nno manifest is printed, because a host would reject it: also pass the components that export the \
              missing interfaces",

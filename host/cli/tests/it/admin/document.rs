@@ -67,6 +67,7 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "GET /v1/actors",
             "GET /v1/providers",
             "GET /v1/links",
+            "GET /v1/exports",
             "GET /v1/subscriptions",
             "GET /v1/watches",
             "GET /v1/conditions",

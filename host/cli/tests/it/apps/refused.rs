@@ -86,8 +86,7 @@ fn link_with_different_function_types_is_refused_showing_both() {
             at,
             "books can't be linked to default/billing/ledger",
             "`post` of acme:billing/ledger@1.0.0",
-            "func(amount: u32) -> u64 where it is imported",
-            "func(amount: u64) -> u64 where it is exported",
+            "`amount` is a u32 in the caller, but a u64 in the callee",
         ],
     );
     refused(

@@ -11,9 +11,8 @@ use super::{Lattice, component};
 use crate::support::guests::HELLO;
 use crate::support::{AppFile, assert_has};
 
-#[tokio::test]
-async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
-    let lattice = Lattice::of_with(1, "", &["--label", "region=eu"]).await;
+/// Runs `work` while the only host of `lattice`, in the region `eu`, sees a second host with this feature level.
+pub(super) async fn beside_host_of_level(lattice: &Lattice, level: u32, work: impl Future<Output = ()>) {
     let settings = NatsSettings::new(vec![lattice.nats.url()], "old", Role::Control);
     let transport = NatsTransport::connect(&settings).await.unwrap();
     let address = Address::new("old", 1).unwrap();
@@ -27,7 +26,7 @@ async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
                 address: address.clone(),
                 number,
                 edition: 1,
-                details: r#"{"name": "old", "http": "127.0.0.1:1", "level": 10}"#.into(),
+                details: format!(r#"{{"name": "old", "http": "127.0.0.1:1", "level": {level}}}"#).into(),
                 controller: false,
                 region: "eu".to_owned(),
                 standing: Standing::Alive,
@@ -37,8 +36,20 @@ async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    let deploys = async {
+    let work = async {
         lattice.wait_for_members(2).await;
+        work.await
+    };
+    tokio::select! {
+        () = heartbeats => {}
+        () = work => {}
+    }
+}
+
+#[tokio::test]
+async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
+    let lattice = Lattice::of_with(1, "", &["--label", "region=eu"]).await;
+    let deploys = async {
         for (part, feature) in [
             (
                 "providers: { p: { capability: messaging, backend: outside } }",
@@ -69,8 +80,5 @@ async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
             assert_has(&String::from_utf8_lossy(&output.stderr), feature);
         }
     };
-    tokio::select! {
-        () = heartbeats => {}
-        () = deploys => {}
-    }
+    beside_host_of_level(&lattice, 10, deploys).await;
 }

@@ -14,7 +14,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 fn project(language: &str) -> Folder {
     let project = Folder::empty();
     project.run(&format!(
-        "weft new . --lang {language} --with key-value,sql; weft add short-codes --called-by api"
+        "weft new shop --lang {language} --with key-value,sql; mv shop/* shop/.gitignore .; weft add short-codes --called-by api"
     ));
     project
 }
@@ -88,7 +88,7 @@ fn check_compile_error(project: &Folder, dev: &mut Terminal, language: &str) {
         dev.wait_for("waiting for a change");
         project.write(&file, &source.replace("_greet(", "_great("));
         dev.wait_for("requires these functions");
-        dev.wait_for("void exports_app_actors_short_codes_greet(actor_string_t *name, actor_string_t *ret);");
+        dev.wait_for("void exports_app_shop_short_codes_greet(actor_string_t *name, actor_string_t *ret);");
     }
 }
 

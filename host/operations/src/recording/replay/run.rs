@@ -25,7 +25,7 @@ use weft_runtime::artifact::files::Files;
 use weft_runtime::artifact::lazy::LazyComponent;
 use weft_runtime::bindings::key_value::OpenBucket;
 use weft_runtime::bindings::messaging::handler::{self, Handle};
-use weft_runtime::call::{self, RemoteStep, command};
+use weft_runtime::call::{self, ValueStep, command};
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::invocation::Invocation;
 use weft_runtime::link::LinkTable;
@@ -33,7 +33,7 @@ use weft_runtime::routes::Routes;
 use weft_runtime::snapshot::{ActorState, Snapshot};
 use weft_runtime::tape::format::{self, CHANGE, COMMAND, FUNCTION, HTTP, MESSAGE, Setup};
 use weft_runtime::tape::json::Take;
-use weft_runtime::tape::values::take_all;
+use weft_runtime::tape::values::take_arguments;
 use weft_runtime::tape::{Played, Tape};
 use weft_secrets::Secret;
 
@@ -233,10 +233,8 @@ async fn start(tasks: &GuestTasks, call: Arc<Invocation>, input: &format::Call) 
         }
         FUNCTION => {
             let types = component.get().await.ok()?.signature(position()?)?;
-            let step = RemoteStep {
-                args: take_all(types.get().ok()?.params(), args)?,
-                types,
-            };
+            let types = types.get().ok()?;
+            let step = ValueStep::new(types, take_arguments(types.params(), args)?);
             drop(tasks.run(&call, call::run(call.clone(), position()?, step)).await);
         }
         MESSAGE => {

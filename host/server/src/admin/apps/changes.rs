@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use weft_api as api;
 use weft_api::{Changed, DeleteLink, Deploy, LinkTo, PutLink};
@@ -121,6 +121,15 @@ struct Pushed {
     warning: Option<String>,
 }
 
+/// Waits until the request may hold a component in memory.
+pub(super) async fn push_turn(admin: &Admin) -> Result<tokio::sync::SemaphorePermit<'_>, Problem> {
+    let turn = tokio::time::timeout(PUSH_WAIT_MAX, admin.pushes.acquire()).await;
+    turn.ok().and_then(Result::ok).ok_or_else(|| {
+        let detail = format!("{PUSHES_MAX} other components are being pushed: try again later");
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail)
+    })
+}
+
 /// Receives a component, or a piece of one. `None` if more pieces must follow.
 async fn push(
     admin: &Admin,
@@ -140,11 +149,7 @@ async fn push(
             }
         }
     };
-    let turn = tokio::time::timeout(PUSH_WAIT_MAX, admin.pushes.acquire()).await;
-    let Ok(Ok(_turn)) = turn else {
-        let detail = format!("{PUSHES_MAX} other components are being pushed: try again later");
-        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail));
-    };
+    let _turn = push_turn(admin).await?;
     let bytes = match body {
         Some(body) => body::read(body, artifact_len_max()).await.map_err(|problem| {
             if problem.status == StatusCode::PAYLOAD_TOO_LARGE {
@@ -221,6 +226,7 @@ pub(crate) async fn deploy_manifest(
         expect,
         immediate,
         paused,
+        break_callers,
         migrations,
         skipped_migrations,
         signatures,
@@ -272,6 +278,7 @@ pub(crate) async fn deploy_manifest(
                 digest: None,
                 immediate,
                 paused,
+                break_callers,
                 migrations,
                 skipped_migrations,
                 ..DeployOptions::default()
@@ -304,6 +311,7 @@ pub(crate) async fn delete_app(
     scope: Scope,
     sender: Sender,
     Checked(Path((namespace, app))): Checked<Path<(String, String)>>,
+    Checked(Query(query)): Checked<Query<api::DeleteAppQuery>>,
 ) -> Result<Json<Changed>, Problem> {
     let by = sender.with_note(None);
     let deleted = async {
@@ -311,7 +319,11 @@ pub(crate) async fn delete_app(
         let name = AppName::new(&namespace, &app)
             .map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))?;
         scope.allows_name(name.as_str())?;
-        let deleted = admin.services.deployer.delete_app(&name, &by).await;
+        let deleted = admin
+            .services
+            .deployer
+            .delete_app(&name, query.break_callers, &by)
+            .await;
         deleted.map_err(|error| Problem::of_change(&error, ""))
     };
     finish(&scope, &by, "deletion of an app", deleted.await)

@@ -12,6 +12,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use wasmtime::component::types::{ComponentFunc, Type};
+use wasmtime::component::wasm_wave::ast::Node;
 use wasmtime::component::wasm_wave::parser::ParserError;
 use wasmtime::component::wasm_wave::untyped::UntypedFuncCall;
 use wasmtime::component::{Val, wasm_wave};
@@ -153,7 +154,9 @@ fn find<'a>(
     let unknown = |detail| Problem::new(StatusCode::NOT_FOUND, "unknown-function", detail);
     let mut functions = Vec::new();
     let named = |export: &&Interface| interface.matches(&export.interface);
-    for export in component.exports.iter().filter(named) {
+    let mut versions: Vec<_> = component.exports.iter().filter(named).collect();
+    versions.sort_by_key(|export| export.interface != interface.to_string());
+    for export in versions {
         if let Some(position) = component.position(&export.interface, function) {
             return Ok((&export.interface, position));
         }
@@ -284,8 +287,42 @@ fn parse(call: &str, types: &[Type]) -> Result<Vec<Val>, String> {
         };
         format!("{}{detail}{place}", error.kind())
     };
-    let call = UntypedFuncCall::parse(call).map_err(described)?;
-    call.to_wasm_params(types).map_err(described)
+    let parsed = UntypedFuncCall::parse(call).map_err(described)?;
+    let values = parsed.to_wasm_params(types).map_err(described)?;
+    let nodes = parsed
+        .params_node()
+        .and_then(|params| params.as_tuple().ok())
+        .into_iter()
+        .flatten();
+    match nodes
+        .zip(&values)
+        .find_map(|(node, value)| unknown_field(call, node, value))
+    {
+        Some(name) => Err(format!("the field `{name:.80}` is unknown")),
+        None => Ok(values),
+    }
+}
+
+/// Finds a field that `node` has, but that the `value` read from it lacks. The parser skips such fields in silence.
+fn unknown_field<'t>(text: &'t str, node: &Node, value: &Val) -> Option<&'t str> {
+    let inside = |(node, value)| unknown_field(text, node, value);
+    match value {
+        Val::Record(fields) => node.as_record(text).ok()?.find_map(|(name, node)| {
+            let known = fields.iter().find(|(known, _)| known == name);
+            known.map_or(Some(name), |(_, value)| inside((node, value)))
+        }),
+        Val::List(values) => node.as_list().ok()?.zip(values).find_map(inside),
+        Val::Tuple(values) => node.as_tuple().ok()?.zip(values).find_map(inside),
+        Val::Variant(_, Some(value)) => inside((node.as_variant(text).ok()?.1?, value)),
+        // `some` and `ok` can be left out.
+        Val::Option(Some(value)) => inside((node.as_option().unwrap_or(Some(node))?, value)),
+        Val::Result(Ok(Some(value)) | Err(Some(value))) => inside((
+            node.as_result()
+                .map_or(Some(node), |(Ok(inner) | Err(inner))| inner)?,
+            value,
+        )),
+        _ => None,
+    }
 }
 
 fn as_wave(result: &Val) -> Result<String, Problem> {

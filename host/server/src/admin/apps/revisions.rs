@@ -109,6 +109,7 @@ pub(crate) async fn roll_back(
         let options = DeployOptions {
             dry_run: request.dry_run,
             immediate: true,
+            break_callers: request.break_callers,
             digest: Some(retained.digest),
             ..DeployOptions::default()
         };

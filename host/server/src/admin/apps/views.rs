@@ -11,16 +11,13 @@ use weft_api as api;
 use weft_api::ByName;
 use weft_compose::capability::is_single_host;
 use weft_compose::credentials::shown as shown_option;
-use weft_compose::record::LinkRecord;
 use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
 use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::mesh::Member;
 use weft_control_plane::progress::Progress;
-use weft_control_plane::reconcile::link_subject;
 use weft_lattice::envelope::Standing;
 use weft_operations::migration::Report;
 use weft_providers::health::HealthState;
-use weft_runtime::link::{Linked, linked};
 use weft_runtime::snapshot::{ActorState, Snapshot};
 
 use crate::admin::Admin;
@@ -385,38 +382,6 @@ pub(crate) async fn providers(
     }))
 }
 
-pub(crate) async fn links(
-    State(admin): State<Admin>,
-    scope: Scope,
-    Checked(Query(filter)): NameFilter,
-) -> Answer<api::Links> {
-    let progress = admin.progress(&scope);
-    let desired = &progress.desired;
-    let state = admin.services.state.load();
-    let only = completed(&scope, "actor", filter.name.as_deref(), desired.actors.keys())?;
-    let links = desired
-        .links
-        .iter()
-        .filter(|(actor, _)| only.as_ref().is_none_or(|only| only == *actor));
-    let links = links.flat_map(|(_, links)| links.iter().map(move |link| (link, links)));
-    let links = links.map(|(link, all)| api::Link {
-        actor: link.actor.to_string(),
-        interface: link.interface.to_string(),
-        revision: link.revision,
-        target: link.target.clone(),
-        declared: link.declared.clone(),
-        drift: link.is_drift(),
-        options: (!link.options.is_empty()).then(|| link.options.to_string()),
-        served: served(&state, link, all),
-        condition: link_fault(&progress, link),
-        by: link.by.clone(),
-    });
-    Ok(Json(api::Links {
-        index: desired.index.of_store().0,
-        links: links.collect(),
-    }))
-}
-
 /// A migration, without the new backend's configuration, which may contain a password.
 fn migration(record: &MigrationRecord, report: Option<Report>) -> api::Move {
     let copied = report.as_ref().map(|report| &report.copied);
@@ -441,25 +406,6 @@ fn texts<T: ToString>(all: impl Iterator<Item = T>) -> Vec<String> {
 
 fn len<T>(all: &[T]) -> u64 {
     all.len() as u64
-}
-
-/// Why calls through a link currently fail: the target does not allow it any more, or its provider does not answer.
-fn link_fault(progress: &Progress, link: &LinkRecord) -> Option<String> {
-    let subject = link_subject(link);
-    let denied = progress
-        .conditions
-        .iter()
-        .find(|condition| condition.subject == subject);
-    if let Some(denied) = denied {
-        return Some(denied.reason.clone());
-    }
-    let LinkTarget::Provider { name, .. } = &link.target else {
-        return None;
-    };
-    match progress.guards.get(name)?.health.state() {
-        HealthState::Down { reason, .. } => Some(format!("{name} does not answer: {reason}")),
-        _ => None,
-    }
 }
 
 pub(crate) async fn subscriptions(
@@ -533,7 +479,7 @@ fn triggers<'a>(
     }))
 }
 
-fn completed<'a, N: Clone + std::fmt::Display + 'a>(
+pub(super) fn completed<'a, N: Clone + std::fmt::Display + 'a>(
     scope: &Scope,
     kind: &str,
     name: Option<&str>,
@@ -585,54 +531,6 @@ fn shown(all: &[&RouteRecord]) -> Vec<api::Route> {
     shown.collect()
 }
 
-fn running<'a>(state: &'a Snapshot, name: &weft_compose::ActorName) -> Option<&'a ActorState> {
+pub(super) fn running<'a>(state: &'a Snapshot, name: &weft_compose::ActorName) -> Option<&'a ActorState> {
     state.find(name).map(|index| state.actor(index))
-}
-
-/// Whether calls through the link reach its target.
-fn served(state: &Snapshot, link: &LinkRecord, all: &[LinkRecord]) -> bool {
-    let Some(ActorState { actor, links, .. }) = running(state, &link.actor) else {
-        return false;
-    };
-    let Some(links) = links.named(link.interface.name()) else {
-        return false;
-    };
-    match &link.target {
-        LinkTarget::Provider { name, .. } => {
-            let key_value = links.key_value.as_ref().map(|link| &link.provider.name);
-            let blob_store = links.blob_store.as_ref().map(|link| &link.provider.name);
-            let sql = links.sql.as_ref().map(|link| &link.provider.name);
-            let messaging = links.messaging.as_ref().map(|link| &link.provider.name);
-            let mut imports = actor.component.description.actor_imports.iter().enumerate();
-            [key_value, blob_store, sql, messaging].contains(&Some(name))
-                || imports.any(|(at, import)| {
-                    link.interface.interface.matches(&import.interface)
-                        && links
-                            .custom(at)
-                            .is_some_and(|custom| custom.provider.name == *name)
-                })
-        }
-        LinkTarget::Actor { name } if link.interface.is_http() => {
-            let mut actors = links.http_routes.iter().filter_map(|route| route.actor.as_ref());
-            actors.any(|actor| actor.name == *name && actor.callee.is_some())
-        }
-        LinkTarget::Actor { name } => {
-            let target = state.callee(name);
-            // An import that a more specific link matches is not counted here.
-            let mut imports = actor
-                .component
-                .description
-                .actor_imports
-                .iter()
-                .enumerate()
-                .filter(|(_, import)| {
-                    link.interface.interface.matches(&import.interface)
-                        && linked(all, link.interface.name(), &import.interface) == Some(&link.target)
-                });
-            target.is_some()
-                && imports.all(|(import, _)| links.function(import, 0).map(Linked::callee) == target)
-        }
-        LinkTarget::Http { .. } => links.http.is_some(),
-        LinkTarget::Removed => false,
-    }
 }

@@ -49,6 +49,7 @@ pub(crate) async fn begin(
             skipped_migrations: deploy.skipped_migrations,
             immediate: deploy.immediate,
             paused: deploy.paused,
+            break_callers: deploy.break_callers,
             ..DeployOptions::default()
         };
         Ok::<_, Problem>((digests.collect::<Result<_, Problem>>()?, options))

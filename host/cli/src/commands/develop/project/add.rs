@@ -4,18 +4,10 @@ use weft_compose::Manifest;
 
 use super::draft::Draft;
 use super::language::{Language, Values};
+use super::package::RESERVED;
 use super::{ProjectArgs, provider};
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
-
-/// Keywords of WIT and of the templates' languages, and names of a project's own folders and modules.
-const RESERVED: &str = "abstract and arguments as assert async await become bool borrow box break build case catch char class const \
-    constructor continue crate debugger def default del delete do dyn elif else enum eval except export extends extern f32 f64 \
-    false final finally flags fn for from func function future gen global if impl implements import in include instanceof \
-    interface is lambda let lib list loop macro map match migrations mod move mut new none nonlocal not null option or override own \
-    package pass priv private protected pub public raise record ref resource result return s16 s32 s64 s8 self static stream \
-    string struct super switch target tests this throw trait true try tuple type typeof types u16 u32 u64 u8 unsafe unsized use var \
-    variant virtual void where while wit with world yield config database secrets store";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -85,6 +77,7 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
     let language =
         language.ok_or_else(|| Failure::text(Exit::Usage, "choose the actor's language with --lang"))?;
     let values = Values {
+        package: draft.package(),
         app: manifest.app.value.app(),
         actor,
         flags: vec!["callee"],

@@ -16,17 +16,18 @@ use weft_api::Apps;
 use weft_compose::capability::is_single_host;
 use weft_compose::fault::Spanned;
 use weft_compose::mount::Mount;
+use weft_compose::{LinkTarget, Manifest};
 use weft_control_plane::config::{Deployment, SchemaFiles};
 use weft_control_plane::data::DataDir;
 
 use super::build::build_all;
+use super::fakes::Fakes;
 use super::host::{ENV_FILE, LocalHost};
 use super::process::{catch_signals, is_stopping};
 use super::sources::{Files, Scanner};
 use super::{Project, ProjectArgs, requests};
 use crate::app::overrides::Overrides;
-use crate::app::source::RegistryArgs;
-use crate::app::{files, packing};
+use crate::app::packing;
 use crate::args::address;
 use crate::commands::observe::console::open_browser;
 use crate::failure::{Exit, Failure};
@@ -43,7 +44,7 @@ const PAUSE_NOTICED: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft dev\n  weft dev --fresh --open\n  weft dev --overlay local.yaml --http 127.0.0.1:3000\n\n\
+    after_help = "Examples:\n  weft dev\n  weft dev --fresh --open\n  weft dev --overlay local.yaml --http 127.0.0.1:3000\n  weft dev --fake pay/charges=tests/charges.wave\n\n\
         Data is stored in the project's .weft folder, where other `weft` commands also find the host.\n\
         Secrets are read from .env: for example, API_KEY sets secret:api-key. If a build or a deploy\n\
         fails, the host keeps serving the previous build."
@@ -58,6 +59,10 @@ pub(crate) struct Dev {
     /// Delete the project's .weft folder, including all stored data, before starting.
     #[arg(long)]
     fresh: bool,
+    /// Replace the actor or custom provider NAME with a component or a file of canned responses; may be repeated. For an actor of
+    /// another app, write APP/NAME or the full name.
+    #[arg(long = "fake", value_name = "NAME=FILE", value_parser = super::fakes::fake)]
+    fakes: Vec<(String, PathBuf)>,
     #[command(flatten)]
     project: ProjectArgs,
     #[command(flatten)]
@@ -77,7 +82,10 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
         .overrides
         .apply(&project.manifest)
         .ok()
-        .map(|(manifest, _)| manifest);
+        .map(|(mut manifest, _)| {
+            drop(Fakes::new(&dev.fakes, &manifest).replace_callees(&mut manifest));
+            manifest
+        });
     let mut watcher = Watcher {
         dev,
         project: &project,
@@ -182,8 +190,12 @@ impl Watcher<'_> {
             overrides.files(),
         ]
         .concat();
+        self.roots
+            .extend(self.dev.fakes.iter().map(|(_, file)| file.clone()));
         self.seen = self.scanner.scan(&self.roots)?;
-        let (manifest, text) = overrides.apply(&project.manifest)?;
+        let (mut manifest, text) = overrides.apply(&project.manifest)?;
+        let fakes = Fakes::new(&self.dev.fakes, &manifest);
+        fakes.replace_callees(&mut manifest)?;
         self.roots.extend(
             manifest
                 .actors
@@ -219,11 +231,13 @@ impl Watcher<'_> {
 
         self.is_stale = !build_all(project, &manifest, &mut self.scanner, false)?;
         let built = Instant::now();
-        let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
-        let mut deployment = files::with_components(manifest, &text, &project.manifest, &registries)?;
-        files::check(&deployment, &text)?;
+        let mut deployment = fakes.deployment(project, manifest, &text)?;
         self.hold_migrations(&mut deployment);
-        let changed = self.host.deploy(project, deployment, self.output)?;
+        let advice = self.missing_fakes(&deployment.manifest)?;
+        let changed = self
+            .host
+            .deploy(project, deployment, &text, self.output)
+            .map_err(|failure| Failure::text(failure.exit, failure.message + &advice))?;
         for line in changed
             .summary
             .iter()
@@ -232,6 +246,23 @@ impl Watcher<'_> {
             print_stderr(line);
         }
         Ok(built.elapsed())
+    }
+
+    /// One line of advice for each callee whose app does not run on this host.
+    fn missing_fakes(&self, manifest: &Manifest) -> Result<String, Failure> {
+        let links = manifest.actors.values().flat_map(|actor| actor.links.values());
+        let mut foreign = BTreeSet::from_iter(links.filter_map(|link| match &link.target.value {
+            LinkTarget::Actor { name } if name.app_name() != manifest.app.value => Some(name),
+            _ => None,
+        }));
+        if !foreign.is_empty() {
+            let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
+            foreign.retain(|actor| apps.iter().all(|app| app.name != actor.app_name().as_str()));
+        }
+        Ok(foreign
+            .iter()
+            .map(|actor| format!("\n{actor} belongs to another app: replace it with --fake {actor}=FILE"))
+            .collect())
     }
 
     /// Keeps the migrations of databases on servers as they were when `weft dev` started. A half-written migration must

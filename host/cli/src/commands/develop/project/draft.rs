@@ -10,6 +10,7 @@ use weft_compose::manifest::edit;
 use weft_compose::{Manifest, parse};
 
 use super::Project;
+use super::package::PackageName;
 use crate::app::files;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
@@ -17,6 +18,7 @@ use crate::output::{Output, print, print_json};
 pub(super) struct Draft {
     project: Project,
     files: BTreeMap<PathBuf, String>,
+    removed: Vec<PathBuf>,
     /// Next steps to print for the user.
     pub(super) hints: Vec<String>,
 }
@@ -26,6 +28,7 @@ impl Draft {
         Self {
             project,
             files: BTreeMap::new(),
+            removed: Vec::new(),
             hints: Vec::new(),
         }
     }
@@ -33,6 +36,58 @@ impl Draft {
     pub(super) fn has(&self, file: &str) -> bool {
         let path = self.project.path(file);
         self.files.keys().any(|new| new.starts_with(&path)) || path.exists()
+    }
+
+    /// The project's WIT files with the pending changes, by their paths in the project.
+    pub(super) fn wit_files(&self) -> BTreeMap<String, String> {
+        let folder = self.project.path("wit");
+        let entries = walkdir::WalkDir::new(&folder)
+            .follow_links(true)
+            .max_depth(3)
+            .into_iter()
+            .flatten();
+        let paths = entries
+            .map(walkdir::DirEntry::into_path)
+            .chain(self.files.keys().cloned());
+        let read = |path: PathBuf| {
+            let file = path
+                .strip_prefix(&folder)
+                .ok()?
+                .to_str()
+                .filter(|file| file.ends_with(".wit"))?;
+            let text = self
+                .files
+                .get(&path)
+                .cloned()
+                .or_else(|| files::text_of("the file", &path).ok())?;
+            Some((format!("wit/{file}"), text))
+        };
+        paths
+            .filter(|path| !self.removed.contains(path))
+            .filter_map(read)
+            .collect()
+    }
+
+    /// The project's own WIT package.
+    pub(super) fn package(&self) -> PackageName {
+        let mut own = self
+            .wit_files()
+            .into_iter()
+            .filter(|(file, _)| file.matches('/').count() == 1);
+        own.find_map(|(_, text)| PackageName::declared_in(&text))
+            .unwrap_or_else(PackageName::unnamed)
+    }
+
+    /// Adds or replaces a file.
+    pub(super) fn write(&mut self, file: &str, text: String) {
+        self.files.insert(self.project.path(file), text);
+    }
+
+    /// Deletes a file, and its folder if that is then empty.
+    pub(super) fn remove(&mut self, file: &str) {
+        let path = self.project.path(file);
+        self.files.remove(&path);
+        self.removed.push(path);
     }
 
     /// Adds a file that must not exist.
@@ -88,7 +143,10 @@ impl Draft {
         self.add_to_world(caller, &format!("import {name};"));
         self.declare(
             &["actors", caller, "links"],
-            &format!("app:actors/{name}: {{ {kind}: {name}, onFailure: error }}"),
+            &format!(
+                "{}/{name}: {{ {kind}: {name}, onFailure: error }}",
+                self.package().plain()
+            ),
         )
     }
 
@@ -125,6 +183,9 @@ impl Draft {
         self.manifest()?;
         let mut lines = Vec::new();
         for (path, text) in &self.files {
+            if fs::read_to_string(path).is_ok_and(|old| old == *text) {
+                continue;
+            }
             let folder = path.parent().unwrap_or(path);
             let shown = if folder.ends_with("wit/deps") {
                 folder
@@ -139,6 +200,11 @@ impl Draft {
             fs::create_dir_all(folder)
                 .and_then(|()| fs::write(path, text))
                 .map_err(Failure::io("write", path))?;
+        }
+        for path in &self.removed {
+            fs::remove_file(path).map_err(Failure::io("delete", path))?;
+            drop(path.parent().map(fs::remove_dir));
+            lines.push(format!("- {}", path.display()));
         }
         lines.dedup();
         match output {

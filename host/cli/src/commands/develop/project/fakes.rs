@@ -1,4 +1,4 @@
-//! Replaces servers, other apps and selected actors with fakes in `weft test`.
+//! Replaces servers, other apps and selected actors with fakes in `weft test`. `weft dev` replaces only other apps and selected actors.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use weft_engine::digest::Digest;
 use super::{Project, answers};
 use crate::app::files;
 use crate::app::generate::embedded_provider;
+use crate::app::manifest_text::ManifestText;
 use crate::app::provider_world::ProviderWorld;
 use crate::app::source::RegistryArgs;
 use crate::client::admin::AdminClient;
@@ -27,9 +28,9 @@ use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Fakes {
+pub(super) struct FakeArgs {
     /// Replace the actor or custom provider NAME with a component or a file of canned responses, or fill the store NAME from a file; may
-    /// be repeated. For an actor or store of another app, use the full name.
+    /// be repeated. For an actor or store of another app, write APP/NAME or the full name.
     #[arg(long = "fake", value_name = "NAME=FILE", value_parser = fake)]
     fakes: Vec<(String, PathBuf)>,
     /// Let this provider use its real server and existing data instead of an empty store; may be repeated.
@@ -37,26 +38,83 @@ pub(super) struct Fakes {
     keep: Vec<String>,
 }
 
-/// Parses `NAME=FILE`. An actor or provider of another app gets a local name that is derived from its full name.
-fn fake(text: &str) -> Result<(String, PathBuf), &'static str> {
+/// Parses `NAME=FILE`.
+pub(super) fn fake(text: &str) -> Result<(String, PathBuf), &'static str> {
     let (name, file) = text.split_once('=').ok_or("expected NAME=FILE")?;
-    Ok((label_from(name), file.into()))
+    Ok((name.to_owned(), file.into()))
 }
 
 fn refused(text: String) -> Failure {
     Failure::text(Exit::Input, text)
 }
 
+/// The fakes of one app, by their local names.
+pub(super) struct Fakes {
+    fakes: Vec<(String, PathBuf)>,
+    keep: Vec<String>,
+}
+
+impl FakeArgs {
+    pub(super) fn of(&self, manifest: &Manifest) -> Fakes {
+        Fakes {
+            keep: self.keep.clone(),
+            ..Fakes::new(&self.fakes, manifest)
+        }
+    }
+}
+
 impl Fakes {
+    /// An actor or provider of another app gets a local name that is derived from its full name.
+    pub(super) fn new(fakes: &[(String, PathBuf)], manifest: &Manifest) -> Self {
+        let local = |name: &str| match name.matches('/').count() {
+            1 => label_from(&format!("{}/{name}", manifest.app.value.namespace())),
+            _ => label_from(name),
+        };
+        Self {
+            fakes: fakes
+                .iter()
+                .map(|(name, file)| (local(name), file.clone()))
+                .collect(),
+            keep: Vec::new(),
+        }
+    }
+
+    /// Like [`Self::isolate`], but keeps the app's stores, and the links to other apps that are not faked. Those apps may be
+    /// deployed on the same host.
+    pub(super) fn replace_callees(&self, manifest: &mut Manifest) -> Result<(), Failure> {
+        let is_faked = |name: &str| self.has(&label_from(name));
+        let replaced = self
+            .replace_custom_providers(manifest, &is_faked)
+            .and_then(|()| adopt(manifest, &is_faked));
+        replaced.map_err(|error| Failure::new(Exit::Input, &error))?;
+        if let Some((name, _)) = self
+            .fakes
+            .iter()
+            .find(|(name, _)| !manifest.actors.contains_key(name))
+        {
+            return Err(refused(format!(
+                "`{name}` is no actor or custom provider that the app has or calls: correct --fake; only `weft test` fills stores"
+            )));
+        }
+        self.remove_components(manifest);
+        Ok(())
+    }
+
+    fn remove_components(&self, manifest: &mut Manifest) {
+        for (_, actor) in manifest.actors.iter_mut().filter(|(name, _)| self.has(name)) {
+            (actor.component.value, actor.probe) = (no_component(), None);
+        }
+    }
+
     fn has(&self, name: &str) -> bool {
         self.fakes.iter().any(|(faked, _)| faked == name)
     }
 
     /// Changes a manifest so that it needs no server and no other app, and that faked actors are neither built nor read.
     pub(super) fn isolate(&self, manifest: &mut Manifest) -> Result<(), Failure> {
-        self.replace_custom_providers(manifest)
+        self.replace_custom_providers(manifest, &|_| true)
             .map_err(|error| Failure::new(Exit::Input, &error))?;
-        let adopted = adopt(manifest).map_err(|error| Failure::new(Exit::Input, &error))?;
+        let adopted = adopt(manifest, &|_| true).map_err(|error| Failure::new(Exit::Input, &error))?;
         if let Some(actor) = adopted
             .iter()
             .find(|actor| !self.has(&label_from(actor.as_str())))
@@ -109,16 +167,21 @@ impl Fakes {
                 ));
             }
         }
-        for (_, actor) in manifest.actors.iter_mut().filter(|(name, _)| self.has(name)) {
-            (actor.component.value, actor.probe) = (no_component(), None);
-        }
+        self.remove_components(manifest);
         Ok(())
     }
 
     /// Turns the custom providers that are faked or belong to other apps into actors, which can serve the same interfaces.
-    fn replace_custom_providers(&self, manifest: &mut Manifest) -> Result<(), NameError> {
+    fn replace_custom_providers(
+        &self,
+        manifest: &mut Manifest,
+        is_adopted: &dyn Fn(&str) -> bool,
+    ) -> Result<(), NameError> {
         let Manifest {
-            actors, providers, ..
+            app,
+            actors,
+            providers,
+            ..
         } = manifest;
         let is_faked = |name: &String, provider: &mut Provider| {
             provider.capability == Capability::Custom && self.has(name) && !actors.contains_key(name)
@@ -132,6 +195,7 @@ impl Fakes {
         for (key, link) in actors.values_mut().flat_map(|actor| &mut actor.links) {
             if let LinkTarget::Provider { name, .. } = &link.target.value
                 && need(&key.interface) == Need::Actor
+                && (name.app_name() == app.value || is_adopted(name.as_str()))
                 && providers
                     .get(name.name())
                     .is_none_or(|own| own.name.value != *name)
@@ -149,7 +213,7 @@ impl Fakes {
         &self,
         project: &Project,
         manifest: Manifest,
-        text: &str,
+        text: &ManifestText,
     ) -> Result<Deployment, Failure> {
         let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
         let mut deployment = files::with_components(manifest, text, &project.manifest, &registries)?;
@@ -221,8 +285,8 @@ fn no_component() -> ComponentRef {
 }
 
 /// Replaces references to the providers and actors of other apps with local stand-ins. Returns the original names of
-/// the replaced actors.
-fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
+/// the replaced actors. `is_adopted` selects them by their full names.
+fn adopt(manifest: &mut Manifest, is_adopted: &dyn Fn(&str) -> bool) -> Result<Vec<ActorName>, NameError> {
     let Manifest {
         app,
         actors,
@@ -232,7 +296,7 @@ fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
     } = manifest;
     let (app, mut adopted) = (&app.value, BTreeMap::new());
     let mut adopt_provider = |name: &mut ProviderName, capability| {
-        if name.app_name() != *app {
+        if name.app_name() != *app && is_adopted(name.as_str()) {
             *name = ProviderName::new(app.namespace(), app.app(), &label_from(name.as_str()))?;
             providers.insert(
                 name.name().to_owned(),
@@ -246,7 +310,7 @@ fn adopt(manifest: &mut Manifest) -> Result<Vec<ActorName>, NameError> {
             (LinkTarget::Provider { name, .. }, Need::Provider(capability)) => {
                 adopt_provider(name, capability)?
             }
-            (LinkTarget::Actor { name }, _) if name.app_name() != *app => {
+            (LinkTarget::Actor { name }, _) if name.app_name() != *app && is_adopted(name.as_str()) => {
                 let own = ActorName::new(app.namespace(), app.app(), &label_from(name.as_str()))?;
                 adopted.insert(std::mem::replace(name, own.clone()), own);
             }

@@ -22,6 +22,7 @@ use super::lattice::{self, LocalLattice};
 use super::process::{Process, is_stopping};
 use super::{Project, log};
 use crate::app::files;
+use crate::app::manifest_text::ManifestText;
 use crate::client::admin::AdminClient;
 use crate::commands::deploy::{apply, rollout, secret};
 use crate::failure::{Exit, Failure};
@@ -150,6 +151,7 @@ impl LocalHost {
         &mut self,
         project: &Project,
         mut deployment: Deployment,
+        source: &ManifestText,
         output: Output,
     ) -> Result<Changed, Failure> {
         let manifest = &mut deployment.manifest;
@@ -170,13 +172,16 @@ impl LocalHost {
         let (app, text) = (manifest.app.value.clone(), manifest.to_yaml());
         let mut request = apply::pushed(&self.client, deployment, text, &project.manifest, output)?;
         request.by = Some(BY.to_owned());
+        request.break_callers = true;
         // If the app was renamed, delete the old app, because it still holds the routes.
         let Apps { mut apps, .. } = self.client.get("/v1/apps")?;
         apps.retain(|other| other.by.contains(BY) && other.name != app.as_str());
         for renamed in &apps {
-            let _: Changed = self
-                .client
-                .send(Method::DELETE, &format!("/v1/apps/{}", renamed.name), &())?;
+            let _: Changed = self.client.send(
+                Method::DELETE,
+                &format!("/v1/apps/{}?break_callers=true", renamed.name),
+                &(),
+            )?;
         }
         let send = |request| {
             self.client
@@ -190,7 +195,7 @@ impl LocalHost {
         {
             send(last_good)?;
         }
-        let changed = sent?;
+        let changed = sent.map_err(|failure| source.locate(failure, &request.manifest))?;
         if let Some(started) = &changed.rollout {
             rollout::follow(&self.client, started, changed.index, false, Output::Json)?;
         }

@@ -9,6 +9,7 @@ use std::process::Command;
 use heck::{ToLowerCamelCase as _, ToSnakeCase as _, ToUpperCamelCase as _};
 
 use super::draft::Draft;
+use super::package::PackageName;
 use super::{compile, wit};
 use crate::failure::Failure;
 
@@ -40,6 +41,7 @@ pub(super) enum Language {
 /// The values that are substituted into templates.
 pub(super) struct Values<'a> {
     pub(super) app: &'a str,
+    pub(super) package: PackageName,
     pub(super) actor: &'a str,
     /// The flags for `#if`: either `http` or `callee`, and the names of capabilities.
     pub(super) flags: Vec<&'a str>,
@@ -56,7 +58,12 @@ impl Values<'_> {
                 None => {}
             }
         }
+        let package = self.package.plain();
         text.replace("{{app}}", self.app)
+            .replace("{{package-with-version}}", &self.package.to_string())
+            .replace("{{package}}", &package)
+            .replace("{{package-path}}", &package.replace('-', "_").replace(':', "::"))
+            .replace("{{package-snake}}", &package.to_snake_case())
             .replace("{{actor}}", self.actor)
             .replace("{{snake}}", &self.actor.to_snake_case())
             .replace("{{camel}}", &self.actor.to_lower_camel_case())
@@ -193,9 +200,9 @@ impl Language {
     /// A template of the lines that call a new actor.
     pub(super) fn call(self) -> &'static str {
         match self {
-            Self::Rust => "    let text = app::actors::{{snake}}::greet(\"you\");",
+            Self::Rust => "    let text = {{package-path}}::{{snake}}::greet(\"you\");",
             Self::Js | Self::Ts => {
-                "    import { greet } from 'app:actors/{{actor}}';\n    const text = greet('you');"
+                "    import { greet } from '{{package}}/{{actor}}';\n    const text = greet('you');"
             }
             Self::Python => {
                 "    from wit_world.imports import {{snake}}\n    text = {{snake}}.greet(\"you\")"

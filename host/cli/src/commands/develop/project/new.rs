@@ -7,6 +7,7 @@ use weft_compose::schema::json_schema;
 
 use super::draft::Draft;
 use super::language::{Language, Values, template};
+use super::package::PackageName;
 use super::{MANIFEST, Project, provider, wit};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -42,6 +43,7 @@ pub(super) fn run(new: &New, output: Output) -> Result<(), Failure> {
         .chain(new.provider.then_some("provider"))
         .collect();
     let values = Values {
+        package: PackageName::of_app(&app),
         app: &app,
         actor: "api",
         flags,

@@ -59,6 +59,7 @@ pub(super) fn add(draft: &mut Draft, name: &str, language: Language) -> Result<(
         }
     };
     let values = Values {
+        package: draft.package(),
         app: "",
         actor: name,
         flags: vec![flag],

@@ -13,7 +13,7 @@ use weft_api::{Changed, PutFault};
 use weft_compose::injection::DURATION_MAX;
 
 use super::build::build_all;
-use super::fakes::Fakes;
+use super::fakes::FakeArgs;
 use super::host::{LocalHost, read_env};
 use super::process::{Process, catch_signals};
 use super::sources::Scanner;
@@ -40,7 +40,7 @@ pub(crate) struct Test {
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
     #[command(flatten)]
-    fakes: Fakes,
+    fakes: FakeArgs,
     /// Inject a fault into the calls of an actor through an interface, as `weft fault` does, while the tests run.
     #[arg(long, num_args = 2, value_names = ["ACTOR", "INTERFACE"])]
     fault: Vec<String>,
@@ -68,7 +68,8 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let faults = faults(test)?;
     catch_signals()?;
     let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
-    test.fakes.isolate(&mut manifest)?;
+    let fakes = test.fakes.of(&manifest);
+    fakes.isolate(&mut manifest)?;
     build_all(&project, &manifest, &mut Scanner::new(&project), false)?;
     let replayed = if recordings.is_empty() || replay(test, &project, &recordings, output)? {
         ExitCode::SUCCESS
@@ -78,7 +79,7 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let Some(mut command) = command else {
         return Ok(replayed);
     };
-    let deployment = test.fakes.deployment(&project, manifest.clone(), &text)?;
+    let deployment = fakes.deployment(&project, manifest.clone(), &text)?;
 
     let data = tempfile::Builder::new()
         .prefix("weft-test-")
@@ -91,8 +92,8 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
         data.path(),
         ([127, 0, 0, 1], 0).into(),
     )?;
-    host.deploy(&project, deployment, output)?;
-    test.fakes.fill_stores(&host.client, &manifest)?;
+    host.deploy(&project, deployment, &text, output)?;
+    fakes.fill_stores(&host.client, &manifest)?;
     for fault in &faults {
         let _: Changed = host.client.send(Method::PUT, "/v1/faults", fault)?;
     }

@@ -1,5 +1,7 @@
-//! `weft wit`: the WIT packages in this binary, and adding one to an actor.
+//! `weft wit`: the WIT packages in this binary, and adding one to an actor. `callee` adds the interfaces of another app.
 
+mod callee;
+mod dependencies;
 mod packages;
 
 use std::ffi::OsStr;
@@ -16,6 +18,7 @@ use super::ProjectArgs;
 use super::add::check_actor;
 use super::draft::Draft;
 use crate::app::generate;
+use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
 use crate::table::{Column, table};
@@ -29,11 +32,15 @@ pub(crate) enum Command {
     /// Adds the package's WIT files and the import. If the package needs them, also adds a link and a provider (a store
     /// or message broker) to the manifest. An interface that the host calls, such as wasmcloud:messaging/handler, is added
     /// as an export.
+    ///
+    /// Given a WIT file, a component or a deployed actor, copies its exported interfaces to wit/deps, and adds their imports and
+    /// links. Run the command again to update the copy and to see the difference.
     #[command(
-        after_help = "Examples:\n  weft wit add weft:sql\n  weft wit add wasi:keyvalue --to codes\n  weft wit add wasmcloud:messaging/handler"
+        after_help = "Examples:\n  weft wit add weft:sql\n  weft wit add wasi:keyvalue --to codes\n  weft wit add wasmcloud:messaging/handler\n  weft wit add ../pay/wit/charges.wit\n  weft wit add pay/charges --nats nats://10.0.0.1:4222"
     )]
     Add {
-        /// Package from `weft wit list`, one of its interfaces, or the name of a capability, such as key-value.
+        /// Package from `weft wit list`, one of its interfaces, or the name of a capability, such as key-value. To call another
+        /// app: a WIT file or folder, a component (.wasm, oci://...), or a deployed actor as APP/NAME.
         #[arg(value_parser = PackageName, hide_possible_values = true)]
         package: String,
         /// Actor to add the package to. Required if the app has several actors.
@@ -41,6 +48,8 @@ pub(crate) enum Command {
         to: Option<String>,
         #[command(flatten)]
         project: ProjectArgs,
+        #[command(flatten)]
+        host: Box<HostArgs>,
     },
 }
 
@@ -76,11 +85,27 @@ pub(super) struct Choice {
     interface: Option<String>,
 }
 
+/// What `weft wit add` was asked to add.
+enum Addition {
+    Package(Choice),
+    Callee(callee::Callee),
+}
+
 pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
-    let Command::Add { package, to, project } = command else {
+    let Command::Add {
+        package,
+        to,
+        project,
+        host,
+    } = command
+    else {
         return list(output);
     };
-    let (choice, mut draft) = (find(package)?, Draft::new(project.find()?));
+    let addition = match find(package) {
+        Ok(choice) => Addition::Package(choice),
+        Err(unknown) => Addition::Callee(callee::Callee::read(package, host)?.ok_or(unknown)?),
+    };
+    let mut draft = Draft::new(project.find()?);
     let manifest = draft.manifest()?;
     let only = manifest
         .actors
@@ -92,6 +117,10 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
         .or(only)
         .ok_or_else(|| Failure::text(Exit::Usage, "choose the actor with --to"))?;
     check_actor(&manifest, actor)?;
+    let choice = match addition {
+        Addition::Package(choice) => choice,
+        Addition::Callee(callee) => return callee.add(&mut draft, actor).and_then(|()| draft.save(output)),
+    };
     choice.add(&mut draft, actor)?;
     let Package { about, files, .. } = choice.package;
     let hint = match choice.export() {
@@ -270,16 +299,19 @@ impl Choice {
             .map_or_else(|| self.package.service(), |served| Some(served.service))
     }
 
-    /// Adds the WIT files, imports or export, link and provider that `actor` still needs.
-    pub(super) fn add(&self, draft: &mut Draft, actor: &str) -> Result<(), Failure> {
-        let Package {
-            name, version, files, ..
-        } = self.package;
+    fn provide_files(&self, draft: &mut Draft) {
+        let files = self.package.files;
         provide(draft, files);
         // The packages of WASI use each other, and some other packages use them too.
         if files.len() == 1 && files[0].1.contains(WASI_IN_FILES) {
             provide(draft, HTTP);
         }
+    }
+
+    /// Adds the WIT files, imports or export, link and provider that `actor` still needs.
+    pub(super) fn add(&self, draft: &mut Draft, actor: &str) -> Result<(), Failure> {
+        let Package { name, version, .. } = self.package;
+        self.provide_files(draft);
         let (interfaces, verb) = (
             self.interfaces(),
             if self.export().is_some() {

@@ -292,7 +292,7 @@ impl<'a> Source<'a> {
                     .fetch(&recording.id, true, &[])
                     .map(|mut fetched| recording.credentials = fetched.pop().and_then(|one| one.credentials)),
             };
-            if let Err(Failure { exit, message }) = opened {
+            if let Err(Failure { exit, message, .. }) = opened {
                 if reasons.insert(message.clone()) {
                     print_stderr(&format!(
                         "weft: warning: failed to open the credentials, which takes a host of the lattice or its --root-key: {message}"
@@ -366,7 +366,7 @@ impl<'a> Source<'a> {
                     .map_err(|_| failure)
             })
         });
-        let bytes = fetched.map_err(|Failure { exit, message }| {
+        let bytes = fetched.map_err(|Failure { exit, message, .. }| {
             Failure::text(exit, format!("failed to get the recorded component of {}: {message}\nto run your own build instead, add `--with app.yaml`", actor.name))
         })?;
         Ok(ComponentBytes {

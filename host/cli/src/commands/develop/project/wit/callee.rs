@@ -1,0 +1,224 @@
+//! Lets an actor call another app: reads that app's exported interfaces, and adds their imports and links.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use weft_api::ExportedWit;
+use weft_compose::InterfacePattern;
+use weft_compose::name::label_from;
+use weft_engine::component::exported::ExportedInterfaces;
+use wit_parser::Resolve;
+
+use super::super::draft::Draft;
+use super::super::package::PackageName;
+use super::dependencies;
+use super::packages::{OTHER_PACKAGES, PACKAGES};
+use crate::app::source::{self, RegistryArgs};
+use crate::app::{files, wit_limits};
+use crate::client::admin::{HostArgs, percent_encoded};
+use crate::failure::{Exit, Failure};
+
+/// The interfaces of another app.
+pub(super) struct Callee {
+    interfaces: ExportedInterfaces,
+    /// The full name of the actor, if it is deployed.
+    actor: Option<String>,
+}
+
+impl Callee {
+    /// Reads a WIT file or folder, a component or a deployed actor. Returns `None` if `source` is none of these.
+    pub(super) fn read(source: &str, host: &HostArgs) -> Result<Option<Self>, Failure> {
+        let (path, mut actor) = (Path::new(source), None);
+        let read = if files::is_component(path) || source::is_reference(source) {
+            let registries = RegistryArgs::from_env().registries([source])?;
+            ExportedInterfaces::of_component(&source::component(path, &registries)?.bytes)
+        } else if path
+            .extension()
+            .is_some_and(|ending| ending.eq_ignore_ascii_case("wit"))
+        {
+            of_file(path, &files::text_of("the WIT file", path)?)
+        } else if let Some(folder) = [path.join("wit"), path.to_owned()]
+            .into_iter()
+            .find(|folder| has_wit_files(folder))
+        {
+            of_folder(&folder)
+        } else if source.contains(':') {
+            return Ok(None);
+        } else if source.contains('.') || source.starts_with('/') {
+            Err("expected a file that ends with .wit or .wasm, or a folder of WIT files".to_owned())
+        } else {
+            let path = format!("/v1/exports?name={}", percent_encoded(source));
+            let ExportedWit {
+                actor: name,
+                exports,
+                wit,
+            } = match host.client().and_then(|client| client.get(&path)) {
+                // Without a host, a single word is more likely a misspelled capability.
+                Err(failure) if failure.exit == Exit::Unreachable && !source.contains('/') => {
+                    return Ok(None);
+                }
+                answer => answer?,
+            };
+            actor = Some(name);
+            Ok(ExportedInterfaces { exports, wit })
+        };
+        let interfaces = read.map_err(|reason| {
+            Failure::text(
+                Exit::Input,
+                format!("failed to read the WIT of {source}: {reason}"),
+            )
+        })?;
+        if interfaces.exports.is_empty() {
+            return Err(Failure::text(
+                Exit::Input,
+                format!("{source} exports no interface with functions that another actor could call"),
+            ));
+        }
+        Ok(Some(Self { interfaces, actor }))
+    }
+
+    /// Copies the interfaces into the project, and adds the imports and links that `caller` lacks.
+    pub(super) fn add(mut self, draft: &mut Draft, caller: &str) -> Result<(), Failure> {
+        let newest = self.keep_newest_versions();
+        dependencies::copy(draft, caller, &self.interfaces.wit)?;
+        for interface in &newest {
+            let (full, name) = (interface.to_string(), interface.interface().unwrap_or_default());
+            let Some(wit) = self.interfaces.wit.get(&full) else {
+                continue;
+            };
+            let Some(package) = PackageName::declared_in(wit) else {
+                continue;
+            };
+            let escape = if wit.contains(&format!("interface %{name} ")) {
+                "%"
+            } else {
+                ""
+            };
+            draft.add_to_world(
+                caller,
+                &format!("import {}/{escape}{name}{};", package.name, package.version),
+            );
+            self.link(draft, caller, interface)?;
+        }
+        dependencies::check(draft)
+    }
+
+    /// Returns the newest version of each exported interface. A callee exports older versions only for its existing callers.
+    fn keep_newest_versions(&mut self) -> Vec<InterfacePattern> {
+        let ExportedInterfaces { exports, wit } = &mut self.interfaces;
+        let all: Vec<InterfacePattern> = exports.iter().filter_map(|export| export.parse().ok()).collect();
+        let is_newest = |one: &InterfacePattern| {
+            !all.iter()
+                .any(|other| other.covers(one) && other.version() > one.version())
+        };
+        let newest: Vec<_> = all.iter().filter(|one| is_newest(one)).cloned().collect();
+        let texts: String = wit.values().map(|text| text.replace('%', "")).collect();
+        let is_used = |name: &String| texts.contains(&format!("use {name}."));
+        let package_of = |name: &str| {
+            name.parse()
+                .ok()
+                .map(|name: InterfacePattern| (name.package(), name.version().cloned()))
+        };
+        let needed: Vec<_> = wit
+            .keys()
+            .filter(|name| is_used(name))
+            .cloned()
+            .chain(newest.iter().map(ToString::to_string))
+            .map(|name| package_of(&name))
+            .collect();
+        wit.retain(|name, _| needed.contains(&package_of(name)));
+        newest
+    }
+
+    fn link(&self, draft: &mut Draft, caller: &str, interface: &InterfacePattern) -> Result<(), Failure> {
+        let manifest = draft.manifest()?;
+        if manifest
+            .actors
+            .get(caller)
+            .is_some_and(|own| own.link(&interface.to_string()).is_some())
+        {
+            return Ok(());
+        }
+        let (app, package, name) = (
+            &manifest.app.value,
+            interface.package(),
+            interface.interface().unwrap_or_default(),
+        );
+        // A target without a namespace follows the caller into each environment.
+        let target = match &self.actor {
+            Some(actor) => actor
+                .strip_prefix(&format!("{}/", app.namespace()))
+                .unwrap_or(actor)
+                .to_owned(),
+            None => format!(
+                "{}/{}",
+                label_from(package.rsplit(':').next().unwrap_or_default()),
+                label_from(name)
+            ),
+        };
+        let guess = if self.actor.is_none() {
+            ". Correct the link in the manifest if the app or the actor has another name"
+        } else {
+            ""
+        };
+        draft.hints.push(format!(
+            "{caller} now imports {interface} from {target}, whose `allowFrom` must list {}{guess}",
+            app.app()
+        ));
+        draft.declare(
+            &["actors", caller, "links"],
+            &format!("{package}/{name}: {{ actor: {target}, onFailure: error }}"),
+        )
+    }
+}
+
+fn has_wit_files(folder: &Path) -> bool {
+    let mut entries = folder.read_dir().into_iter().flatten().flatten();
+    entries.any(|entry| entry.path().extension().is_some_and(|ending| ending == "wit"))
+}
+
+fn of_folder(folder: &Path) -> Result<ExportedInterfaces, String> {
+    let mut resolve = Resolve::new();
+    let package = wit_limits::push(&mut resolve, folder).map_err(|error| resolve.render_error(&error))?;
+    ExportedInterfaces::of_package(resolve, package)
+}
+
+/// Reads the interfaces that one file defines or exports. The file may need the other files of its folder. A file that was sent alone
+/// may need the packages of Weft instead.
+fn of_file(file: &Path, text: &str) -> Result<ExportedInterfaces, String> {
+    let text = text.trim_start_matches('\u{feff}');
+    let mut alone = BTreeMap::from([(
+        format!("wit/{}.wit", file.file_stem().unwrap_or_default().display()),
+        text.to_owned(),
+    )]);
+    let named = PACKAGES
+        .iter()
+        .chain(OTHER_PACKAGES)
+        .filter(|package| text.contains(package.name) && text.contains(package.version));
+    for (path, text) in named.flat_map(|package| package.files.iter().chain(super::HTTP)) {
+        alone.insert(
+            (*path).to_owned(),
+            text.replace(super::WASI_IN_FILES, super::WASI),
+        );
+    }
+    let reason = match dependencies::parse(&alone) {
+        Ok((resolve, package)) => return ExportedInterfaces::of_package(resolve, package),
+        Err(reason) => reason,
+    };
+    let mut resolve = Resolve::new();
+    let package = wit_limits::push(&mut resolve, &file.with_file_name(".")).map_err(|_| reason)?;
+    let words: Vec<_> = text
+        .lines()
+        .flat_map(|line| line.split("//").next())
+        .flat_map(|code| code.split([' ', '\t', '{', '}', ';', '%']))
+        .filter(|word| !word.is_empty())
+        .collect();
+    let is_defined = |kind: &str, name: &str| words.windows(2).any(|pair| pair == [kind, name]);
+    resolve.packages[package]
+        .interfaces
+        .retain(|name, _| is_defined("interface", name));
+    resolve.packages[package]
+        .worlds
+        .retain(|name, _| is_defined("world", name));
+    ExportedInterfaces::of_package(resolve, package)
+}
