@@ -28,6 +28,7 @@ mod record;
 mod regions;
 mod shop;
 mod telemetry;
+mod types;
 mod wasi_0_3;
 mod web;
 
@@ -61,7 +62,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy`, `types` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -72,6 +73,8 @@ enum Part {
     Invocation,
     /// Calls from one actor to another, of 16 bytes to a megabyte
     Calls,
+    /// Calls with equal and with converted types, against the build of `--before`
+    Types,
     /// Reads of redb and SQLite by an actor
     Capabilities,
     /// Reads of a 64 MiB object from an S3 server by an actor
@@ -221,7 +224,7 @@ struct Row {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
-    let is_usual = |part: &Part| *part != Part::Copy || args.before.is_some();
+    let is_usual = |part: &Part| !matches!(part, Part::Copy | Part::Types) || args.before.is_some();
     let wanted = |part: &Part| args.only.is_empty() && is_usual(part) || args.only.contains(part);
     let parts: Vec<_> = Part::value_variants().iter().copied().filter(wanted).collect();
     let subjects = prepare(project, &parts, args)?;
@@ -241,6 +244,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Record => record::measure(&subjects, &mut rows),
             Part::Interpreters => interpreters::measure(project, &subjects, &mut rows),
             Part::Jobs => jobs::measure(project, &subjects, &mut rows),
+            Part::Types => types::measure(&subjects, &mut rows),
             Part::Copy => copy::measure(&subjects, &mut rows),
             Part::Web => web::measure(project, &subjects, &mut rows),
             Part::Compute => compute::measure(project, &subjects, &mut rows),

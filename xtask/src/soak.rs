@@ -74,6 +74,8 @@ enum Part {
     Sdk,
     /// The example Conduit on both databases and in two browsers, and 1,000 replays of it and of the shop
     Conduit,
+    /// The example of two teams that change their interface under load
+    Teams,
     /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
     Foreign,
     /// A call of over two minutes in a secured lattice, and signatures; needs cosign 2.6 or later
@@ -123,6 +125,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
         Some(Part::Sdk) => return test::sdk(project),
         Some(Part::Conduit) => return test::conduit(project),
+        Some(Part::Teams) => return test::teams(project),
         Some(Part::Access) => return test::access(project),
         Some(Part::Mesh) => return test::mesh(project),
         Some(Part::Neighbours) => return test::neighbours(project),
@@ -177,6 +180,10 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             Part::Conduit => {
                 let passed = test::conduit(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("Conduit", "2 tests", "both pass", passed)]
+            }
+            Part::Teams => {
+                let passed = test::teams(project)? == ExitCode::SUCCESS;
+                vec![Finding::new("Two teams", "1 test", "passes", passed)]
             }
             Part::Mesh => {
                 let passed = test::mesh(project)? == ExitCode::SUCCESS;

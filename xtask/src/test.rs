@@ -186,6 +186,14 @@ pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
     )
 }
 
+/// Takes the example of two teams through each change of their interface.
+pub(crate) fn teams(project: &Project) -> anyhow::Result<ExitCode> {
+    run(
+        project,
+        &["--", "--ignored", "--nocapture", "interfaces::example"].map(str::to_owned),
+    )
+}
+
 /// Builds the example Conduit, and tests it on both databases, in a browser and in replays.
 pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
     run(
@@ -233,6 +241,19 @@ fn guest_tests(project: &Project) -> Command {
     cargo
 }
 
+/// The example of two teams is a project of its own.
+const PAYMENTS: &str = "actors/examples/teams/payments/Cargo.toml";
+
+fn payments_clippy(project: &Project) -> Command {
+    let mut clippy = check_of(
+        project,
+        &["clippy", "--quiet", "--manifest-path", PAYMENTS],
+        &["--", "-Dwarnings"],
+    );
+    clippy.env("CARGO_TARGET_DIR", project.guest_tests());
+    clippy
+}
+
 /// Runs all checks, even after a failure, and fails if any of them did.
 pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
     let guests = ["--manifest-path", "actors/Cargo.toml"];
@@ -244,6 +265,8 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
             &["fmt", "--all", "--check"],
             &["--manifest-path", "actors/examples/search/Cargo.toml"],
         ),
+        check_of(project, &["fmt", "--check"], &["--manifest-path", PAYMENTS]),
+        payments_clippy(project),
         host_clippy(project),
         doctests(project),
         // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from

@@ -26,11 +26,11 @@ answers() {
 case $1 in
 rust)
     source=api/src/main.rs
-    call='/let text =/c use wasmcloud::secrets as s; let word = s::reveal::reveal(&s::store::get("word")?); let text = app::actors::short_codes::greet(&format!("{path} {word:?}"));'
+    call='/let text =/c use wasmcloud::secrets as s; let word = s::reveal::reveal(&s::store::get("word")?); let text = app::shop::short_codes::greet(&format!("{path} {word:?}"));'
     ;;
 js | ts)
     source=api/app.$1
-    call='1a import { greet } from "app:actors/short-codes"; import * as secrets from "@weft/sdk/secrets";
+    call='1a import { greet } from "app:shop/short-codes"; import * as secrets from "@weft/sdk/secrets";
         /const text =/c const text = greet(path + secrets.get("word"));'
     ;;
 python)
