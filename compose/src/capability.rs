@@ -2,6 +2,8 @@
 //!
 //! Owns the table of backends and their options. It must not know how a backend works.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use strum::VariantNames;
 
@@ -481,6 +483,17 @@ const AZURE: &[BackendOption] = &[
     OBJECT,
 ];
 
+/// Begins the keys under which a provider's configuration has the addresses of its `standbys`. The region follows. As options,
+/// the addresses get their secrets and are hidden and moved like `url`.
+pub const STANDBY_PREFIX: &str = "standbys.";
+
+/// The regions and the addresses of the standbys in a provider's configuration.
+pub fn standbys(config: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    config
+        .iter()
+        .filter_map(|(key, url)| Some((key.strip_prefix(STANDBY_PREFIX)?, url.as_str())))
+}
+
 /// The backend of external providers: a process outside of the host serves the provider's subject (docs/build/providers.md).
 pub const OUTSIDE: &str = "outside";
 
@@ -631,7 +644,7 @@ pub fn has_files(backend: &str) -> bool {
 /// Whether the option with this name can change without selecting different data.
 pub(crate) fn is_operational(option: &str) -> bool {
     let mut options = BACKENDS.iter().flat_map(|backend| backend.options);
-    options.any(|own| own.name == option && own.is_operational)
+    option.starts_with(STANDBY_PREFIX) || options.any(|own| own.name == option && own.is_operational)
 }
 
 /// Finds a backend by its capability and name.

@@ -144,6 +144,8 @@ pub struct Provider {
     pub home: HostSelector,
     /// The folder with the schema migrations of its database.
     pub migrations: Option<Spanned<String>>,
+    /// The region of its server.
+    pub region: Option<String>,
     /// Its scheduled backups.
     pub backup: Option<Spanned<crate::backup::BackupPolicy>>,
     /// The functions of a custom provider. If the manifest names WIT files, the deploying client fills this field in.
@@ -409,6 +411,7 @@ impl Provider {
             command: self.command.clone(),
             host: None,
             has_files: false,
+            region: self.region.clone(),
             backup: None,
             exports: self.exports.clone(),
         }

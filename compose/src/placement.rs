@@ -10,8 +10,8 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::known_version;
-use crate::name::{ActorName, HostName};
-use crate::release::Release::V0_2;
+use crate::name::{ActorName, HostName, ProviderName};
+use crate::release::Release::{V0_2, V0_4};
 use crate::yaml::reader::{HOST_LABEL_LEN_MAX, Reader};
 use crate::yaml::shape::{Object, Shape, optional};
 use crate::yaml::tree::Entry;
@@ -33,6 +33,9 @@ pub struct Placement {
     pub host_labels: BTreeMap<String, String>,
     /// Labels of the hosts that are chosen first.
     pub prefer: BTreeMap<String, String>,
+    /// The provider in whose regions the actor runs, as long as they have a matching host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub near: Option<ProviderName>,
 }
 
 /// The hosts that were chosen for an actor.
@@ -109,6 +112,12 @@ pub(crate) static KEYS: Object = Object {
             "Labels of the hosts that are chosen first.",
             Shape::Config,
         ),
+        optional(
+            "near",
+            V0_4,
+            "Provider in whose region the actor runs. If that region has no matching host, it runs elsewhere.",
+            Shape::Name,
+        ),
     ],
 };
 
@@ -124,6 +133,13 @@ impl Placement {
                 .and_then(|label| reader.line(label, HOST_LABEL_LEN_MAX)),
             host_labels: reader.host_labels(fields.get("hostLabels")),
             prefer: reader.host_labels(fields.get("prefer")),
+            near: fields.get("near").and_then(|near| {
+                let name = reader.target_name(near, ProviderName::new)?;
+                if reader.own_provider(name.name()).as_ref() == Some(&name) {
+                    reader.known_provider(name.name(), near.node.span);
+                }
+                Some(name)
+            }),
         };
         (placement != Self::default()).then_some(placement)
     }
@@ -138,6 +154,9 @@ impl Placement {
         }
         keys.map("hostLabels", texts(&self.host_labels));
         keys.map("prefer", texts(&self.prefer));
+        if let Some(provider) = &self.near {
+            keys.text("near", provider.as_str());
+        }
         keys
     }
 }
@@ -145,4 +164,9 @@ impl Placement {
 /// Whether a host with `labels` has all that are `wanted`.
 pub fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
+}
+
+/// The region of a host with these labels.
+pub fn region_of(labels: &BTreeMap<String, String>) -> &str {
+    labels.get("region").map_or("default", String::as_str)
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::call::ActorCall;
-use crate::capability::Capability;
+use crate::capability::{Capability, STANDBY_PREFIX};
 use crate::encoding::known_version;
 use crate::exports::Exports;
 use crate::limits::Limits;
@@ -181,6 +181,9 @@ pub struct ProviderRecord {
     /// host does not create empty files in their place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
+    /// The region of its server, if the manifest declares one. An embedded store has the region of its home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// Its scheduled backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::backup::BackupPolicy>,
@@ -279,7 +282,7 @@ impl ProviderRecord {
         const TUNING: [&str; 5] = ["connections", "isolation", "objectMiB", "timeoutMs", "ttlSeconds"];
         let [own, others] = [self, other].map(|record| {
             let settings = record.config.iter();
-            settings.filter(|(name, _)| !TUNING.contains(&name.as_str()))
+            settings.filter(|(name, _)| !TUNING.contains(&name.as_str()) && !name.starts_with(STANDBY_PREFIX))
         });
         self.backend == other.backend && own.eq(others)
     }

@@ -76,6 +76,8 @@ pub struct Trace {
     pub is_probe: bool,
     /// The bits that identify the injected faults whose header the original request had, or 0.
     pub fault_marks: u32,
+    /// Whether standbys of databases may serve the call, and which writes they must have. Empty if only primaries serve it.
+    pub reads: String,
 }
 
 /// A call of one function.
@@ -133,6 +135,8 @@ pub struct Reply {
     pub leaving: bool,
     /// The results are an error that reports a failure, such as an unavailable store, and not a business error.
     pub reports_failure: bool,
+    /// The positions of the commits of the call, if its request had [`Trace::reads`].
+    pub wrote: String,
 }
 
 /// Why a call has no result.
@@ -238,7 +242,11 @@ impl Request {
             .filter(|baggage| !baggage.is_empty());
         let is_probe = trace.is_some_and(|trace| trace.is_probe);
         let fault_marks = trace.map(|trace| trace.fault_marks).filter(|marks| *marks != 0);
+        let reads = trace
+            .map(|trace| trace.reads.as_str())
+            .filter(|reads| !reads.is_empty());
         let optional = [
+            reads.is_some(),
             baggage.is_some(),
             is_probe,
             fault_marks.is_some(),
@@ -277,6 +285,9 @@ impl Request {
         if is_probe {
             out.flag("probe", true);
         }
+        if let Some(reads) = reads {
+            out.text("reads", reads)?;
+        }
         if let Some(state) = state {
             out.text("state", state)?;
         }
@@ -302,8 +313,13 @@ impl Request {
         let baggage = fields.bytes("baggage")?.unwrap_or_default();
         let is_probe = fields.flag("probe")?.unwrap_or_default();
         let fault_marks = fields.number("marks")?.unwrap_or_default();
-        let is_traced =
-            !parent.is_empty() || span.is_some() || !baggage.is_empty() || is_probe || fault_marks != 0;
+        let reads = fields.text("reads")?.unwrap_or_default();
+        let is_traced = !parent.is_empty()
+            || span.is_some()
+            || !baggage.is_empty()
+            || is_probe
+            || fault_marks != 0
+            || !reads.is_empty();
         Ok(Self {
             id: InvocationId(fields.id("id")?),
             target: fields.required("to", fields.text("to")?)?,
@@ -323,6 +339,7 @@ impl Request {
                 baggage,
                 is_probe,
                 fault_marks,
+                reads,
             }),
             caller: fields.required("by", fields.text("by")?)?,
             revision: fields.number("rev")?,
@@ -339,6 +356,7 @@ impl Reply {
             self.batches,
             self.leaving,
             self.reports_failure,
+            !self.wrote.is_empty(),
         ];
         let optional = optional.into_iter().map(u64::from).sum::<u64>();
         let (fields, body_len) = match &self.outcome {
@@ -358,6 +376,9 @@ impl Reply {
         out.number("load", u64::from(self.load));
         if self.batches {
             out.flag("batch", true);
+        }
+        if !self.wrote.is_empty() {
+            out.truncated_text("wrote", &self.wrote);
         }
         if let Err(failure) = &self.outcome {
             out.truncated_text("detail", &failure.detail);
@@ -399,6 +420,7 @@ impl Reply {
             batches: fields.flag("batch")?.unwrap_or_default(),
             leaving: fields.flag("leaving")?.unwrap_or_default(),
             reports_failure: fields.flag("failed")?.unwrap_or_default(),
+            wrote: fields.text("wrote")?.unwrap_or_default(),
         })
     }
 }

@@ -37,6 +37,7 @@ pub(crate) const WEFT_REASON: &str = "weft.reason";
 pub(crate) const WEFT_CACHE_RESULT: &str = "weft.cache.result";
 /// The distance of a call: `local`, `zone`, `region` or `far`.
 pub(crate) const WEFT_CALL_PATH: &str = "weft.call.path";
+pub(crate) const WEFT_DISTANCE: &str = "weft.distance";
 /// The capability: `key-value`, `sql`, `blob-store`, `messaging` or `http-client`.
 pub(crate) const WEFT_CAPABILITY: &str = "weft.capability";
 /// The operation of a capability, such as `get`.

@@ -142,6 +142,12 @@ mod tests {
         [false, true]
             .into_iter()
             .for_each(|dropped| actor.log_lines(1, dropped));
+        actor.record_distance(
+            "default/shop/db",
+            CallPath::Far,
+            false,
+            Duration::from_millis(80).into(),
+        );
         actor.count_dropped_values(1);
         actor.instance_reused();
         actor.instance_restored();

@@ -27,6 +27,8 @@ pub enum Series {
     Call(Arc<str>, Arc<str>),
     /// The operations of a provider.
     Provider(Arc<str>),
+    /// The operations of an actor on a provider in another region.
+    Far(Arc<str>, Arc<str>),
     /// The deliveries to the connections that the host holds for an app.
     Push(Arc<str>),
 }
@@ -37,6 +39,8 @@ pub struct Counts {
     pub errors: u64,
     /// Errors that are refusals for overload.
     pub shed: u64,
+    /// The sum of the durations.
+    pub nanos: u64,
     /// Calls by duration, in the buckets of the metrics.
     pub buckets: [u64; BUCKETS_MAX],
 }
@@ -82,6 +86,7 @@ impl Counts {
             by(self.errors, other.errors),
             by(self.shed, other.shed),
         );
+        self.nanos = by(self.nanos, other.nanos);
         self.buckets = std::array::from_fn(|at| by(self.buckets[at], other.buckets[at]));
     }
 

@@ -122,6 +122,14 @@ pub(crate) fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "mesh::jobs::"].map(str::to_owned))
 }
 
+/// Runs the long tests of two regions, which print their figures.
+pub(crate) fn regions(project: &Project) -> anyhow::Result<ExitCode> {
+    run(
+        project,
+        &["--", "--ignored", "--nocapture", "mesh::regions::"].map(str::to_owned),
+    )
+}
+
 /// Runs the long form of the model of backends with `count` seeds from `first` on. `names` select backends by the start of their tests' names.
 pub(crate) fn backends(
     project: &Project,

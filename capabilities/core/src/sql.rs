@@ -3,21 +3,25 @@
 //! Owns the trait, its limits and its errors. Statements are in the backend's own dialect, except for parameters: these
 //! are written `$1`, `$2` and so on, which both SQLite and Postgres support.
 
+pub mod consistency;
 pub mod execution;
 pub mod jobs;
 pub mod last_row;
 pub mod lexer;
+pub mod replication;
 pub mod schema;
 pub mod tables;
 
 use std::error::Error;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use self::replication::Replication;
 use self::schema::Script;
 use self::tables::SqlTables;
 
@@ -154,6 +158,11 @@ pub trait Sql: Send + Sync + 'static {
     /// By default, [`io::ErrorKind::Unsupported`].
     fn copy_to(&self, _path: &Path, _progress: &dyn Fn(u64) -> io::Result<()>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// The state of the database's servers, if it has several.
+    fn replication(&self) -> Option<Arc<dyn Replication>> {
+        None
     }
 
     /// The interface for copying tables, if supported.

@@ -4,6 +4,7 @@
 //! a parameter, but never its value.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
@@ -36,6 +37,10 @@ pub struct Address {
     pub(crate) key_file: Option<PathBuf>,
     /// Whether the address declares that the server is a connection pooler.
     pub(crate) is_pooler: bool,
+    /// `tcp_user_timeout`, which the library would read as seconds instead of milliseconds.
+    pub(crate) user_timeout: Option<Duration>,
+    /// The parameters that have no effect, each with the reason.
+    pub(crate) ineffective: Vec<&'static str>,
 }
 
 /// The servers and files that an address makes a host use.
@@ -139,6 +144,8 @@ impl Address {
             certificate_file: None,
             key_file: None,
             is_pooler: false,
+            user_timeout: None,
+            ineffective: Vec::new(),
         };
         let is_url = text.starts_with("postgres://") || text.starts_with("postgresql://");
         let (base, parameters) = if is_url {
@@ -169,6 +176,10 @@ impl Address {
         {
             address.ssl_mode = SslMode::VerifyFull;
         }
+        let unused = parameters
+            .iter()
+            .filter_map(|(_, key, value)| lacks_effect(key, value, address.ssl_mode));
+        address.ineffective = unused.collect();
         if address.certificate_file.is_some() != address.key_file.is_some() {
             return Err(OpenError::HalfIdentity);
         }
@@ -192,6 +203,7 @@ impl Address {
             ("sslkey", _) => self.key_file = Some(value.into()),
             ("target_session_attrs", name) => self.target = Target::named(name)?,
             ("pgbouncer", given @ ("true" | "false")) => self.is_pooler = given == "true",
+            ("tcp_user_timeout", ms) => self.user_timeout = Some(Duration::from_millis(ms.parse().ok()?)),
             // Ignore settings that describe what the client does anyway, and a tag that Supabase adds.
             ("gssencmode", "disable" | "prefer")
             | ("sslsni", "1")
@@ -202,6 +214,32 @@ impl Address {
         }
         Some(())
     }
+}
+
+/// Says why an accepted parameter has no effect, if it has none.
+fn lacks_effect(key: &str, value: &str, ssl_mode: SslMode) -> Option<&'static str> {
+    Some(match (key, value.to_ascii_lowercase().as_str()) {
+        ("load_balance_hosts", "random") => {
+            "`load_balance_hosts` has no effect, because servers are tried in the order of the address"
+        }
+        ("channel_binding", "prefer") => {
+            "`channel_binding=prefer` has no effect, because only `require` binds the channel"
+        }
+        ("gssencmode", "prefer") => {
+            "`gssencmode=prefer` has no effect, because connections are encrypted only with TLS"
+        }
+        ("sslrootcert", _) if ssl_mode < SslMode::VerifyCa => {
+            "`sslrootcert` has no effect, because this `sslmode` verifies no certificate"
+        }
+        ("sslcert", _) if ssl_mode == SslMode::Disable => "`sslcert` has no effect, because TLS is disabled",
+        ("sslnegotiation", "direct") if ssl_mode < SslMode::VerifyCa => {
+            "`sslnegotiation` has no effect on connections without TLS, which this `sslmode` allows"
+        }
+        ("tcp_user_timeout", _) if !cfg!(target_os = "linux") => {
+            "`tcp_user_timeout` has no effect except on Linux"
+        }
+        _ => return None,
+    })
 }
 
 /// The error for an unsupported parameter. It quotes `key` only if that looks like a parameter's name, because anything

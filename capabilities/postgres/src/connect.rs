@@ -1,8 +1,6 @@
 //! Opens connections to the server, checks idle ones, and cancels what they run.
 
 use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,33 +9,28 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
 use tokio::sync::broadcast;
 use tokio::time::timeout;
-use tokio_postgres::config::{self, ChannelBinding, Host};
+use tokio_postgres::config;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, CancelToken, Client, Config, Connection, NoTls};
-use tokio_rustls::TlsConnector;
-use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::sql::SqlError;
 use weft_capabilities::{Reachability, error_chain};
-use weft_tls::Trust;
 
 use crate::address::{Address, SslMode};
 use crate::bounded::{Bounded, Overrun};
-use crate::error::{self, OpenError};
+use crate::error;
 use crate::indirect::IndirectCode;
 use crate::notifications::SCHEMA_CHANNEL;
 use crate::pooler;
+use crate::server::{Endpoint, Server, Socket};
 use crate::session::Session;
 use crate::target::{ServerRole, Target};
-use crate::tls::{self, Tls};
+use crate::tls::Tls;
 
-/// The longest wait for a connection to one host: name lookup, TCP, TLS, and the login, for which the server starts a
-/// process.
-const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// The longest wait for a cancel request.
 const CANCEL_WAIT: Duration = Duration::from_secs(2);
 /// A connection that was idle for longer is checked before it runs a statement.
@@ -55,47 +48,47 @@ const WRONG_ENCRYPTION: [SqlState; 2] = [
 
 type Driver = Pin<Box<dyn Future<Output = Result<(), tokio_postgres::Error>> + Send>>;
 
-type Socket = Either<TcpStream, UnixStream>;
-
-#[derive(Clone)]
-enum Endpoint {
-    Name(String, u16),
-    Addresses(Vec<SocketAddr>),
-    Unix(PathBuf),
+/// A connection that has logged in.
+pub(crate) struct LoggedIn {
+    pub(crate) client: Client,
+    role: ServerRole,
+    driver: AbortOnDropHandle<()>,
+    overrun: Overrun,
+    endpoint: Endpoint,
+    is_tls: bool,
+    is_pooler: bool,
 }
 
-impl Endpoint {
-    /// Connects, and also returns the exact endpoint that was reached.
-    async fn connect(&self) -> io::Result<(Socket, Self)> {
-        let stream = match self {
-            Self::Name(name, port) => TcpStream::connect((name.as_str(), *port)).await?,
-            Self::Addresses(addresses) => TcpStream::connect(&addresses[..]).await?,
-            Self::Unix(path) => return Ok((Either::Right(UnixStream::connect(path).await?), self.clone())),
-        };
-        stream.set_nodelay(true)?;
-        let reached = Self::Addresses(vec![stream.peer_addr()?]);
-        Ok((Either::Left(stream), reached))
+impl LoggedIn {
+    /// Tells the server that the connection ends, so that its log shows no error.
+    pub(crate) fn log_out(self, connector: &Connector) {
+        drop(self.client);
+        connector.spawn(timeout(CHECK_WAIT, self.driver));
     }
 }
 
-/// The hosts, and how to log in.
+/// Why a login has failed.
+pub(crate) struct LoginFailure {
+    pub(crate) error: SqlError,
+    /// Whether the network does not reach the server's machine.
+    pub(crate) has_no_route: bool,
+}
+
+/// The servers, and how to log in.
 pub(crate) struct Connector {
-    config: Config,
-    hosts: Vec<(String, u16)>,
-    /// The endpoint of each host.
-    endpoints: Vec<Endpoint>,
-    ssl_mode: SslMode,
+    pub(crate) servers: Vec<Server>,
+    /// Cancelled when it is known which servers may be used.
+    pub(crate) surveyed: CancellationToken,
     /// Whether a host has turned out to be a pooler.
     is_pooler: AtomicBool,
     /// Whether callers begin and end transactions themselves.
     is_direct: bool,
-    target: Target,
+    pub(crate) target: Target,
     /// The index of the host that is tried first.
     first: AtomicUsize,
     /// Incremented when the existing sessions become unusable, for example because their server no longer accepts
     /// writes.
     generation: AtomicUsize,
-    tls: TlsConnector,
     runtime: Handle,
     tasks: TaskTracker,
     /// Gets the payloads of the notifications about jobs.
@@ -106,51 +99,32 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// With `resolved`, it connects only to these addresses of each host, for [`crate::direct`].
-    pub(crate) fn new(
-        address: &Address,
-        trust: Option<Trust>,
-        resolved: Option<Vec<Vec<SocketAddr>>>,
-        tasks: TaskTracker,
-    ) -> Result<Self, OpenError> {
-        let (mut config, tls) = (address.config.clone(), tls::connector(address, trust)?);
-        if config.get_application_name().is_none() {
-            config.application_name("weft");
+    /// For `servers`, which begin with those of `address`. `is_direct` is set for [`crate::direct`].
+    pub(crate) fn new(address: &Address, servers: Vec<Server>, is_direct: bool, tasks: TaskTracker) -> Self {
+        let surveyed = CancellationToken::new();
+        if is_direct || servers.len() == 1 {
+            surveyed.cancel();
         }
-        let (hosts, endpoints) = address
-            .hosts()
-            .enumerate()
-            .map(|(n, (host, port))| match (host, config.get_hostaddrs().get(n)) {
-                (Host::Tcp(name), Some(ip)) => (
-                    (name.clone(), port),
-                    Endpoint::Addresses(vec![(*ip, port).into()]),
-                ),
-                (Host::Tcp(name), None) => ((name.clone(), port), Endpoint::Name(name.clone(), port)),
-                (Host::Unix(folder), _) => (
-                    (folder.display().to_string(), port),
-                    Endpoint::Unix(folder.join(format!(".s.PGSQL.{port}"))),
-                ),
-            })
-            .unzip();
-        Ok(Self {
-            config,
-            hosts,
-            is_direct: resolved.is_some(),
-            endpoints: resolved.map_or(endpoints, |all| {
-                all.into_iter().map(Endpoint::Addresses).collect()
-            }),
-            ssl_mode: address.ssl_mode,
+        Self {
+            servers,
+            surveyed,
+            is_direct,
             is_pooler: address.is_pooler.into(),
             target: address.target,
             first: AtomicUsize::new(0),
             generation: AtomicUsize::new(0),
-            tls,
             runtime: Handle::current(),
             notifications: broadcast::Sender::new(NOTIFICATIONS_MAX),
             schema_changes: Arc::default(),
             indirect_code: IndirectCode::default(),
             tasks,
-        })
+        }
+    }
+
+    /// Replaces all sessions after their present use. New sessions try the server `first` before the others.
+    pub(crate) fn renew_sessions(&self, first: Option<usize>) {
+        first.inspect(|first| self.first.store(*first, Relaxed));
+        self.generation.fetch_add(1, Relaxed);
     }
 
     /// Whether a host has turned out to be a pooler.
@@ -163,51 +137,69 @@ impl Connector {
         let mut last = SqlError::Unavailable {
             message: "no Postgres host is configured".to_owned(),
         };
+        self.surveyed.cancelled().await;
         // Read first: if sessions become unusable while this one is opened, it may be one of them.
         let generation = self.generation.load(Relaxed);
         let first = self.first.load(Relaxed);
         for target in self.target.passes() {
-            for n in 0..self.hosts.len() {
-                let number = (first + n) % self.hosts.len();
-                let opened = timeout(CONNECT_WAIT, self.open(number, *target, generation)).await;
-                last = match opened {
-                    Ok(Ok(session)) => return Ok(session),
-                    Ok(Err(error)) => error,
-                    Err(_) => {
-                        let (host, port) = &self.hosts[number];
-                        SqlError::Unavailable {
-                            message: format!("{host}:{port} did not answer within {CONNECT_WAIT:?}"),
-                        }
+            for n in 0..self.servers.len() {
+                let number = (first + n) % self.servers.len();
+                let server = &self.servers[number];
+                // The token is taken first, so that a server that is barred meanwhile ends this session too.
+                let ended = server.sessions.lock().clone();
+                if let Some(message) = server.barred.lock().clone() {
+                    if n == 0 {
+                        last = SqlError::Unavailable { message };
                     }
+                    continue;
+                }
+                let opening = timeout(
+                    server.connect_wait(),
+                    self.open(number, *target, generation, &ended),
+                );
+                last = match ended.run_until_cancelled(opening).await {
+                    Some(Ok(Ok(session))) => return Ok(session),
+                    Some(Ok(Err(error))) => error,
+                    Some(Err(_)) | None => SqlError::Unavailable {
+                        message: server.silence(),
+                    },
                 };
             }
         }
         Err(last)
     }
 
-    async fn open(
-        self: &Arc<Self>,
-        number: usize,
-        target: Target,
-        generation: usize,
-    ) -> Result<Session, SqlError> {
-        let (host, port) = (self.hosts[number].0.as_str(), self.hosts[number].1);
-        let unreachable = |error: io::Error| SqlError::Unavailable {
-            message: format!("failed to connect to {host}:{port}: {error}"),
+    /// Connects to `server` and logs in, without sending a statement. The connection is closed when `ended` is cancelled.
+    pub(crate) async fn connect(
+        &self,
+        server: &Server,
+        ended: CancellationToken,
+    ) -> Result<LoggedIn, LoginFailure> {
+        let unreachable = |error: io::Error| LoginFailure {
+            has_no_route: matches!(
+                error.kind(),
+                io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable | io::ErrorKind::TimedOut
+            ),
+            error: SqlError::Unavailable {
+                message: format!("failed to connect to {server}: {error}"),
+            },
         };
         let overrun = Overrun::default();
-        let is_tcp = !matches!(self.endpoints[number], Endpoint::Unix(_));
-        let mut is_tls = is_tcp && self.ssl_mode >= SslMode::Prefer;
-        let mut may_switch = is_tcp && matches!(self.ssl_mode, SslMode::Allow | SslMode::Prefer);
+        let is_tcp = !matches!(server.endpoint, Endpoint::Unix(_));
+        let mut is_tls = is_tcp && server.ssl_mode >= SslMode::Prefer;
+        let mut may_switch = is_tcp && matches!(server.ssl_mode, SslMode::Allow | SslMode::Prefer);
         let mut is_pooler = self.is_pooler.load(Relaxed);
         let mut refusal = None;
         let ((client, role, driver), endpoint) = loop {
-            let (stream, endpoint) = self.endpoints[number].connect().await.map_err(unreachable)?;
+            let (stream, endpoint) = server.connect(&server.endpoint).await.map_err(unreachable)?;
             let tls = is_tls
-                .then(|| self.tls(number, overrun.clone()))
+                .then(|| server.tls(overrun.clone()))
                 .transpose()
                 .map_err(unreachable)?;
-            match self.log_in(stream, tls, is_pooler, &overrun).await {
+            match self
+                .log_in(&server.config, stream, tls, is_pooler, &overrun)
+                .await
+            {
                 Ok(opened) => break (opened, endpoint),
                 Err(error) if !is_pooler && pooler::refuses_options(&error) => is_pooler = true,
                 Err(error)
@@ -221,23 +213,56 @@ impl Connector {
                 // If the second attempt got no error from the server, report the first refusal, which is more
                 // informative.
                 Err(error) => {
-                    return Err(error::of_connect(
-                        &refusal.filter(|_| error.code().is_none()).unwrap_or(error),
-                    ));
+                    return Err(LoginFailure {
+                        error: error::of_connect(
+                            &refusal.filter(|_| error.code().is_none()).unwrap_or(error),
+                        ),
+                        has_no_route: false,
+                    });
                 }
             }
         };
         let driver = async {
-            if let Err(error) = driver.await {
+            if let Some(Err(error)) = ended.run_until_cancelled_owned(driver).await {
                 tracing::debug!(error = error_chain(&error), "a connection to Postgres ended");
             }
         };
         let driver = AbortOnDropHandle::new(self.tasks.spawn(driver));
+        Ok(LoggedIn {
+            client,
+            role,
+            driver,
+            overrun,
+            endpoint,
+            is_tls,
+            is_pooler,
+        })
+    }
+
+    async fn open(
+        self: &Arc<Self>,
+        number: usize,
+        target: Target,
+        generation: usize,
+        ended: &CancellationToken,
+    ) -> Result<Session, SqlError> {
+        let server = &self.servers[number];
+        // Each session has its own token, because every poll of a token takes its lock.
+        let connected = self.connect(server, ended.child_token()).await;
+        let LoggedIn {
+            client,
+            role,
+            driver,
+            overrun,
+            endpoint,
+            is_tls,
+            is_pooler,
+        } = connected.map_err(|failure| failure.error)?;
         let accepts = target.accepts(&client, role).await;
         if !accepts.map_err(|error| error::of_connect(&error))? {
             return Err(SqlError::Unavailable {
                 message: format!(
-                    "{host}:{port} is not {}, as target_session_attrs requires",
+                    "{server} is not {}, as target_session_attrs requires",
                     target.name()
                 ),
             });
@@ -245,8 +270,7 @@ impl Connector {
         let is_pooler = is_pooler || pooler::ignores_options(&client).await;
         if is_pooler && !self.is_pooler.swap(true, Relaxed) {
             tracing::info!(
-                host,
-                port,
+                %server,
                 "this Postgres server is a connection pooler: its sessions keep no settings or prepared statements"
             );
         }
@@ -274,14 +298,15 @@ impl Connector {
 
     async fn log_in(
         &self,
+        config: &Config,
         stream: Socket,
         tls: Option<Tls>,
         is_pooler: bool,
         overrun: &Overrun,
     ) -> Result<(Client, ServerRole, Driver), tokio_postgres::Error> {
-        let mut login = self.config.clone();
+        let mut login = config.clone();
         if !is_pooler {
-            login.options(self.config.get_options().unwrap_or_default().to_owned() + &pooler::options());
+            login.options(config.get_options().unwrap_or_default().to_owned() + &pooler::options());
         }
         Ok(match tls {
             None => {
@@ -326,19 +351,6 @@ impl Connector {
         })
     }
 
-    fn tls(&self, number: usize, overrun: Overrun) -> io::Result<Tls> {
-        Ok(Tls {
-            connector: self.tls.clone(),
-            name: self.hosts[number]
-                .0
-                .clone()
-                .try_into()
-                .map_err(io::Error::other)?,
-            overrun,
-            binds_channel: self.config.get_channel_binding() == ChannelBinding::Require,
-        })
-    }
-
     /// Runs work that must outlast its caller and the caller's runtime.
     pub(crate) fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<F::Output>
     where
@@ -360,6 +372,11 @@ pub(crate) struct Canceller {
 }
 
 impl Canceller {
+    /// The server of the session.
+    pub(crate) fn server(&self) -> &Server {
+        &self.connector.servers[self.number]
+    }
+
     /// Called when the server rejects writes. Replaces all sessions of this generation, and makes the next host the
     /// first to be tried. If several sessions call this at once, only one call has an effect.
     pub(crate) fn fail_over(&self) {
@@ -367,7 +384,7 @@ impl Canceller {
             target,
             generation,
             first,
-            hosts,
+            servers,
             ..
         } = &*self.connector;
         let next = self.generation + 1;
@@ -376,9 +393,9 @@ impl Canceller {
                 .compare_exchange(self.generation, next, Relaxed, Relaxed)
                 .is_ok()
         {
-            first.store((self.number + 1) % hosts.len(), Relaxed);
+            first.store((self.number + 1) % servers.len(), Relaxed);
             tracing::warn!(
-                host = hosts[self.number].0,
+                server = %servers[self.number],
                 "this Postgres server is read-only: new connections try the next server in the address first"
             );
         }
@@ -422,10 +439,10 @@ impl Canceller {
     }
 
     async fn try_cancel(&self) -> io::Result<()> {
-        let (mut stream, _) = self.endpoint.connect().await?;
+        let (mut stream, _) = self.server().connect(&self.endpoint).await?;
         if self.is_tls {
             self.token
-                .cancel_query_raw(&mut stream, self.connector.tls(self.number, Overrun::default())?)
+                .cancel_query_raw(&mut stream, self.server().tls(Overrun::default())?)
                 .await
         } else {
             self.token

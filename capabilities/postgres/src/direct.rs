@@ -18,6 +18,7 @@ pub use crate::address::Address;
 use crate::address::SslMode;
 use crate::connect::{Connections, Connector};
 use crate::param::{self, Param};
+use crate::server::{Endpoint, Server};
 use crate::session::Lease;
 use crate::value::Raw;
 pub use crate::value::{elements, text_of};
@@ -80,7 +81,15 @@ impl Pool {
         if trust.is_some() && matches!(address.ssl_mode, SslMode::Allow | SslMode::Prefer) {
             address.ssl_mode = SslMode::VerifyFull;
         }
-        let connector = Connector::new(&address, trust, Some(resolved), TaskTracker::new())?;
+        let servers =
+            Server::all_of(&address, trust)?
+                .into_iter()
+                .zip(resolved)
+                .map(|(mut server, addresses)| {
+                    server.endpoint = Endpoint::Addresses(addresses);
+                    server
+                });
+        let connector = Connector::new(&address, servers.collect(), true, TaskTracker::new());
         Ok(Self(pool::Pool::new(
             Connections::new(Arc::new(connector)),
             CONNECTIONS_MAX,

@@ -20,6 +20,12 @@ pub enum OpenError {
     /// The address has no host.
     #[error("the address contains no host: write it as postgres://USER:PASSWORD@HOST:PORT/DATABASE")]
     NoHost,
+    /// The address of a standby lists several servers.
+    #[error("the address of a standby must name one server: remove the others")]
+    SeveralStandbys,
+    /// The provider has standbys, and its own address asks for a server that only reads.
+    #[error("a provider with standbys needs the primary in `url`: remove target_session_attrs")]
+    NoPrimary,
     /// The file of trusted certificates can't be used.
     #[error(transparent)]
     Tls(#[from] TlsError),

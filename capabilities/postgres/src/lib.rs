@@ -12,14 +12,16 @@
 //! Read next: `session.rs` for how statements run and how sessions are cleaned up, `plain.rs` for statements that need
 //! no cleanup, `standalone.rs` for statements outside transactions, `prepared.rs` for the cache of statements,
 //! `pool.rs` for who gets which connection, `connect.rs` for how they are opened, `pooler.rs` for
-//! what differs behind PgBouncer.
+//! what differs behind PgBouncer, `monitor.rs` for silent servers and failovers, `standby.rs` for reads on a standby.
 
 mod address;
 mod bounded;
 mod connect;
 pub mod direct;
 mod error;
+mod failover;
 mod indirect;
+mod monitor;
 mod notifications;
 mod param;
 mod plain;
@@ -27,10 +29,13 @@ mod pool;
 mod pool_variables;
 mod pooler;
 mod prepared;
+mod probe;
 mod reset;
 mod script;
+mod server;
 mod session;
 mod standalone;
+mod standby;
 mod statement;
 mod tables;
 mod target;
@@ -38,6 +43,7 @@ mod tls;
 mod transaction;
 mod value;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,8 +51,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio_util::task::TaskTracker;
+use sha2::{Digest as _, Sha256};
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use weft_capabilities::sql::consistency::{Consistency, DatabaseId};
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
+use weft_capabilities::sql::replication::{AnsweredBy, Replication};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::SqlTables;
 use weft_capabilities::sql::{
@@ -57,12 +66,16 @@ use weft_tls::Trust;
 use crate::address::{Address, SslMode};
 use crate::connect::{Connections, Connector};
 pub use crate::error::OpenError;
+use crate::monitor::Monitor;
 use crate::notifications::{Announcer, Listener};
-use crate::plain::leaves_no_state;
+use crate::plain::{describes_its_server, leaves_no_state, only_reads};
 use crate::pool::Pool;
 use crate::pool_variables::Probe;
+use crate::server::Server;
 use crate::session::{Failure, Lease};
 use crate::standalone::{MAY_WRITE_THROUGH_VIEW, Standalone};
+use crate::standby::{Standby, end_write};
+use crate::target::Target;
 use crate::transaction::Transaction;
 
 /// The default number of connections. It is a tenth of a server's default limit, because other hosts need connections
@@ -109,6 +122,10 @@ pub struct PostgresOptions {
     pub ca_file: Option<PathBuf>,
     /// The isolation level of transactions.
     pub isolation: Isolation,
+    /// The address of a standby for each region that has one.
+    pub standbys: BTreeMap<String, String>,
+    /// The name that identifies the database in the positions of commits. It must be equal on all hosts.
+    pub name: String,
 }
 
 impl PostgresOptions {
@@ -119,6 +136,8 @@ impl PostgresOptions {
             connections: CONNECTIONS_DEFAULT,
             ca_file: None,
             isolation: Isolation::default(),
+            standbys: BTreeMap::new(),
+            name: String::new(),
         }
     }
 
@@ -127,10 +146,56 @@ impl PostgresOptions {
     /// # Errors
     /// Any [`OpenError`] that does not depend on the files of a host.
     pub fn check_address(&self) -> Result<(), OpenError> {
-        match Address::of_provider(&self.url) {
+        match self.addresses() {
             Err(OpenError::Tls(_)) => Ok(()),
             read => read.map(drop),
         }
+    }
+
+    /// Describes the parameters of the addresses that have no effect.
+    pub fn ineffective_parameters(&self) -> Vec<&'static str> {
+        let addresses = self
+            .addresses()
+            .into_iter()
+            .flat_map(|(own, standbys)| standbys.into_iter().chain([own]));
+        let mut all = Vec::new();
+        for address in addresses {
+            all.extend(address.ineffective);
+            if address.root_file.is_some() && self.ca_file.is_some() {
+                all.push("`sslrootcert` has no effect, because `caFile` replaces it");
+            }
+        }
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// Reads the provider's own address, and those of its standbys.
+    fn addresses(&self) -> Result<(Address, Vec<Address>), OpenError> {
+        let (mut own, mut standbys) = (Address::of_provider(&self.url)?, Vec::new());
+        for url in self.standbys.values() {
+            let mut address = Address::of_provider(url)?;
+            if address.hosts().count() > 1 {
+                return Err(OpenError::SeveralStandbys);
+            }
+            address.target = Target::Standby;
+            standbys.push(address);
+            own.target = match own.target {
+                Target::Any => Target::Primary,
+                target if target.writes() => target,
+                _ => return Err(OpenError::NoPrimary),
+            };
+        }
+        Ok((own, standbys))
+    }
+
+    /// The servers of `address`, which trust `ca_file` if they verify certificates.
+    fn servers(&self, address: &Address) -> Result<Vec<Server>, OpenError> {
+        let file = self
+            .ca_file
+            .as_deref()
+            .filter(|_| address.ssl_mode >= SslMode::VerifyCa);
+        Server::all_of(address, file.map(Trust::only).transpose()?)
     }
 
     /// Rejects [`PostgresOptions::ca_file`] if the connection would not be encrypted, because the file would have no
@@ -170,6 +235,10 @@ pub struct PostgresSql {
     isolation: Isolation,
     listener: Listener,
     announcer: Arc<Announcer>,
+    monitor: Arc<Monitor>,
+    probes: AbortOnDropHandle<()>,
+    /// Identifies the database in the positions of commits, if it has standbys.
+    id: Option<DatabaseId>,
 }
 
 impl PostgresSql {
@@ -181,22 +250,30 @@ impl PostgresSql {
     /// [`OpenError`]: the address or the certificates can't be read.
     pub fn open(options: &PostgresOptions) -> Result<Self, OpenError> {
         let tasks = TaskTracker::new();
-        let address = Address::of_provider(&options.url)?;
-        let is_used = options
-            .check_ca_file()
-            .inspect_err(|unused| tracing::warn!("{unused}"))
-            .is_ok();
-        let trust = options
-            .ca_file
-            .as_deref()
-            .filter(|_| is_used)
-            .map(Trust::only)
-            .transpose()?;
-        let connector = Arc::new(Connector::new(&address, trust, None, tasks.clone())?);
-        let pool = Pool::new(Connections::new(connector.clone()), options.connections.max(1));
+        let (address, of_standbys) = options.addresses()?;
+        if let Err(unused) = options.check_ca_file() {
+            tracing::warn!("{unused}");
+        }
+        let (connections, mut servers, mut standbys) =
+            (options.connections.max(1), options.servers(&address)?, Vec::new());
+        for (region, address) in options.standbys.keys().zip(&of_standbys) {
+            // The primary's pool uses a standby after its promotion.
+            servers.extend(options.servers(address)?);
+            let connector = Connector::new(address, options.servers(address)?, false, tasks.clone());
+            standbys.push(Standby::new(region, connector, connections));
+        }
+        let connector = Arc::new(Connector::new(&address, servers, false, tasks.clone()));
+        let [pool, reserved] =
+            [connections, 1].map(|len| Pool::new(Connections::new(connector.clone()), len));
+        let monitor = Monitor::new(connector.clone(), [pool.clone(), reserved.clone()], standbys);
+        let digest = Sha256::digest(&options.name);
+        let id = DatabaseId(u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]));
         Ok(Self {
             pool,
-            reserved: Pool::new(Connections::new(connector.clone()), 1),
+            reserved,
+            probes: AbortOnDropHandle::new(connector.spawn(monitor.clone().run())),
+            monitor,
+            id: (!options.standbys.is_empty()).then_some(id),
             connector,
             tasks,
             isolation: options.isolation,
@@ -206,7 +283,48 @@ impl PostgresSql {
     }
 
     async fn lease(&self, deadline: Instant) -> Result<Lease, SqlError> {
-        Ok(Lease::new(self.pool.get(deadline).await?))
+        self.lease_from(&self.pool, deadline).await
+    }
+
+    async fn lease_from(&self, pool: &Arc<Pool>, deadline: Instant) -> Result<Lease, SqlError> {
+        self.monitor.note_use_of_primary();
+        self.monitor.check_primary()?;
+        let session = pool.get(deadline).await;
+        // A pool whose sessions wait for a silent server is not merely busy.
+        session
+            .map(Lease::new)
+            .map_err(|error| self.monitor.check_primary().err().unwrap_or(error))
+    }
+
+    /// The request whose statement is being sent, if the database has standbys.
+    fn request(&self) -> Option<(DatabaseId, Arc<Consistency>)> {
+        Some((self.id?, Consistency::current()?))
+    }
+
+    /// Runs a read on the standby of this region. Returns `None` if the primary has to run it.
+    async fn read_on_standby(
+        &self,
+        statement: (&str, &[SqlValue]),
+        effect: Effect,
+        deadline: Instant,
+    ) -> Option<Output> {
+        let (id, request) = self
+            .request()
+            .filter(|(_, request)| request.allows_standbys() && !describes_its_server(statement.0))?;
+        let read = async {
+            let (standby, timeline) = self.monitor.usable_standby()?;
+            let lsn = match request.required(id) {
+                Some(position) if position.timeline != timeline => return None,
+                position => position.map(|position| position.lsn),
+            };
+            standby.read(lsn, statement, effect, deadline).await
+        };
+        let output = read.await;
+        match output {
+            Some(_) => AnsweredBy::Standby.note(),
+            None => request.give_up_standby(id),
+        }
+        output
     }
 
     /// Refuses a script whose code would read a variable whose value a reset loses.
@@ -231,7 +349,14 @@ impl PostgresSql {
     ) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
         let deadline = deadline_of(deadline);
-        let mut lease = Lease::new(pool.get(deadline).await?);
+        let mut writer = self.request();
+        if writer.take_if(|_| only_reads(text)).is_some()
+            && let Some(output) = Box::pin(self.read_on_standby((text, &params), effect, deadline)).await
+        {
+            return Ok(output);
+        }
+        let mut lease = self.lease_from(pool, deadline).await?;
+        let write = writer.map(|(id, request)| request.begin_write(id));
         if text != HEALTH_CHECK {
             self.listener.start(&self.connector);
         }
@@ -239,10 +364,13 @@ impl PostgresSql {
         // Behind a pooler, only a new session learns a type that was created since.
         if matches!(ran, Err(Failure::Reported(SqlError::Busy))) && lease.is_retired() {
             drop(lease);
-            ran = Lease::new(pool.get(deadline).await?)
-                .run_alone(text, &params, effect, deadline)
-                .await;
-        } else if matches!(ran, Err(Failure::ResultRefused(_)))
+            lease = self.lease_from(pool, deadline).await?;
+            ran = lease.run_alone(text, &params, effect, deadline).await;
+        }
+        if let Some(write) = write {
+            end_write(write, &ran, &mut lease, deadline).await;
+        }
+        if matches!(ran, Err(Failure::ResultRefused(_)))
             && Standalone::classify(text, leaves_no_state(text)) == Standalone::Reads
         {
             // The server has committed the query, which changed nothing unless a view has called a function.
@@ -301,8 +429,7 @@ impl Sql for PostgresSql {
             let deadline = deadline_of(deadline);
             let lease = self.lease(deadline).await?;
             self.listener.start(&self.connector);
-            let transaction =
-                Transaction::begin(lease, self.isolation.begin(), deadline, &self.connector).await?;
+            let transaction = Transaction::begin(lease, self, deadline).await?;
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
         }
         .boxed()
@@ -319,6 +446,8 @@ impl Sql for PostgresSql {
     fn close(&self) -> BoxFuture<'_, ()> {
         async move {
             self.listener.close();
+            self.probes.abort();
+            self.monitor.standbys.iter().for_each(Standby::close);
             self.pool.close();
             self.reserved.close();
             self.tasks.close();
@@ -354,6 +483,10 @@ impl Sql for PostgresSql {
             }
         }
         .boxed()
+    }
+
+    fn replication(&self) -> Option<Arc<dyn Replication>> {
+        (self.connector.servers.len() > 1).then(|| self.monitor.clone() as Arc<dyn Replication>)
     }
 
     fn tables(&self) -> Option<&dyn SqlTables> {

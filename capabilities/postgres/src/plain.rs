@@ -59,6 +59,12 @@ const OF_SERVER: &str = "
     pg_index pg_indexes pg_namespace pg_notify pg_sleep pg_stat_activity pg_stat_ssl pg_tables pg_trigger pg_type pg_typeof
     pg_views";
 
+/// The words by which a plain statement changes or locks something.
+const CHANGING: &str = "delete insert merge nextval pg_notify update";
+
+/// The names in plain statements whose values differ between a primary and its standby.
+const OF_ONE_SERVER: &str = "pg_backend_pid pg_stat_activity pg_stat_ssl";
+
 /// Whether the statement leaves nothing on its connection.
 pub(crate) fn leaves_no_state(statement: &str) -> bool {
     let mut before = Before::default();
@@ -78,6 +84,29 @@ pub(crate) fn leaves_no_state(statement: &str) -> bool {
         is_first = false;
     }
     !is_first
+}
+
+/// Whether the statement is a query that changes and locks nothing, and calls only known functions.
+pub(crate) fn only_reads(statement: &str) -> bool {
+    let code = Vec::from_iter(pieces(statement, Dialect::Postgres).filter(Piece::is_code));
+    // `share` is also an ordinary name.
+    let locks = code
+        .windows(2)
+        .any(|pair| (pair[0].is("FOR") || pair[0].is("KEY")) && pair[1].is("SHARE"));
+    !locks
+        && !code
+            .iter()
+            .any(|piece| is_one_of(piece.text.as_bytes(), CHANGING))
+        && leaves_no_state(statement)
+}
+
+/// Whether a statement that only reads asks about its server, so that a standby would give another answer.
+pub(crate) fn describes_its_server(statement: &str) -> bool {
+    let mut code = pieces(statement, Dialect::Postgres)
+        .filter(Piece::is_code)
+        .peekable();
+    code.peek().is_some_and(|first| first.is("SHOW"))
+        || code.any(|piece| is_one_of(piece.text.trim_matches('"').as_bytes(), OF_ONE_SERVER))
 }
 
 fn is_one_of(word: &[u8], known: &str) -> bool {

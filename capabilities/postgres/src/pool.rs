@@ -130,6 +130,11 @@ impl Pool {
         Ok(idle.pop())
     }
 
+    /// Whether any caller has a session, or is opening one.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.permits.available_permits() < self.len_max
+    }
+
     /// Refuses new and waiting callers, and closes the idle sessions. The others are closed after their use.
     pub(crate) fn close(&self) {
         self.permits.close();
@@ -174,6 +179,7 @@ impl PooledSession {
             permit,
             pool,
         } = self;
+        session.server().finished_uses.fetch_add(1, Relaxed);
         if let Some(idle) = pool.idle.lock().as_mut() {
             idle.push(session);
         }

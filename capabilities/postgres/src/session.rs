@@ -25,6 +25,7 @@ use crate::pool::PooledSession;
 use crate::pool_variables::{self, Probe};
 use crate::pooler::PoolSettings;
 use crate::prepared::{Prepared, PreparedStatements};
+use crate::server::Server;
 use crate::standalone::Standalone;
 use crate::statement::{self, Kind};
 use crate::{error, pooler, reset, script, value};
@@ -110,6 +111,10 @@ impl Session {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.client.is_closed() || !self.canceller.is_current()
+    }
+
+    pub(crate) fn server(&self) -> &Server {
+        self.canceller.server()
     }
 
     pub(crate) fn idle(&self) -> Duration {
@@ -511,6 +516,16 @@ impl Lease {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
             _ => None,
         }))
+    }
+
+    /// Runs a query of the pool outside a transaction, and returns its first value.
+    pub(crate) async fn ask(&mut self, query: &str, deadline: Instant) -> Option<String> {
+        if self.left != Cleanup::Nothing {
+            return None;
+        }
+        let answer = self.run_in_transaction(query, deadline).await.ok()?;
+        self.ended();
+        answer
     }
 
     /// Reports that the transaction has ended.

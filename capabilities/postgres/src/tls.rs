@@ -39,7 +39,12 @@ pub(crate) fn connector(address: &Address, trust: Option<Trust>) -> Result<TlsCo
     }
     let files = address.certificate_file.clone().zip(address.key_file.clone());
     let identity = files.map(|(certificate, key)| Identity { certificate, key });
-    Ok(Arc::new(trust.config_with(verify, identity.as_ref())?).into())
+    let mut config = trust.config_with(verify, identity.as_ref())?;
+    if address.config.get_ssl_negotiation() == tokio_postgres::config::SslNegotiation::Direct {
+        // A server accepts TLS without its own negotiation only with this protocol name.
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+    }
+    Ok(Arc::new(config).into())
 }
 
 /// TLS to one host, with a limit on decrypted messages.

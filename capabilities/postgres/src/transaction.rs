@@ -5,11 +5,15 @@ use std::time::Instant;
 
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
+use weft_capabilities::sql::consistency::{Consistency, DatabaseId};
 use weft_capabilities::sql::execution::{Effect, EndReason, Execute, Output};
 use weft_capabilities::sql::{SqlError, SqlValue, check_statement};
 
-use crate::connect::Connector;
+use crate::PostgresSql;
+use crate::monitor::Monitor;
+use crate::plain::only_reads;
 use crate::session::{Failure, Lease};
+use crate::standby::end_write;
 
 const LOST: &str = "the connection was lost";
 
@@ -20,19 +24,22 @@ pub(crate) struct Transaction {
     ended: EndReason,
     deadline: Instant,
     _alarm: AbortOnDropHandle<()>,
+    monitor: Arc<Monitor>,
+    /// The request that needs the position of the commit, if a statement may have written.
+    request: Option<(DatabaseId, Arc<Consistency>)>,
+    may_have_written: bool,
 }
 
 impl Transaction {
-    /// Begins a transaction on `lease`. A task of `connector` ends it at `deadline`, whatever the caller does.
+    /// Begins a transaction on `lease`. A task of `database` ends it at `deadline`, whatever the caller does.
     pub(crate) async fn begin(
         mut lease: Lease,
-        begin: &str,
+        database: &PostgresSql,
         deadline: Instant,
-        connector: &Connector,
     ) -> Result<Self, SqlError> {
         lease.consider_indirect_code(deadline).await?;
         lease
-            .own(begin, deadline)
+            .own(database.isolation.begin(), deadline)
             .await
             .map_err(|failure| match failure {
                 Failure::Reported(error) | Failure::ResultRefused(error) => error,
@@ -57,7 +64,10 @@ impl Transaction {
             lease,
             ended,
             deadline,
-            _alarm: AbortOnDropHandle::new(connector.spawn(alarm)),
+            _alarm: AbortOnDropHandle::new(database.connector.spawn(alarm)),
+            monitor: database.monitor.clone(),
+            request: database.request(),
+            may_have_written: false,
         })
     }
 
@@ -72,6 +82,8 @@ impl Transaction {
         check_statement(text, &params)?;
         // A statement that is refused here never reaches the server, and so does not fail the transaction.
         crate::statement::check(text, true)?;
+        self.monitor.note_use_of_primary();
+        self.may_have_written |= self.request.is_some() && !only_reads(text);
         let mut slot = self.lease.lock().await;
         // The slot is empty while the statement runs: if the caller leaves, the transaction ends.
         let mut lease = slot.take().ok_or_else(|| self.ended.error())?;
@@ -122,13 +134,19 @@ impl Execute for Transaction {
     async fn commit(self) -> Result<(), SqlError> {
         let lease = self.lease.lock().await.take();
         let mut lease = lease.ok_or_else(|| self.ended.error())?;
-        lease
-            .commit(self.deadline)
-            .await
-            .map_err(|failure| match failure {
-                Failure::Reported(error) => error,
-                Failure::ResultRefused(_) | Failure::Lost => SqlError::MayHaveCommitted,
-            })
+        self.monitor.note_use_of_primary();
+        let write = self
+            .request
+            .filter(|_| self.may_have_written)
+            .map(|(id, request)| request.begin_write(id));
+        let committed = lease.commit(self.deadline).await;
+        if let Some(write) = write {
+            end_write(write, &committed, &mut lease, self.deadline).await;
+        }
+        committed.map_err(|failure| match failure {
+            Failure::Reported(error) => error,
+            Failure::ResultRefused(_) | Failure::Lost => SqlError::MayHaveCommitted,
+        })
     }
 
     async fn rollback(self) -> Result<(), SqlError> {

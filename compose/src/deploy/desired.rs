@@ -78,6 +78,7 @@ pub(super) fn providers(
                 None => homes.get(short).filter(|_| is_single_host(backend)).cloned(),
             },
             has_files: before.is_some_and(|before| before.has_files && is_same(before)),
+            region: provider.region.clone(),
             backup: provider.backup.as_ref().map(|backup| backup.value.clone()),
             exports: provider.exports.clone(),
         };
@@ -170,6 +171,7 @@ impl Record for ProviderRecord {
             ("allowFrom", self.allow_from != before.allow_from),
             ("command", self.command != before.command),
             ("host", self.host != before.host),
+            ("region", self.region != before.region),
             ("backup", self.backup != before.backup),
             ("exports", self.exports != before.exports),
         ])

@@ -66,6 +66,7 @@ impl CurrentApp {
                 command: provider.command.clone(),
                 home: HostSelector::default(),
                 migrations: None,
+                region: provider.region.clone(),
                 backup: provider.backup.clone().map(Into::into),
                 exports: provider.exports.clone(),
                 project: crate::manifest::ProviderProject::default(),

@@ -404,6 +404,20 @@ pub(crate) static PROVIDER: Object = Object {
         ),
         optional("config", V0_1, "Options of the backend.", Shape::BackendConfig),
         optional(
+            "region",
+            V0_4,
+            "Region of the provider's server, as in the label `region` of hosts. An embedded store has the region of its host.",
+            Shape::Text {
+                len_max: crate::yaml::reader::HOST_LABEL_LEN_MAX,
+            },
+        ),
+        optional(
+            "standbys",
+            V0_4,
+            "Address of a standby for each region that has one, for the backend `postgres`. Standbys serve the reads of GET and HEAD requests. Requires `region`.",
+            Shape::Config,
+        ),
+        optional(
             "migrations",
             V0_1,
             "Folder with `.sql` files, relative to the manifest, for the backends `sqlite` and `postgres`. A deploy first runs those that have not run yet.",
@@ -435,7 +449,7 @@ pub(crate) static PROVIDER: Object = Object {
             V0_1,
             "Name of the host that starts the provider's process, or that stores the data of a new provider with an \
              embedded backend. Default for data: the first controller, or another controller if the first is \
-             unavailable.",
+             unavailable, or a host in the region to which the provider's actors are confined.",
             Shape::Label,
         ),
         optional(

@@ -6,6 +6,7 @@
 mod check;
 mod environment;
 mod external;
+mod regions;
 
 use std::collections::{BTreeMap, BTreeSet, btree_map as map};
 
@@ -484,6 +485,7 @@ impl Reader {
                 ),
             }
         }
+        config.extend(self.standbys(backend, &fields));
         let (command, home) = if backend.is_single_host {
             (None, self.home(&fields))
         } else {
@@ -498,6 +500,7 @@ impl Reader {
             command,
             home: home.unwrap_or_default(),
             migrations: fields.get("migrations").and_then(|e| self.migrations(text, e)),
+            region: fields.get("region").and_then(|e| self.region(backend, e)),
             backup: fields.get("backup").and_then(|e| self.backup(text, e)),
             exports: self.exports(capability, entry, &fields),
             project: self.provider_project(&fields),

@@ -186,6 +186,7 @@ fn of_provider(provider: &Provider) -> Yaml {
         command,
         home,
         migrations,
+        region,
         backup,
         exports,
         project,
@@ -214,6 +215,16 @@ fn of_provider(provider: &Provider) -> Yaml {
     if let Some(folder) = migrations {
         keys.text("migrations", &folder.value);
     }
+    if let Some(region) = region {
+        keys.text("region", region);
+    }
+    keys.map(
+        "standbys",
+        capability::standbys(config).map(|(region, url)| (region.to_owned(), Text(url.to_owned()))),
+    );
+    let config = config
+        .iter()
+        .filter(|(key, _)| !key.starts_with(capability::STANDBY_PREFIX));
     if let Some(backup) = backup {
         let mut policy = Keys::default();
         policy.text("every", &backup.value.every);
@@ -228,7 +239,7 @@ fn of_provider(provider: &Provider) -> Yaml {
     };
     keys.map(
         "config",
-        config.iter().map(|(key, value)| {
+        config.map(|(key, value)| {
             let value = value.clone();
             (key.clone(), if is_number(key) { Raw(value) } else { Text(value) })
         }),

@@ -3,11 +3,13 @@
 //! An actor stays on a host as long as the host matches its rules. It moves only to even out its spread, never because
 //! of a preference or load. To add a host, the planner first picks the value of the spread label that has the fewest of
 //! the actor's hosts, then the host with the most preferred labels, and then the host with the fewest actors.
+//!
+//! The regions of `near` count as required labels while they have a host for the actor. Otherwise they are ignored.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{HOSTS_MAX, Placement, has_labels};
+use super::{HOSTS_MAX, Placement, has_labels, region_of};
 use crate::name::{ActorName, HostName};
 
 /// The most hosts that an explanation names, and the most labels of each.
@@ -37,12 +39,14 @@ pub enum HostState {
 }
 
 /// An actor to be placed.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Wanted<'a> {
     /// Its name.
     pub actor: &'a ActorName,
     /// Its rules.
     pub placement: &'a Placement,
+    /// The regions of the provider in `near`, with that of its primary first. Empty if they are unknown.
+    pub regions: Vec<String>,
     /// The hosts and the `unmet` of the last choice, if there was one.
     pub current: Option<(&'a BTreeSet<HostName>, Option<&'a str>)>,
 }
@@ -82,7 +86,10 @@ pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: b
     let mut choices = Vec::new();
     for (wanted, before) in wanted.iter().zip(&present) {
         let rules = wanted.placement;
-        let pool = pools.entry(rules).or_insert_with(|| Pool::new(&hosts, rules));
+        let regions = regions_with_hosts(&hosts, wanted, before);
+        let pool = pools
+            .entry((rules, regions.clone()))
+            .or_insert_with(|| Pool::new(&hosts, rules, regions));
         before.iter().for_each(|host| load[*host] -= 1);
         let mut chosen = pool.choose(before, &load, only_add);
         let unmet = (chosen.len() < rules.hosts.unwrap_or(1)).then(|| pool.explain(&chosen));
@@ -116,10 +123,32 @@ pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: b
     choices
 }
 
+/// The regions of `near` in which a host can run the actor, which now runs on `before`. Each gets at least one of its hosts.
+fn regions_with_hosts<'a>(
+    hosts: &[(&HostName, &Host)],
+    wanted: &'a Wanted<'_>,
+    before: &[usize],
+) -> Vec<&'a str> {
+    let has_host = |region: &&str| {
+        hosts.iter().enumerate().any(|(at, (_, host))| {
+            region_of(&host.labels) == *region
+                && has_labels(&host.labels, &wanted.placement.host_labels)
+                && (host.state == HostState::Ready
+                    || host.state != HostState::Drained && before.contains(&at))
+        })
+    };
+    let regions = wanted.regions.iter().map(String::as_str).filter(has_host);
+    regions
+        .take(wanted.placement.hosts.unwrap_or(HOSTS_MAX))
+        .collect()
+}
+
 /// The hosts, evaluated against one set of rules and identified by index. Actors with equal rules share a pool.
 struct Pool<'a> {
     hosts: &'a [(&'a HostName, &'a Host)],
     rules: &'a Placement,
+    /// The regions to which the actor is limited, or none.
+    regions: Vec<&'a str>,
     /// How well each host matches the rules. `None` if the host lacks a required label.
     fits: Vec<Option<Fit>>,
     /// The hosts that fit and get actors, by the value of the label to spread over.
@@ -136,13 +165,22 @@ struct Fit {
 }
 
 impl<'a> Pool<'a> {
-    fn new(hosts: &'a [(&'a HostName, &'a Host)], rules: &'a Placement) -> Self {
+    fn new(hosts: &'a [(&'a HostName, &'a Host)], rules: &'a Placement, regions: Vec<&'a str>) -> Self {
         let (mut fits, mut domains, mut unfit) = (Vec::new(), Vec::<Vec<usize>>::new(), Vec::new());
         let mut values = HashMap::new();
         for (at, (_, host)) in hosts.iter().enumerate() {
             let is_ready = host.state == HostState::Ready;
-            let fit = has_labels(&host.labels, &rules.host_labels).then(|| {
-                let value = rules.spread.as_ref().and_then(|label| host.labels.get(label));
+            let region = region_of(&host.labels);
+            let is_near = regions.is_empty() || regions.contains(&region);
+            let fit = (is_near && has_labels(&host.labels, &rules.host_labels)).then(|| {
+                let value = match regions.len() {
+                    ..=1 => rules
+                        .spread
+                        .as_ref()
+                        .and_then(|label| host.labels.get(label))
+                        .map(String::as_str),
+                    _ => Some(region),
+                };
                 let domain = *values.entry(value).or_insert(domains.len());
                 domains.resize_with(values.len(), Vec::new);
                 let preferred = rules.prefer.len() - missing(host, &rules.prefer).count();
@@ -151,7 +189,9 @@ impl<'a> Pool<'a> {
             match fit {
                 Some(fit) if is_ready => domains[fit.domain].push(at),
                 _ => unfit.push((
-                    missing(host, &rules.host_labels).count() + usize::from(!is_ready),
+                    missing(host, &rules.host_labels).count()
+                        + usize::from(!is_ready)
+                        + usize::from(!is_near),
                     at,
                 )),
             }
@@ -161,6 +201,7 @@ impl<'a> Pool<'a> {
         Self {
             hosts,
             rules,
+            regions,
             fits,
             domains,
             unfit,
@@ -231,7 +272,12 @@ impl<'a> Pool<'a> {
                 None => format!("lacks the label {key}={wanted}"),
             });
             let state = (host.state != HostState::Ready).then(|| format!("is {}", host.state));
-            format!("{name} {}", labels.chain(state).collect::<Vec<_>>().join(" and "))
+            let is_far = !self.regions.is_empty() && !self.regions.contains(&region_of(&host.labels));
+            let far = is_far.then(|| "is not in the region of the provider in `near`".to_owned());
+            format!(
+                "{name} {}",
+                labels.chain(far).chain(state).collect::<Vec<_>>().join(" and ")
+            )
         });
         let others = match named.collect::<Vec<_>>().join("; ") {
             none if none.is_empty() => "there are no other hosts".to_owned(),

@@ -155,3 +155,33 @@ fn deep_nesting_is_refused_in_every_yaml_style() {
         assert!(faults.listed.iter().any(|fault| deep(&fault.kind)), "{faults}");
     }
 }
+
+#[test]
+fn region_or_standby_that_could_have_no_effect_is_refused() {
+    for (line, advice) in [
+        (
+            "actors: { a: { component: a.wasm, placement: { near: db } } }",
+            "no provider `db`",
+        ),
+        (
+            "providers: { db: { capability: sql, backend: sqlite, region: eu } }",
+            "hostLabels: { region: eu }",
+        ),
+        (
+            "providers: { db: { capability: sql, backend: postgres, standbys: { us: b } } }",
+            "needs `region`",
+        ),
+        (
+            "providers: { db: { capability: key-value, backend: redis, standbys: { us: b } } }",
+            "only the backend `postgres`",
+        ),
+    ] {
+        let faults = parse("app.yaml", &format!("apiVersion: weft/v1\nname: shop\n{line}"))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            faults.starts_with("app.yaml:3:") && faults.contains(advice),
+            "{faults}"
+        );
+    }
+}

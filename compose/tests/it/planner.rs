@@ -34,6 +34,7 @@ impl World {
         let wanted = self.actors.iter().map(|(actor, own)| Wanted {
             actor,
             placement: &own.rules,
+            regions: Vec::new(),
             current: Some((&own.hosts, own.unmet.as_deref())),
         });
         let choices = plan(&self.hosts, &wanted.collect::<Vec<_>>(), only_add);
@@ -78,6 +79,7 @@ fn worlds(states: &'static [HostState]) -> impl Strategy<Value = World> {
     );
     let actor = (rules, before).prop_map(|((count, spread, needs, prefers), hosts)| Actor {
         rules: Placement {
+            near: None,
             hosts: count,
             spread,
             host_labels: labels(&needs),
@@ -202,4 +204,49 @@ fn an_unmet_placement_names_the_closest_hosts_with_wanted_and_actual_values() {
 #[test]
 fn a_mass_failure_is_more_than_a_third() {
     assert!(!is_mass_failure(0, 0) && !is_mass_failure(1, 2) && is_mass_failure(2, 3));
+}
+
+#[test]
+fn actor_runs_in_the_regions_of_its_provider_while_they_have_a_host_for_it() {
+    let actor = "default/shop/front".parse().unwrap();
+    for (regions, count, state_of_us, expected) in [
+        ("us", None, HostState::Ready, "us-1 us-2"),
+        ("us", Some(3), HostState::Ready, "us-1 us-2"),
+        ("us", None, HostState::Drained, "ap-1 eu-1"),
+        ("us", None, HostState::Cordoned, "ap-1 eu-1"),
+        ("sa", None, HostState::Ready, "ap-1 eu-1 us-1 us-2"),
+        ("us eu", Some(1), HostState::Ready, "us-1"),
+        ("us eu", Some(2), HostState::Ready, "eu-1 us-1"),
+        ("us eu", Some(1), HostState::Drained, "eu-1"),
+    ] {
+        let hosts = ["ap-1", "eu-1", "us-1", "us-2"].map(|name| {
+            let state = if name.starts_with("us") {
+                state_of_us
+            } else {
+                HostState::Ready
+            };
+            (
+                name.parse().unwrap(),
+                Host {
+                    labels: [("region".to_owned(), name[..2].to_owned())].into(),
+                    state,
+                },
+            )
+        });
+        let wanted = Wanted {
+            actor: &actor,
+            placement: &Placement {
+                hosts: count,
+                ..Placement::default()
+            },
+            regions: regions.split(' ').map(str::to_owned).collect(),
+            current: None,
+        };
+        let chosen = plan(&hosts.into(), &[wanted], false).remove(0).hosts;
+        assert_eq!(
+            Vec::from_iter(chosen.iter().map(HostName::as_str)).join(" "),
+            expected,
+            "{regions} {count:?} {state_of_us}"
+        );
+    }
 }

@@ -50,6 +50,8 @@ pub enum ConditionKind {
     AbandonedFile,
     /// A provider's bucket is less durable than the provider asks for.
     Bucket,
+    /// A copy of a provider's data is missing or behind, or two of its servers accept writes.
+    Replication,
     /// A scheduled backup fails or is overdue.
     Backup,
     /// The host can't apply a step of a move of data.
@@ -120,6 +122,7 @@ impl ConditionKind {
             Self::DiskLimit => "disk limit of",
             Self::AbandonedFile => "abandoned file of",
             Self::Bucket => "bucket of",
+            Self::Replication => "replication of",
             Self::Backup => "backup of",
             Self::Move => "migration of",
             Self::ActorNotLoaded | Self::ActorUnloadable | Self::ActorPending | Self::ActorUnplaced => {

@@ -6,6 +6,7 @@
 
 mod calls;
 mod conditions;
+mod distance;
 mod hosts;
 #[cfg(test)]
 mod tests;
@@ -61,6 +62,8 @@ pub enum ProblemKind {
     Schedule,
     /// Messages are dead.
     Messages,
+    /// An actor spends most of its time on a store in another region.
+    Far,
     /// A check of the hosts' environment has a finding.
     Advice,
     /// A host has stopped after a drain.
@@ -212,6 +215,7 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     let mut all = hosts::problems(evidence);
     all.extend(conditions::problems(&evidence.conditions.conditions));
     all.extend(calls::problems(evidence));
+    all.extend(distance::problems(evidence));
     all.extend(work::problems(evidence));
     all.sort_by_key(|problem| rank(problem, evidence));
     all

@@ -26,6 +26,9 @@ pub struct Provider {
     pub backend: String,
     /// Name of the host with the data, if the backend stores it on one host of a lattice; else null.
     pub host: Option<String>,
+    /// The region of its home, of its server, or of its present primary; missing if it is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// The labels that the host with its data must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_labels: BTreeMap<String, String>,

@@ -47,6 +47,9 @@ pub struct Stats {
     pub calls: Vec<StatsRow>,
     /// Operations by provider.
     pub providers: Vec<StatsRow>,
+    /// Operations on stores in another region, by actor and provider.
+    #[serde(default)]
+    pub far: Vec<StatsRow>,
     /// Deliveries to held connections, for each app with `push`. A dropped message counts as an error.
     #[serde(default)]
     pub push: Vec<StatsRow>,
@@ -64,7 +67,7 @@ pub struct Stats {
 pub struct StatsRow {
     /// Full name of the app, actor, caller or provider, or name of the host.
     pub name: String,
-    /// The route, or the callee.
+    /// The route, the callee, or the provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Calls that ended in the window.
@@ -85,6 +88,9 @@ pub struct StatsRow {
     pub p95_ms: Option<f64>,
     /// 99th percentile of the duration.
     pub p99_ms: Option<f64>,
+    /// Sum of the durations. Hosts up to Weft 0.3 do not report it.
+    #[serde(default)]
+    pub total_ms: f64,
     /// The current load of an app, actor or host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,

@@ -18,6 +18,7 @@ mod outcome;
 pub(crate) mod placements;
 mod policies;
 mod quotas;
+mod regions;
 pub mod repeat;
 mod review;
 pub(crate) mod rollouts;
@@ -66,6 +67,7 @@ use self::check::OtherActor;
 pub use self::outcome::DeployError;
 use self::outcome::app_index;
 pub use self::outcome::{DeployOptions, Deployed, Planned};
+use self::regions::AppRegions;
 use self::review::{Proposal, Revision};
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
@@ -311,7 +313,7 @@ impl Deployer {
             }
             refuse_after_switch(manifest, &desired, current)?;
             let mut change = revision.plan(current, foreign)?;
-            self.add_plans(manifest, &desired, &mut change)?;
+            self.add_plans(manifest, &homes, &desired, &mut change)?;
             // A retained manifest has no host selectors, so a rollback keeps the labels.
             if options.digest.is_none() && change.rollout.is_none() {
                 placements::add_home_labels(manifest, &desired, &mut change);
@@ -325,7 +327,7 @@ impl Deployer {
                     ..revision
                 };
                 if let Ok(mut promotion) = promoted.plan(current, foreign) {
-                    self.add_plans(manifest, &desired, &mut promotion)?;
+                    self.add_plans(manifest, &homes, &desired, &mut promotion)?;
                     size::check(&promotion, by)?;
                 }
             }
@@ -364,6 +366,9 @@ impl Deployer {
         deployed.warnings.extend(buckets);
         deployed
             .warnings
+            .extend(self.ineffective_parameters(manifest, &desired).await);
+        deployed
+            .warnings
             .extend(artifacts::initialization_warnings(manifest, &components));
         deployed
             .warnings
@@ -381,6 +386,17 @@ impl Deployer {
         let mut warnings = Vec::from_iter(routes::endless_redirects(manifest, desired));
         warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
         warnings.extend(stores::resized_caches(manifest, desired));
+        if let Some(mesh) = &self.mesh {
+            warnings.extend(
+                AppRegions {
+                    homes: mesh.homes(),
+                    manifest,
+                    new_homes: homes,
+                    desired,
+                }
+                .warnings(),
+            );
+        }
         warnings.extend(manifest.providers.iter().filter_map(|(name, provider)| {
             let has_no_host = self.mesh.as_ref()?.has_no_host(provider.command.as_ref()?);
             has_no_host.then(|| format!("provider {name}: {}", crate::mesh::NO_HOST_FOR_COMMAND))
@@ -430,13 +446,24 @@ impl Deployer {
             return Ok(homes);
         };
         let mut others = mesh.homes().counts(desired);
-        for (short, provider) in &manifest.providers {
+        // The stores that actors are placed near come first, because the other stores follow those actors.
+        let placements = || {
+            manifest
+                .actors
+                .values()
+                .filter_map(|actor| actor.placement.as_ref())
+        };
+        let mut providers = Vec::from_iter(&manifest.providers);
+        providers.sort_by_cached_key(|(_, provider)| {
+            !placements().any(|rules| rules.near.as_ref() == Some(&provider.name.value))
+        });
+        for (short, provider) in providers {
             let before = desired.providers.get(&provider.name.value);
             let has_home = before.is_some_and(|before| is_single_host(&before.backend));
             if has_home || !is_single_host(&provider.backend.value) {
                 continue;
             }
-            if provider.home != HostSelector::default() {
+            if provider.home != HostSelector::default() || placements().next().is_some() {
                 mesh.wait_for_hosts().await;
             }
             let before = desired.homes.get(&provider.name.value).map(|home| &home.host);
@@ -447,7 +474,21 @@ impl Deployer {
                 Some(before) if !is_deployed => {
                     mesh.homes().check_home_is_known(before).map(|()| before.clone())
                 }
-                _ => mesh.homes().choose_home(&provider.home, before, &others, desired),
+                _ => {
+                    let regions = AppRegions {
+                        homes: mesh.homes(),
+                        manifest,
+                        new_homes: &homes,
+                        desired,
+                    };
+                    mesh.homes().choose_home(
+                        &provider.home,
+                        before,
+                        &others,
+                        &regions.of_users(&provider.name.value),
+                        desired,
+                    )
+                }
             };
             match chosen {
                 Ok(home) => {

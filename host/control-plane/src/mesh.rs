@@ -32,6 +32,7 @@ mod permissions;
 pub(crate) mod planning;
 mod providers;
 mod records;
+mod regions;
 pub mod service;
 mod settings;
 mod stand_in;
@@ -287,6 +288,18 @@ impl Mesh {
     /// Returns the group of the named `hosts`, or of all hosts if `hosts` is `None`.
     pub fn group(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
         self.roster.groups.of(namespace, hosts)
+    }
+
+    /// Like [`Self::group`], for those of the hosts that are in `region`, if it is given.
+    pub(crate) fn group_in(
+        &self,
+        namespace: &str,
+        hosts: Option<Arc<BTreeSet<HostName>>>,
+        region: Option<&str>,
+    ) -> Arc<HostGroup> {
+        self.roster
+            .groups
+            .in_region(namespace, hosts, region.map(str::to_owned))
     }
 
     /// The hosts that have the control store, if they are known.

@@ -25,6 +25,7 @@ mod migrations;
 mod placing;
 mod probes;
 mod recorders;
+mod regions;
 mod rollouts;
 mod routes;
 mod scope;
@@ -61,7 +62,6 @@ use weft_observability::trace::step::{fail, follow, traced_as};
 use weft_observability::{HostMetrics, step};
 use weft_providers::custody::OpenFile;
 use weft_providers::quota::{Quota, Quotas};
-use weft_providers::usage::peer_of;
 use weft_providers::{Backend, MEMORY, OlderHosts, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
@@ -128,6 +128,8 @@ pub struct Reconciler {
     passes: BTreeMap<ProviderName, u64>,
     actors: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
     placing: PlacementTracker,
+    /// Whether the regions of all homes are known. Until then, rounds are repeated.
+    knows_homes: bool,
     /// The types of the callers on this host, and of their callees.
     descriptions: Descriptions,
     rollouts: Rollouts,
@@ -232,6 +234,7 @@ impl Reconciler {
             passes: BTreeMap::new(),
             actors: BTreeMap::new(),
             placing: PlacementTracker::new(),
+            knows_homes: false,
             descriptions: Descriptions::default(),
             rollouts: Rollouts::default(),
             web: web::WebState::default(),
@@ -270,7 +273,10 @@ impl Reconciler {
             };
             let succeeded = matches!(&reconciled, Ok((_, true)));
             self.metrics.reconciled(succeeded, started.elapsed());
-            let settled = succeeded && self.retiring.is_empty() && self.descriptions.missing().is_empty();
+            let settled = succeeded
+                && self.knows_homes
+                && self.retiring.is_empty()
+                && self.descriptions.missing().is_empty();
             if settled {
                 backoff.reset();
             }
@@ -385,9 +391,7 @@ impl Reconciler {
             commands.follow(&desired);
         }
         let migrations_applied = self.apply_migrations(&desired, &mut found).await;
-        for (record, provider) in self.providers.values() {
-            provider.guard.health.set_peer(peer_of(record));
-        }
+        self.knows_homes = self.locate_providers(&desired);
         self.serve_providers(&desired);
         if let Some(mesh) = &self.mesh {
             // Before actors are loaded, which can take long: other hosts call the providers meanwhile.

@@ -98,12 +98,13 @@ impl ActorRequests {
             request.headers_mut().insert(HOST, host);
         }
         let request = request.map(|body| RequestBody::of_host(body, info.clone(), &self.limits));
-        let at = match RequestTarget::of(&caller.state, callee) {
+        let at = match RequestTarget::of(&caller.state, callee, caller.consistency.get()) {
             RequestTarget::Local(at) => at,
             RequestTarget::Remote(remote) => {
                 let sender = Sender {
                     name: caller.actor.name.as_str(),
                     hops: caller.next_hop()?,
+                    consistency: caller.consistency.get(),
                 };
                 let response = forward(&self.tasks, remote, span, sender, secure, request).await;
                 return response.inspect_err(|error| remote.record_if_unreached(error, span));

@@ -3,9 +3,11 @@
 //! Owns the conversion of a received request to the call that carries it, and back. The actor's limits are applied
 //! where it runs; here, the call itself only enforces the deadline.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use http::{Request, Response};
+use weft_capabilities::sql::consistency::Consistency;
 use weft_lattice::rpc;
 use weft_observability::Outcome;
 use weft_observability::metrics::ShedReason;
@@ -15,6 +17,7 @@ use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::invocation::Caller;
 use weft_runtime::record::Record;
+use weft_runtime::standbys::RemoteWrites;
 use weft_runtime::trace_context::wire_trace;
 
 use super::body::{RequestBody, ResponseBody};
@@ -27,14 +30,19 @@ pub(crate) struct Sender<'a> {
     pub name: &'a str,
     /// The number of calls that led to the request.
     pub hops: u8,
+    /// The writes that the request must see.
+    pub consistency: Option<&'a Arc<Consistency>>,
 }
 
-impl Sender<'_> {
+impl<'a> Sender<'a> {
     /// A client of this host's listeners.
-    pub(crate) const CLIENT: Self = Self {
-        name: "http",
-        hops: 0,
-    };
+    pub(crate) fn client(consistency: Option<&'a Arc<Consistency>>) -> Self {
+        Self {
+            name: "http",
+            hops: 0,
+            consistency,
+        }
+    }
 }
 
 /// Sends `request` to `remote`. Dropping the future ends the guest there: hyper does so when the client disconnects.
@@ -52,7 +60,7 @@ pub(crate) async fn forward(
 ) -> Result<Response<ResponseBody>, CallError> {
     let reach = remote.reach()?;
     let deadline = span.started() + remote.limits().timeout;
-    let call = rpc::Call {
+    let mut call = rpc::Call {
         target: remote.info.name.as_str().to_owned(),
         interface: HTTP.to_owned(),
         function: "handle".to_owned(),
@@ -67,6 +75,7 @@ pub(crate) async fn forward(
         long_poll: false,
         stream: None,
     };
+    let writes = RemoteWrites::begin(sender.consistency, &mut call);
     let drain = Some(tasks.tracker.token());
     let answered = if remote.limits().ignore_client_abort {
         let sent = async move { exchange(&reach, call, secure, request, Leaving::IsIgnored, drain).await };
@@ -81,6 +90,7 @@ pub(crate) async fn forward(
     } else {
         exchange(&reach, call, secure, request, Leaving::Cancels, drain).await
     };
+    writes.end(answered.as_ref().map(|(_, answer)| answer));
     let (response, answer) = answered.map_err(failed)?;
     span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
     Ok(response.map(ResponseBody::finished))
@@ -104,10 +114,15 @@ pub(crate) async fn move_on(
         return Err(record.shed(reason));
     };
     record.move_on(reason);
-    let sender = call.caller.as_ref().map_or(Sender::CLIENT, |caller| Sender {
-        name: caller.as_str(),
-        hops: call.hops,
-    });
+    let consistency = call.consistency.get();
+    let sender = call
+        .caller
+        .as_ref()
+        .map_or(Sender::client(consistency), |caller| Sender {
+            name: caller.as_str(),
+            hops: call.hops,
+            consistency,
+        });
     let response = forward(tasks, remote, &call.span, sender, secure, request).await;
     match &response {
         Ok(_) => call.span.end(Outcome::Ok, Instant::now()),

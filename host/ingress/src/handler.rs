@@ -15,6 +15,7 @@ use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_capabilities::sql::consistency::Consistency;
 use weft_observability::metrics::{Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{ActorMetrics, HostMetrics, Outcome};
@@ -27,6 +28,7 @@ use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::Snapshot;
 use weft_util::budget::{Share, Shares};
 use weft_web::jwt::remove_claims;
+use weft_web::position;
 
 use super::answer::{Refusal, failed, refuse};
 use super::body::{IntoRequestBody, RequestBody, ResponseBody, without_forbidden_content};
@@ -314,7 +316,8 @@ impl Handler {
         if route.spin_headers {
             spin_headers::set(&mut head, route, peer.socket(), secure);
         }
-        let target = RequestTarget::of(state, target);
+        let consistency = consistency_of(state, route, target, &head);
+        let target = RequestTarget::of(state, target, consistency.as_ref());
         let info = target.info(state);
         let mut parent = self.tracer.extract(&head.headers);
         parent.fault_marks = state.fault_marks(&info.name, &head.headers);
@@ -330,7 +333,11 @@ impl Handler {
             span.inject(&mut head.headers);
         }
         let path = head.uri.path_and_query().cloned();
-        let respond = move |span: &Span, response: Response<ResponseBody>| {
+        let of_response = consistency.clone();
+        let respond = move |span: &Span, mut response: Response<ResponseBody>| {
+            if let Some(positions) = of_response.and_then(|consistency| consistency.for_client()) {
+                position::add_to_response(&positions, secure, response.headers_mut());
+            }
             let timing = span.respond(response.status().as_u16(), Instant::now());
             span.describe(|| {
                 [
@@ -347,6 +354,9 @@ impl Handler {
         match target {
             RequestTarget::Local(at) => {
                 let (call, request) = (Invocation::root(state.clone(), at, span), Box::new(request));
+                if let Some(consistency) = consistency {
+                    call.consistency.get_or_init(|| consistency);
+                }
                 Either::Left(async move {
                     let scheme = if secure { Scheme::Https } else { Scheme::Http };
                     let answered = answer(&self.tasks, &call, scheme, request).await;
@@ -361,11 +371,38 @@ impl Handler {
                 span.set_revision(remote.app_revision);
                 respond(
                     &span,
-                    forwarded(&self.tasks, remote, &span, secure, request).await,
+                    forwarded(
+                        &self.tasks,
+                        remote,
+                        &span,
+                        Sender::client(consistency.as_ref()),
+                        secure,
+                        request,
+                    )
+                    .await,
                 )
             })),
         }
     }
+}
+
+/// The writes that a request must see, if it may reach a database with standbys.
+fn consistency_of(
+    state: &Snapshot,
+    route: &Route,
+    target: Callee,
+    head: &http::request::Parts,
+) -> Option<Arc<Consistency>> {
+    let apps = &state.apps_with_standbys;
+    (!apps.is_empty() && apps.contains(state.info(target).name.app_prefix())).then(|| {
+        // A held connection would never get the messages between the state of a standby and its subscription.
+        let may_be_held = route
+            .web
+            .as_ref()
+            .is_some_and(|web| web.record.options.push.is_some());
+        let only_reads = matches!(head.method, Method::GET | Method::HEAD) && !may_be_held;
+        Consistency::new(only_reads, position::of_request(&head.headers))
+    })
 }
 
 pub(super) fn is_websocket<B>(request: &Request<B>) -> bool {
@@ -395,10 +432,11 @@ async fn forwarded(
     tasks: &GuestTasks,
     remote: &RemoteActor,
     span: &Span,
+    sender: Sender<'_>,
     secure: bool,
     request: Request<RequestBody>,
 ) -> Response<ResponseBody> {
-    match forward(tasks, remote, span, Sender::CLIENT, secure, request).await {
+    match forward(tasks, remote, span, sender, secure, request).await {
         Ok(response) => {
             span.end(Outcome::Ok, Instant::now());
             response
@@ -467,8 +505,11 @@ pub(super) enum RequestTarget<'a> {
 }
 
 impl<'a> RequestTarget<'a> {
-    /// Prefers this host, but chooses another host if the local actor's queue is full.
-    pub(super) fn of(state: &'a Snapshot, callee: Callee) -> Self {
+    /// Prefers this host, unless the request needs a primary in another region, or the local actor's queue is full.
+    pub(super) fn of(state: &'a Snapshot, callee: Callee, consistency: Option<&Arc<Consistency>>) -> Self {
+        if let Some(there) = state.beside_primary(callee, consistency) {
+            return Self::Remote(there);
+        }
         match callee {
             Callee::Remote(at) => Self::Remote(state.remote(at)),
             Callee::Local(at) => state

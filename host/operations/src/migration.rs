@@ -498,6 +498,7 @@ impl Migrator {
                     config: put.to.config.clone(),
                     host: put.to.host.clone(),
                     has_files: has_files(&put.to.backend),
+                    region: None,
                     backup: provider.backup.clone().filter(|_| has_files(&put.to.backend)),
                     ..provider
                 };

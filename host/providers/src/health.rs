@@ -130,6 +130,7 @@ impl Health {
             provider: name.as_str().into(),
             backend: "unknown".into(),
             location: Location::Unknown,
+            distance: None,
         };
         Arc::new(Self {
             name,

@@ -34,11 +34,12 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use weft_blob::{CloudBlobStore, CloudOptions, FsBlobStore, FsOptions, Service};
+use weft_capabilities::sql::replication::Replication;
 use weft_capabilities::{
     BlobError, BlobStore, Bucket, Container, KeyValue, MemoryBlobStore, MemoryKeyValue, MemoryMessaging,
     Messaging, Sql, Usage,
 };
-use weft_compose::capability::{LATTICE, is_single_host};
+use weft_compose::capability::{LATTICE, STANDBY_PREFIX, is_single_host, standbys};
 use weft_compose::record::ProviderRecord;
 use weft_compose::secret::Template;
 use weft_compose::{Capability, ProviderName, SecretSource};
@@ -115,6 +116,14 @@ pub struct Guard {
 }
 
 impl Guard {
+    /// The state of the servers of a database, if it has several.
+    pub fn replication(&self) -> Option<Arc<dyn Replication>> {
+        match &self.gate {
+            Some(Gate::Sql(gate)) => gate.store().replication(),
+            _ => None,
+        }
+    }
+
     /// The usage that the backend reports.
     pub async fn usage(&self) -> Option<Usage> {
         match &self.gate {
@@ -580,7 +589,12 @@ impl Provider {
 /// share the host's connections. In-process backends open no connections.
 pub fn connections(record: &ProviderRecord) -> u64 {
     let len = match record.backend.as_str() {
-        "postgres" => postgres_options(record).map_or(0, |options| options.connections),
+        // A host has a second pool for the standby of its region.
+        "postgres" => postgres_options(record).map_or(0, |options| {
+            options
+                .connections
+                .saturating_mul(1 + options.standbys.len().min(1))
+        }),
         // The client connects to only one of several addresses, except in a cluster.
         "redis" => redis_options(record).map_or(0, |options| match options.deployment {
             Deployment::Cluster => options.urls.len().saturating_mul(options.connections),
@@ -617,7 +631,9 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
         let valid = match (key.as_str(), record.backend.as_str()) {
             _ if !has_secret(text) => return true,
             ("url", "redis") => "redis://server",
-            ("url", "postgres") => "postgres://user@server/database",
+            (key, "postgres") if key == "url" || key.starts_with(STANDBY_PREFIX) => {
+                "postgres://user@server/database"
+            }
             ("url", _) => "nats://server",
             ("addressing" | "deployment" | "isolation" | "layout" | "maxBytes" | "storage", _) => {
                 return false;
@@ -647,6 +663,13 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
         (_, "jetstream") => nats::stream(&record).and_then(|_| of_nats(text(&record, "stream"))),
         _ => Ok(()),
     }
+}
+
+/// Describes the parameters in the addresses of a Postgres provider that have no effect. Secrets must be expanded.
+pub fn ineffective_parameters(record: &ProviderRecord) -> Vec<&'static str> {
+    postgres_options(record)
+        .map(|options| options.ineffective_parameters())
+        .unwrap_or_default()
 }
 
 /// Opens the backend of `record`, and gives it to `adjustable` if its options can change.
@@ -823,6 +846,10 @@ fn redis_options(record: &ProviderRecord) -> Result<RedisOptions, String> {
 
 fn postgres_options(record: &ProviderRecord) -> Result<PostgresOptions, String> {
     let mut options = PostgresOptions::new(url(record)?);
+    options.name = record.name.to_string();
+    options.standbys = standbys(&record.config)
+        .map(|(region, url)| (region.to_owned(), url.to_owned()))
+        .collect();
     options.ca_file = text(record, "caFile").map(PathBuf::from);
     if let Some(len) = connections_len(record)? {
         options.connections = len;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use url::Url;
 use weft_compose::ProviderRecord;
+use weft_compose::capability::standbys;
 
 /// The options that name a file on each host.
 const FILE_OPTIONS: [&str; 5] = ["caFile", "certFile", "certKeyFile", "creds", "keyFile"];
@@ -45,11 +46,16 @@ impl Reach {
         };
         let url = option("url").unwrap_or_default();
         let is_clear = match record.backend.as_str() {
-            "postgres" => weft_postgres::direct::Address::reach(url).is_ok_and(|found| {
-                (reach.servers, reach.sockets) = (found.servers, found.sockets);
-                reach.files.extend(found.files);
-                true
-            }),
+            "postgres" => std::iter::once(url)
+                .chain(standbys(&record.config).map(|(_, url)| url))
+                .all(|url| {
+                    weft_postgres::direct::Address::reach(url).is_ok_and(|found| {
+                        reach.servers.extend(found.servers);
+                        reach.sockets.extend(found.sockets);
+                        reach.files.extend(found.files);
+                        true
+                    })
+                }),
             "redis" => url.split_whitespace().all(|url| reach.add(url, "redis", 6379)),
             "nats" | "jetstream" => url.split_whitespace().all(|url| reach.add(url, "nats", 4222)),
             backend @ ("s3" | "gcs" | "azure") => {

@@ -7,14 +7,17 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use weft_capabilities::sql::replication::AnsweredBy;
 use weft_compose::credentials::first_server;
 use weft_compose::record::ProviderRecord;
+use weft_observability::metrics::CallPath;
 use weft_observability::trace::{Location, Peer};
 
 /// What a provider noted during an operation.
 #[derive(Default)]
 pub struct Note {
     pub peer: Option<Arc<Peer>>,
+    pub server: Option<AnsweredBy>,
     pub error: Option<Noted>,
 }
 
@@ -26,13 +29,20 @@ pub enum Noted {
     Failure(String),
 }
 
-thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, error: None }) });
+thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, server: None, error: None }) });
 
 /// Runs one poll of an operation, and returns what its provider noted meanwhile.
 pub fn noting<T>(poll: impl FnOnce() -> T) -> (T, Note) {
     // Operations of the host itself, such as migrations, leave notes that nobody collects.
     NOTE.take();
-    (poll(), NOTE.take())
+    AnsweredBy::take();
+    (
+        poll(),
+        Note {
+            server: AnsweredBy::take(),
+            ..NOTE.take()
+        },
+    )
 }
 
 pub(super) fn note_peer(peer: Arc<Peer>) {
@@ -44,7 +54,7 @@ pub fn note_error(error: Noted) {
 }
 
 /// Describes the provider of `record`, whose configuration must contain references to secrets instead of their values.
-pub fn peer_of(record: &ProviderRecord) -> Peer {
+pub fn peer_of(record: &ProviderRecord, distance: Option<CallPath>) -> Peer {
     let url = ["url", "endpoint"].iter().find_map(|key| record.config.get(*key));
     let location = match &record.host {
         Some(host) => Some(Location::Host(host.as_str().into())),
@@ -56,5 +66,26 @@ pub fn peer_of(record: &ProviderRecord) -> Peer {
         provider: record.name.as_str().into(),
         backend: record.backend.as_str().into(),
         location: location.unwrap_or(Location::Unknown),
+        distance,
+    }
+}
+
+/// Describes the server of a database with standbys that has answered an operation of `provider`.
+pub fn peer_answering(provider: &Peer, server: AnsweredBy) -> Peer {
+    let distance = Some(if server == AnsweredBy::FarPrimary {
+        CallPath::Far
+    } else {
+        CallPath::Region
+    });
+    let location = match server {
+        AnsweredBy::Standby => Location::Standby,
+        // After a failover to another region, the primary no longer has the declared address.
+        _ if distance != provider.distance => Location::Unknown,
+        _ => provider.location.clone(),
+    };
+    Peer {
+        location,
+        distance,
+        ..provider.clone()
     }
 }

@@ -202,7 +202,8 @@ async fn resolve_and_run<'a>(
         entry.finish(CallEnding::Failed);
         return Err(mismatch);
     }
-    let (mut other_hosts, mut permit) = (state.other_hosts_for(callee), None);
+    let beside_primary = state.beside_primary(callee, caller.consistency.get());
+    let (mut other_hosts, mut permit) = (beside_primary.or_else(|| state.other_hosts_for(callee)), None);
     if let (None, Callee::Local(target)) = (other_hosts, callee)
         && let target = state.actor(target)
         && target.elsewhere.is_some()

@@ -19,6 +19,7 @@ use weft_observability::trace::{Span, service_name};
 
 use crate::actor_info::ActorInfo;
 use crate::error::{CallError, ErrorKind};
+use crate::standbys::NearDatabase;
 
 /// The namespace of messages between hosts. It is not a valid label, so no namespace of actors can have this name.
 pub const HOST_NAMESPACE: &str = "_host";
@@ -37,6 +38,8 @@ pub struct RemoteActor {
     pub hosts: Arc<HostGroup>,
     /// Its exports, if an actor of this host calls it, and another host has described it.
     pub description: Option<Arc<Description>>,
+    /// Its hosts by region, if it is placed near a database with standbys.
+    pub near: Option<NearDatabase>,
 }
 
 impl RemoteActor {
@@ -103,6 +106,8 @@ pub struct HostGroup {
     namespace: String,
     /// Their names; `None` for all hosts of the lattice.
     hosts: Option<Arc<BTreeSet<HostName>>>,
+    /// The region to which the group is limited.
+    region: Option<String>,
     reach: ArcSwapOption<GroupClient>,
     /// The names of the other hosts.
     names: ArcSwap<Vec<String>>,
@@ -153,6 +158,10 @@ impl HostGroup {
             let is_named =
                 |hosts: &Arc<BTreeSet<HostName>>| hosts.iter().any(|host| host.as_str() == neighbour.name);
             self.hosts.as_ref().is_none_or(is_named)
+                && self
+                    .region
+                    .as_ref()
+                    .is_none_or(|region| *region == neighbour.place.region)
         });
         let takes_all = self.namespace == HOST_NAMESPACE || !own.clone().any(|neighbour| neighbour.serves);
         own.filter(move |neighbour| takes_all || neighbour.serves)
@@ -197,20 +206,31 @@ struct Known {
     groups: HashMap<GroupKey, Weak<HostGroup>>,
 }
 
-/// A namespace, and the names of hosts.
-type GroupKey = (String, Option<Arc<BTreeSet<HostName>>>);
+/// A namespace, the names of hosts, and a region.
+type GroupKey = (String, Option<Arc<BTreeSet<HostName>>>, Option<String>);
 
 impl HostGroups {
     /// The group of these hosts, or of all if `hosts` is `None`.
     pub fn of(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
+        self.in_region(namespace, hosts, None)
+    }
+
+    /// Like [`Self::of`], for those of the hosts that are in `region`, if it is given.
+    pub fn in_region(
+        &self,
+        namespace: &str,
+        hosts: Option<Arc<BTreeSet<HostName>>>,
+        region: Option<String>,
+    ) -> Arc<HostGroup> {
         let mut known = self.0.lock();
-        let key = (namespace.to_owned(), hosts.clone());
+        let key = (namespace.to_owned(), hosts.clone(), region.clone());
         if let Some(group) = known.groups.get(&key).and_then(Weak::upgrade) {
             return group;
         }
         let group = Arc::new(HostGroup {
             namespace: namespace.to_owned(),
             hosts,
+            region,
             reach: ArcSwapOption::empty(),
             names: ArcSwap::default(),
         });

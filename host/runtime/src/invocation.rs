@@ -17,6 +17,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use weft_capabilities::sql::consistency::Consistency;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
@@ -110,6 +111,8 @@ pub struct Invocation {
     pub unread_bytes: AtomicUsize,
     /// Its tape, if it is recorded or replayed.
     pub tape: Option<Arc<Tape>>,
+    /// The writes that its reads must see, if it belongs to a request that may reach a database with standbys.
+    pub consistency: OnceLock<Arc<Consistency>>,
     /// The spans that its guest records itself.
     pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
     /// The row that its statements have inserted last.
@@ -318,6 +321,7 @@ impl Invocation {
                 _ => Origin::Outside,
             }),
             caller: Some(Caller::Actor(self.actor.clone())),
+            consistency: self.consistency.clone(),
             ..Self::new(self.state.clone(), at, due, span)
         }))
     }
@@ -344,6 +348,7 @@ impl Invocation {
             may_stream: AtomicBool::new(false),
             span,
             tape: None,
+            consistency: OnceLock::new(),
             guest_spans: OnceLock::new(),
             last_row: OnceLock::new(),
             instance: OnceLock::new(),

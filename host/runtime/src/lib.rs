@@ -39,6 +39,7 @@ mod server_pools;
 pub mod service;
 pub mod snapshot;
 pub mod spy;
+pub mod standbys;
 pub mod step;
 pub mod store;
 pub mod tape;

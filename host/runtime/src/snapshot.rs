@@ -5,7 +5,7 @@
 //! and a replaced actor or provider is closed when its last invocation ends.
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,6 +72,8 @@ pub struct Snapshot {
     pub actor_http: Option<Arc<dyn ActorHttp>>,
     /// Tells whether hosts up to 0.3 are in the lattice.
     pub older_hosts: OlderHosts,
+    /// The apps whose requests may reach a database with standbys, as `NAMESPACE/APP/`.
+    pub apps_with_standbys: BTreeSet<String>,
 }
 
 impl Snapshot {

@@ -20,6 +20,7 @@ pub fn wire_trace(span: &Span) -> Trace {
             .unwrap_or_default(),
         is_probe: span.is_probe(),
         fault_marks: span.fault_marks(),
+        reads: String::new(),
     }
 }
 

@@ -5,6 +5,7 @@ use http::{Method, Request};
 use weft_compose::trigger::route::guards::Cors;
 
 use crate::headers::{items, vary};
+use crate::position;
 
 /// The method that `request` asks about, if it is a preflight request.
 pub fn preflight_method<B>(request: &Request<B>) -> Option<Method> {
@@ -51,7 +52,9 @@ pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Result<He
     if !lists(&cors.methods, method.as_str()) {
         return Err("the route's `cors.methods` does not list this method");
     }
-    if !items(request, ACCESS_CONTROL_REQUEST_HEADERS).all(|name| lists(&cors.headers, name)) {
+    if !items(request, ACCESS_CONTROL_REQUEST_HEADERS)
+        .all(|name| lists(&cors.headers, name) || name.eq_ignore_ascii_case(position::NAME))
+    {
         return Err("the route's `cors.headers` does not list all of these headers");
     }
     let mut headers = HeaderMap::new();
@@ -77,11 +80,11 @@ pub fn apply(cors: &Cors, origin: Option<HeaderValue>, response: &mut HeaderMap)
     response.remove(ACCESS_CONTROL_ALLOW_ORIGIN);
     response.remove(ACCESS_CONTROL_ALLOW_CREDENTIALS);
     let Some(origin) = origin else { return };
-    // A script needs these two headers to react to the host's own errors.
-    let of_errors = ["retry-after", "www-authenticate"]
+    // A script needs these headers to react to the host's own errors, and to read its own writes.
+    let of_host = ["retry-after", "www-authenticate", position::NAME]
         .into_iter()
         .filter(|name| response.contains_key(*name));
-    let exposed: Vec<&str> = of_errors
+    let exposed: Vec<&str> = of_host
         .chain(cors.expose_headers.iter().map(String::as_str))
         .collect();
     for (name, value) in [

@@ -9,6 +9,7 @@ pub mod files;
 mod headers;
 pub mod jwt;
 pub mod paths;
+pub mod position;
 pub mod push;
 pub mod rate_limit;
 

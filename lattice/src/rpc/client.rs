@@ -122,6 +122,8 @@ pub struct Answer {
     pub body: Bytes,
     /// See [`Reply::reports_failure`].
     pub reports_failure: bool,
+    /// See [`Reply::wrote`].
+    pub wrote: String,
     /// The host that ran it.
     pub host: Address,
     /// How far away that host is.
@@ -134,6 +136,7 @@ pub struct Answer {
 struct Returned {
     body: Bytes,
     reports_failure: bool,
+    wrote: String,
 }
 
 /// The next step after a failed attempt.
@@ -316,10 +319,12 @@ impl Client {
                 Ok(Returned {
                     body,
                     reports_failure,
+                    wrote,
                 }) => {
                     break Ok(Answer {
                         body,
                         reports_failure,
+                        wrote,
                         host: row.peer.address.clone(),
                         ring: row.ring,
                         attempts: u32::try_from(tried.len()).unwrap_or(u32::MAX),
@@ -628,6 +633,7 @@ impl Shared {
                 return Ok(Returned {
                     body,
                     reports_failure: reply.reports_failure,
+                    wrote: reply.wrote,
                 });
             }
             Err(failure) => failure,

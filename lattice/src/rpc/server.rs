@@ -331,7 +331,10 @@ impl Server {
             clock_ms,
             batches: clock_ms.is_some(),
             leaving: self.is_draining(),
-            reports_failure: REPORTS_FAILURE.try_with(Cell::get).unwrap_or_default(),
+            reports_failure: NOTES
+                .try_with(|notes| notes.reports_failure.get())
+                .unwrap_or_default(),
+            wrote: NOTES.try_with(|notes| notes.wrote.take()).unwrap_or_default(),
         }
     }
 
@@ -584,7 +587,7 @@ impl Server {
                 clock_ms.filter(|_| !matches!(&outcome, Err(failure) if !failure.may_have_started));
             Some(server.encode_reply(id, outcome, clock_ms, reply_len_max))
         };
-        REPORTS_FAILURE.scope(Cell::new(false), answer).boxed()
+        NOTES.scope(ReplyNotes::default(), answer).boxed()
     }
 
     fn cancel(&self, id: InvocationId) {
@@ -600,15 +603,27 @@ impl Server {
     }
 }
 
+/// The fields of a [`Reply`] that a service sets beside the outcome.
+#[derive(Default)]
+struct ReplyNotes {
+    reports_failure: Cell<bool>,
+    wrote: Cell<String>,
+}
+
 tokio::task_local! {
-    /// The value of [`Reply::reports_failure`] for the call that is being handled.
-    static REPORTS_FAILURE: Cell<bool>;
+    /// The notes of the call that is being handled.
+    static NOTES: ReplyNotes;
 }
 
 /// Sets [`Reply::reports_failure`] for the call that is being handled. A service calls it in the future that it
 /// returned for the call.
 pub fn report_failure() {
-    let _ = REPORTS_FAILURE.try_with(|flag| flag.set(true));
+    let _ = NOTES.try_with(|notes| notes.reports_failure.set(true));
+}
+
+/// Like [`report_failure`], for [`Reply::wrote`].
+pub fn report_writes(positions: String) {
+    let _ = NOTES.try_with(|notes| notes.wrote.set(positions));
 }
 
 /// The targets that a request may reach.

@@ -38,6 +38,7 @@ pub(crate) fn request() -> Request {
             baggage: Bytes::new(),
             is_probe: false,
             fault_marks: 0,
+            reads: String::new(),
             parent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_owned(),
             state: "vendor=1".to_owned(),
             span: None,
@@ -97,6 +98,7 @@ pub(crate) fn reply() -> Reply {
         batches: false,
         leaving: false,
         reports_failure: false,
+        wrote: String::new(),
     }
 }
 
@@ -113,6 +115,7 @@ pub(crate) fn failed_reply() -> Reply {
         batches: false,
         leaving: false,
         reports_failure: false,
+        wrote: String::new(),
     }
 }
 
@@ -276,6 +279,7 @@ fn requests() -> impl Strategy<Value = Request> {
                 },
                 is_probe: hops % 3 == 0,
                 fault_marks: u32::from(hops % 4),
+                reads: "standby.".repeat(usize::from(hops % 2)),
                 span: (parent.is_empty() || hops % 2 == 0).then_some((id, sent_ms)),
                 parent,
                 state,
@@ -304,6 +308,7 @@ fn replies() -> impl Strategy<Value = Reply> {
         batches: load % 5 == 0,
         leaving: load % 3 == 0,
         reports_failure: load % 3 == 0,
+        wrote: "a-1-f".repeat(usize::from(load % 2 == 0)),
     })
 }
 

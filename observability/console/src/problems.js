@@ -8,7 +8,7 @@ import { html } from "./vendor/lit-html.js";
 /** @typedef {Api["LatticeProblem"]} Problem */
 
 /** Problems of these kinds do not necessarily affect any call. */
-const MINOR = new Set(["rollout", "waiting", "policy", "schedule", "messages", "advice"]);
+const MINOR = new Set(["rollout", "waiting", "policy", "schedule", "messages", "far", "advice"]);
 
 /** The first few names. @param {string[]} names */
 const some = (names) => names.slice(0, 5).join(", ") + (names.length > 5 ? ` and ${names.length - 5} more` : "");

@@ -57,6 +57,7 @@ pub struct ActorMetrics {
     calls: [[Counter; Outcome::ALL.len()]; CallPath::ALL.len()],
     log_lines: [Counter; 2],
     dropped_values: Counter,
+    operations: [Counter; CallPath::ALL.len()],
     guest_spans: [Counter; 2],
     guest_points: [Counter; 2],
     guest: GuestMetrics,
@@ -77,6 +78,7 @@ struct Measures {
     request_duration: HttpSeries,
     routes: Latencies,
     callees: Latencies,
+    far_providers: Latencies,
     queue_duration: Histogram,
     duration: [Histogram; Outcome::ALL.len()],
     cpu_time: Histogram,
@@ -112,6 +114,7 @@ impl ActorMetrics {
             calls: Default::default(),
             log_lines: Default::default(),
             dropped_values: Default::default(),
+            operations: Default::default(),
             guest_spans: Default::default(),
             guest_points: Default::default(),
             guest: GuestMetrics::of(name.unwrap_or_default()),
@@ -220,7 +223,10 @@ impl ActorMetrics {
             own.duration
                 .iter()
                 .filter_map(Histogram::value)
-                .for_each(|value| counts.add_buckets(&value.buckets));
+                .for_each(|value| {
+                    counts.add_buckets(&value.buckets);
+                    counts.nanos = counts.nanos.saturating_add(value.sum);
+                });
             let mut add = |latencies: &Latencies, series: fn(Arc<str>, Arc<str>) -> Series| {
                 let named = latencies
                     .all()
@@ -231,6 +237,7 @@ impl ActorMetrics {
             };
             add(&own.routes, Series::Route);
             add(&own.callees, Series::Call);
+            add(&own.far_providers, Series::Far);
         }
         totals.push((
             Series::Actor(actor.clone()),
@@ -307,6 +314,17 @@ impl ActorMetrics {
         let series = self.measures().operation_duration[operation as usize]
             .get_or_init(|| Box::new([const { Histogram::new(OPERATION_NANOS) }; _]));
         series[outcome as usize].record_time(duration.into());
+    }
+
+    /// Records the distance of an operation of `provider`, in addition to [`Self::operation`].
+    pub fn record_distance(&self, provider: &str, distance: CallPath, has_failed: bool, duration: Timing) {
+        self.operations[distance as usize].add(1);
+        if distance == CallPath::Far {
+            self.measures()
+                .far_providers
+                .of(["", provider], self.names())
+                .record(has_failed, duration);
+        }
     }
 
     /// Counts lines that the actor's guests logged; `dropped` if the rate limit dropped them.
@@ -424,6 +442,17 @@ impl ActorMetrics {
         callees.filter_map(point).collect()
     }
 
+    fn distance_points(&self) -> Vec<Point> {
+        if self.operations.iter().all(|count| count.value() == 0) {
+            return Vec::new();
+        }
+        self.counted(
+            WEFT_DISTANCE,
+            CallPath::ALL.map(|path| Value::Static(path.as_str())),
+            &self.operations,
+        )
+    }
+
     fn finished_points(&self) -> Vec<Point> {
         self.outcome_points(Outcome::ALL.map(Outcome::as_str), &self.finished)
     }
@@ -518,7 +547,7 @@ impl Drop for ActorMetrics {
     fn drop(&mut self) {
         if let Some(Some(own)) = self.own.get() {
             self.shared.names.fetch_sub(
-                own.routes.names_len() + own.callees.names_len(),
+                own.routes.names_len() + own.callees.names_len() + own.far_providers.names_len(),
                 Ordering::Relaxed,
             );
             self.shared.owners.fetch_sub(1, Ordering::Relaxed);
@@ -542,6 +571,7 @@ impl Default for Measures {
             request_duration: HttpSeries::default(),
             routes: Latencies::default(),
             callees: Latencies::default(),
+            far_providers: Latencies::default(),
             queue_duration: Histogram::new(CALL_NANOS),
             duration: [const { Histogram::new(CALL_NANOS) }; Outcome::ALL.len()],
             cpu_time: Histogram::new(SHORT_NANOS),
@@ -581,6 +611,10 @@ pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
         family(&CALL_DURATION, &|actor| {
             actor.latency_points(WEFT_CALLEE, |own| &own.callees)
         }),
+        family(&CAPABILITY_FAR_DURATION, &|actor| {
+            actor.latency_points(WEFT_PROVIDER, |own| &own.far_providers)
+        }),
+        family(&CAPABILITY_OPERATIONS, &ActorMetrics::distance_points),
         family(&CALL_COUNT, &ActorMetrics::call_points),
         family(&MESSAGE_COUNT, &|actor| actor.event_points(&actor.messages)),
         family(&CHANGE_COUNT, &|actor| actor.event_points(&actor.changes)),

@@ -146,6 +146,10 @@ catalog! {
         CAPABILITY_OPERATION_DURATION: Histogram, SECONDS, "weft.capability.operation.duration",
             [WEFT_ACTOR, WEFT_CAPABILITY, WEFT_OPERATION, WEFT_OUTCOME],
             "Time that the actor waited for an operation of a capability. Outcomes: `ok`, `error`.";
+        CAPABILITY_OPERATIONS: Counter, count("{operation}"), "weft.capability.operations", [WEFT_ACTOR, WEFT_DISTANCE],
+            "Operations of providers whose region is known, by the distance of the store: `local`, `zone`, `region`, `far`.";
+        CAPABILITY_FAR_DURATION: Histogram, SECONDS, "weft.capability.far.duration", [WEFT_ACTOR, WEFT_PROVIDER, WEFT_OUTCOME],
+            "Time that the actor waited for an operation of a provider in another region: `ok`, `failed`.";
         CAPABILITY_IO: Counter, Unit::Bytes, "weft.capability.io", [WEFT_ACTOR, WEFT_CAPABILITY, WEFT_OPERATION],
             "Bytes of objects that the actor read (`read`) and wrote (`write`) in a `blob-store`.";
         PROVIDER_COUNT: Gauge, count("{provider}"), "weft.provider.count", [],

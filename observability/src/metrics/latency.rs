@@ -83,6 +83,7 @@ impl Latency {
         let mut counts = Counts {
             calls: ok.count() + failed.count(),
             errors: failed.count() + self.failed_answers.value(),
+            nanos: ok.sum.saturating_add(failed.sum),
             ..Counts::default()
         };
         counts.add_buckets(&ok.buckets);

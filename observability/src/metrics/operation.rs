@@ -2,7 +2,7 @@
 //!
 //! Owns closed sets of values, so that a metric has a known number of series. Must not know who serves the calls.
 
-/// The distance of a call from actor to actor.
+/// The distance of a call from an actor to another actor, or to a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallPath {
     /// Served by the same host.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::service_name;
-use crate::metrics::{Operation, Value};
+use crate::metrics::{CallPath, Operation, Value};
 
 /// A provider, as the spans of its operations describe it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub struct Peer {
     /// The backend as a manifest names it, such as `redis`.
     pub backend: Arc<str>,
     pub location: Location,
+    /// How far the backend is from this host, if its region is known.
+    pub distance: Option<CallPath>,
 }
 
 /// Where a provider's backend runs.
@@ -25,6 +27,8 @@ pub enum Location {
     Host(Arc<str>),
     /// The backend is a server with this name or address, and perhaps a port.
     Server(Arc<str>, Option<u16>),
+    /// The backend is the standby of a database in this host's region.
+    Standby,
 }
 
 impl Peer {
@@ -42,6 +46,7 @@ impl Peer {
         };
         match &self.location {
             Location::Unknown => product.to_owned(),
+            Location::Standby => format!("a standby of {product}"),
             Location::Host(host) => format!("{product} on host {host}"),
             Location::Server(address, None) => format!("{product} at {address}"),
             Location::Server(address, Some(port)) => format!("{product} at {address}:{port}"),
@@ -91,6 +96,13 @@ pub(super) fn operation_attributes(operation: Operation, peer: Option<&Peer>) ->
         ("weft.provider", Value::Shared(peer.provider.clone())),
         ("peer.service", service_name(&peer.provider).into()),
     ]);
+    all.extend(
+        peer.distance
+            .map(|distance| (crate::attributes::WEFT_DISTANCE, Value::Static(distance.as_str()))),
+    );
+    if peer.location == Location::Standby {
+        all.push(("weft.standby", Value::Bool(true)));
+    }
     if let Location::Server(address, port) = &peer.location {
         all.push(("server.address", Value::Shared(address.clone())));
         all.extend(port.map(|port| ("server.port", Value::Int(port.into()))));

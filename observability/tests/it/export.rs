@@ -180,6 +180,12 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.record_http(&http::Method::GET, 500, time);
     actor.shed(ShedReason::PoolFull);
     actor.call(CallPath::Local, Outcome::Ok);
+    actor.record_distance(
+        "default/shop/db",
+        CallPath::Far,
+        false,
+        Duration::from_millis(80).into(),
+    );
     actor.count_dropped_values(1);
     actor.instance_reused();
     actor.instance_restored();

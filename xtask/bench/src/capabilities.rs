@@ -91,6 +91,7 @@ pub(crate) fn open(
         command: None,
         host: None,
         has_files: false,
+        region: None,
         backup: None,
         exports: Default::default(),
     };

@@ -34,6 +34,7 @@ pub(crate) fn measure(rounds: usize) -> Result<Value> {
             // A quarter of the actors may run in any region.
             host_labels: (n % 4 < 3).then(|| label("region", n % 4)).into_iter().collect(),
             prefer: [label("disk", n / 20 % 4)].into(),
+            near: None,
         };
         actors.push((format!("default/app-{}/actor-{n}", n / 10).parse()?, rules));
     }
@@ -44,6 +45,7 @@ pub(crate) fn measure(rounds: usize) -> Result<Value> {
             .map(|(actor, placement)| Wanted {
                 actor,
                 placement,
+                regions: Vec::new(),
                 current: None,
             })
             .collect();

@@ -53,6 +53,49 @@ impl Postgres {
         server
     }
 
+    /// Starts a standby of this server. It receives the log through `port`, which may be that of a proxy.
+    pub fn start_standby(&self, port: u16) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        give(folder.path());
+        let mut copy = Command::new(program("pg_basebackup"));
+        copy.args([
+            "--pgdata=data",
+            "--checkpoint=fast",
+            "--no-sync",
+            "--write-recovery-conf",
+            "--dbname",
+            &self.url(),
+        ]);
+        as_nobody(&mut copy);
+        let copied = copy.current_dir(folder.path()).output().unwrap();
+        assert!(copied.status.success(), "{copied:?}");
+        let args = vec![format!("primary_conninfo={}", self.url_at(port))];
+        let mut standby = Self {
+            process: None,
+            folder,
+            port: free_port(),
+            args,
+        };
+        standby.restart();
+        standby
+    }
+
+    /// Runs statements with `psql`, and returns their values.
+    pub fn run(&self, statements: &str) -> String {
+        client(
+            "psql",
+            &[
+                "--no-psqlrc",
+                "--tuples-only",
+                "--command",
+                statements,
+                &self.url(),
+            ],
+        )
+        .trim()
+        .to_owned()
+    }
+
     /// Starts a server with TLS.
     pub fn start_with_tls(certificate: &crate::Certificate) -> Self {
         let mut server = Self::start();
@@ -188,7 +231,7 @@ impl Postgres {
         wait_for("Postgres starts", || {
             let log = log_of(self.folder.path());
             assert!(!process.is_over(), "Postgres ended: {log}");
-            log.contains("database system is ready to accept connections")
+            log.contains("database system is ready to accept")
         });
         self.process = Some(process);
     }

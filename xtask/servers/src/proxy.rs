@@ -1,11 +1,13 @@
-//! A TCP proxy that can block all traffic without closing connections, like a broken network.
+//! A TCP proxy that can delay traffic, or block it without closing connections, like a broken network.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
 
 /// A proxy for a local port. Its connections are closed when it is dropped.
 pub struct Proxy {
@@ -19,6 +21,11 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy for `port`.
     pub async fn to(port: u16) -> Self {
+        Self::with_delay(port, Duration::ZERO).await
+    }
+
+    /// Starts a proxy that delays the bytes of each direction.
+    pub async fn with_delay(port: u16, delay: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let own = listener.local_addr().unwrap().port();
         let (open, is_open) = watch::channel(true);
@@ -30,7 +37,7 @@ impl Proxy {
                 // Earlier resets don't apply to this connection.
                 let mut reset = reset.clone();
                 reset.mark_unchanged();
-                connections.spawn(connect(client, port, is_open.clone(), reset));
+                connections.spawn(connect(client, port, delay, is_open.clone(), reset));
             }
         });
         Self {
@@ -72,6 +79,7 @@ impl Drop for Proxy {
 async fn connect(
     client: TcpStream,
     port: u16,
+    delay: Duration,
     mut is_open: watch::Receiver<bool>,
     mut reset: watch::Receiver<()>,
 ) {
@@ -87,8 +95,8 @@ async fn connect(
     let (client_reads, client_writes) = client.into_split();
     let (server_reads, server_writes) = server.into_split();
     tokio::select! {
-        () = pass(client_reads, server_writes, is_open.clone()) => {}
-        () = pass(server_reads, client_writes, is_open) => {}
+        () = pass(client_reads, server_writes, delay, is_open.clone()) => {}
+        () = pass(server_reads, client_writes, delay, is_open) => {}
         _ = reset.changed() => {}
     }
 }
@@ -96,19 +104,33 @@ async fn connect(
 async fn pass(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
+    delay: Duration,
     mut is_open: watch::Receiver<bool>,
 ) {
-    let mut buffer = vec![0; 16 << 10];
-    loop {
-        let len = match from.read(&mut buffer).await {
-            Ok(0) | Err(_) => 0,
-            Ok(len) => len,
-        };
-        if is_open.wait_for(|open| *open).await.is_err() || len == 0 {
-            return;
+    // Without a delay, a blocked proxy must soon block its sender.
+    let (sender, mut chunks) = mpsc::channel(if delay.is_zero() { 1 } else { 1_024 });
+    let read = async {
+        let mut buffer = vec![0; 16 << 10];
+        while let Ok(room) = sender.reserve().await {
+            let len = from.read(&mut buffer).await.unwrap_or_default();
+            room.send((Instant::now() + delay, buffer[..len].to_vec()));
         }
-        if to.write_all(&buffer[..len]).await.is_err() {
-            return;
+    };
+    let write = async {
+        while let Some((due, chunk)) = chunks.recv().await {
+            if !delay.is_zero() {
+                sleep_until(due).await;
+            }
+            if is_open.wait_for(|open| *open).await.is_err()
+                || chunk.is_empty()
+                || to.write_all(&chunk).await.is_err()
+            {
+                return;
+            }
         }
+    };
+    tokio::select! {
+        () = read => {}
+        () = write => {}
     }
 }

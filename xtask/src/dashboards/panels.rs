@@ -557,6 +557,13 @@ fn stores() -> Vec<Vec<Panel>> {
                 "If latency rises, check the provider's server or disk, and its `connections` setting.",
             ),
         ],
+        vec![graph(
+            "Operations by distance",
+            "ops",
+            "{{weft_distance}}",
+            &rate("weft_distance", "weft_capability_operations_total{JOB}"),
+            "If many operations are `far`, run `weft doctor`, which names the actors that need `near` in their placement.",
+        )],
         vec![
             graph(
                 "Hosts that can't reach it",

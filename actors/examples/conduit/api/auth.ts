@@ -12,9 +12,9 @@ export type Env = { Variables: { user?: User } };
 const TOKEN_SECONDS = 7 * 24 * 3600;
 const store = kv.open();
 
-/** The first request generates the key, so that the example runs without a setup and has no default key. */
+/** Without `SIGNING_KEY`, the first request generates a key, so that the example needs no setup and has no default key. */
 function signingKey(): string {
-  const key = store.get("signing-key");
+  const key = process.env.SIGNING_KEY || store.get("signing-key");
   if (key) return key;
   store.setIfAbsent("signing-key", crypto.randomUUID() + crypto.randomUUID());
   return signingKey();

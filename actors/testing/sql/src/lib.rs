@@ -1,4 +1,5 @@
-//! SQL over HTTP, by `weft:sql`: `POST /query`, `/execute` and `/transaction?commit=` (0, 1 or `drop`), in JSON.
+//! SQL over HTTP, by `weft:sql`: `POST /query`, `/execute` and `/transaction?commit=` (0, 1 or `drop`), in JSON. With the
+//! header `x-read`, any method is accepted.
 //!
 //! A statement looks like `{"sql": "select $1", "params": [1]}`, and a transaction is an array of statements. A blob is
 //! `{"blob": [1, 2]}` in both directions. An error is returned as `{"error": "constraint", "detail": ...}`, with 409 if
@@ -25,7 +26,7 @@ struct Sql;
 
 impl Guest for Sql {
     fn handle(request: IncomingRequest, response_out: ResponseOutparam) {
-        if !matches!(request.method(), Method::Post) {
+        if !matches!(request.method(), Method::Post) && !request.headers().has("x-read") {
             return respond(response_out, 405, "POST to /query, /execute or /transaction\n");
         }
         let target = Target::of(&request);

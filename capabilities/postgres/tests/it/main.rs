@@ -61,6 +61,7 @@ async fn copies_tables_between_databases() {
 mod addresses;
 mod faults;
 mod pooler;
+mod replication;
 mod schema_changes;
 mod sessions;
 mod standalone;

@@ -45,6 +45,7 @@ pub(crate) fn embedded_provider(name: ProviderName, capability: Capability) -> P
         command: None,
         home: HostSelector::default(),
         migrations: None,
+        region: None,
         backup: None,
         exports: Default::default(),
         project: Default::default(),

@@ -38,6 +38,7 @@ mod profile;
 mod prometheus;
 mod recordings;
 mod recovery;
+mod regions;
 mod released;
 mod resilience;
 mod rollouts;

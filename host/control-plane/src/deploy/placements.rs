@@ -14,6 +14,7 @@ use weft_compose::{ActorName, FaultKind, HostName, Manifest, key};
 use weft_lattice::control::{CommitError, ReadError};
 use weft_lattice::envelope::Standing;
 
+use super::regions::AppRegions;
 use super::{DeployError, Deployed, Deployer};
 use crate::condition::ConditionKind;
 use crate::desired::Desired;
@@ -88,6 +89,7 @@ impl Deployer {
     pub(super) fn add_plans(
         &self,
         manifest: &Manifest,
+        new_homes: &BTreeMap<String, HostName>,
         desired: &Desired,
         change: &mut Change,
     ) -> Result<(), DeployError> {
@@ -121,12 +123,18 @@ impl Deployer {
         if changed.is_empty() {
             return Ok(());
         }
-        let mut actors = actors_to_plan(desired);
+        let regions = AppRegions {
+            homes: mesh.homes(),
+            manifest,
+            new_homes,
+            desired,
+        };
+        let mut actors = actors_to_plan(desired, mesh.homes());
         actors.retain(|wanted| !changed.contains_key(wanted.actor));
         actors.extend(
             changed
                 .iter()
-                .map(|(name, (placement, _))| wanted(desired, name, placement)),
+                .map(|(name, (placement, _))| wanted(desired, name, placement, regions.near(placement))),
         );
         let hosts = hosts_to_plan(&mesh.serving_hosts().unwrap_or_default(), desired);
         let is_uncertain = hosts.is_empty() || hosts.values().any(|host| host.state == HostState::Suspect);

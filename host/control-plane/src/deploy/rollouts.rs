@@ -285,7 +285,7 @@ impl Deployer {
                     check(current)?;
                     let change = rollout::promote((current, foreign), manifest, &homes, why);
                     let mut change = with_digest(change.map_err(DeployError::Faults)?, app, &canary.digest)?;
-                    self.add_plans(manifest, &desired, &mut change)?;
+                    self.add_plans(manifest, &homes, &desired, &mut change)?;
                     super::placements::add_home_labels(manifest, &desired, &mut change);
                     Ok(change)
                 };

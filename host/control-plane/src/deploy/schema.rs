@@ -281,6 +281,7 @@ pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String,
         command: None,
         host: None,
         has_files: false,
+        region: None,
         backup: None,
         exports: Default::default(),
     }

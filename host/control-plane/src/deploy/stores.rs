@@ -11,6 +11,7 @@ use weft_providers::{has_data, stored_path};
 
 use super::Deployer;
 use crate::desired::Desired;
+use crate::secret::opened::Expanded;
 
 impl Deployer {
     /// Warnings about new providers that start empty, although their home has had a file for them. An operator may have
@@ -39,6 +40,28 @@ impl Deployer {
             })
         });
         join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    /// Warnings about the parameters in the addresses of Postgres providers that have no effect.
+    pub(super) async fn ineffective_parameters(&self, manifest: &Manifest, desired: &Desired) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for provider in manifest
+            .providers
+            .values()
+            .filter(|provider| provider.backend.value == "postgres")
+        {
+            let record = provider.record();
+            // A missing secret is a condition of the provider.
+            if let Ok(expanded) = self
+                .secrets_of(&record, desired)
+                .await
+                .and_then(|used| Expanded::new(&record, &used))
+            {
+                let found = weft_providers::ineffective_parameters(expanded.record()).into_iter();
+                warnings.extend(found.map(|found| format!("in an address of {}, {found}", record.name)));
+            }
+        }
+        warnings
     }
 
     /// Whether the host of `known` has a file for its provider, or `None` if that host does not answer.

@@ -15,6 +15,7 @@ use crate::deploy::DeployError;
 use crate::deploy::placements::plan_record;
 use crate::desired::Desired;
 use crate::events::BY_LATTICE;
+use crate::mesh::homes::Homes;
 use crate::mesh::planning::{actors_to_plan, hosts_to_plan};
 
 impl Leader {
@@ -50,7 +51,12 @@ impl Leader {
                     tracker.recorded(&host);
                 }
             }
-            let changes = changes(&desired, &hosts_to_plan(&serving, &desired), only_add);
+            let changes = changes(
+                &desired,
+                mesh.homes(),
+                &hosts_to_plan(&serving, &desired),
+                only_add,
+            );
             let written = stream::iter(changes)
                 .map(|(app, change)| self.write_unchanged(Some(app), change, desired.index));
             let written: Vec<_> = written.buffer_unordered(AT_ONCE).collect().await;
@@ -96,8 +102,13 @@ impl Leader {
 }
 
 /// The transactions that bring the plans up to date. Each is valid without the others.
-fn changes(desired: &Desired, hosts: &BTreeMap<HostName, Host>, only_add: bool) -> Vec<(AppName, Change)> {
-    let (wanted, mut changes) = (actors_to_plan(desired), Vec::new());
+fn changes(
+    desired: &Desired,
+    homes: Homes<'_>,
+    hosts: &BTreeMap<HostName, Host>,
+    only_add: bool,
+) -> Vec<(AppName, Change)> {
+    let (wanted, mut changes) = (actors_to_plan(desired, homes), Vec::new());
     for choice in planner::plan(hosts, &wanted, only_add) {
         let before = desired
             .plans

@@ -10,7 +10,7 @@ use std::path::Path;
 use weft_compose::capability::{has_files, is_single_host};
 use weft_compose::encoding::VERSION;
 use weft_compose::manifest::HostSelector;
-use weft_compose::placement::has_labels;
+use weft_compose::placement::{has_labels, region_of};
 use weft_compose::record::{HomeRecord, ProviderRecord};
 use weft_compose::release::Feature;
 use weft_compose::{HostName, ProviderName};
@@ -81,8 +81,8 @@ impl Homes<'_> {
     }
 
     /// Chooses the home of a new provider: the named host, or else the previous home `before`, or else a running host.
-    /// Without labels, the first controller is preferred. Among hosts that match the labels, the host with the fewest
-    /// providers in `others` is chosen. A cordoned host is the last choice.
+    /// That host is in a region where as many `users` as possible may run. Without labels, the first controller is preferred.
+    /// Otherwise, the host with the fewest providers in `others` is chosen. A cordoned host is the last choice of its region.
     ///
     /// # Errors
     /// Returns a message if no host is suitable.
@@ -91,6 +91,7 @@ impl Homes<'_> {
         wanted: &HostSelector,
         before: Option<&HostName>,
         others: &BTreeMap<HostName, usize>,
+        users: &[BTreeSet<String>],
         desired: &Desired,
     ) -> Result<HostName, String> {
         let members = self.mesh.members();
@@ -99,23 +100,40 @@ impl Homes<'_> {
             .home_of(None)
             .filter(|first| self.is_available(first))
             .unwrap_or_else(|| self.mesh.name().clone());
+        let far_users = |member: &Member| {
+            users
+                .iter()
+                .filter(|regions| !regions.contains(region_of(&member.details.labels)))
+                .count()
+        };
+        let nearest = members
+            .iter()
+            .filter(is_available)
+            .min_by_key(|member| (far_users(member), member.host.name != default.as_str()));
+        let is_default_near =
+            users.is_empty() || nearest.is_none_or(|member| member.host.name == default.as_str());
         let chosen = match (&wanted.host, before) {
             (Some(host), _) if self.is_available(host) => host.clone(),
             (Some(host), _) => return Err(self.unknown_host_message(host)),
             (None, Some(before)) => before.clone(),
-            (None, None) if wanted.labels.is_empty() && !desired.cordons.contains_key(&default) => default,
+            (None, None)
+                if wanted.labels.is_empty() && is_default_near && !desired.cordons.contains_key(&default) =>
+            {
+                default
+            }
             (None, None) => {
                 let suitable = members.iter().filter(is_available).filter_map(|member| {
                     let name = member.host.name.parse::<HostName>().ok()?;
                     has_labels(&member.details.labels, &wanted.labels).then(|| {
                         (
+                            far_users(member),
                             desired.cordons.get(&name).map(|cordon| cordon.drain),
                             others.get(&name).copied().unwrap_or_default(),
                             name,
                         )
                     })
                 });
-                let (_, _, name) = suitable.min().ok_or(
+                let (.., name) = suitable.min().ok_or(
                     "no host has all of these labels: `weft get hosts --output json` shows the labels of each host",
                 )?;
                 name

@@ -8,6 +8,7 @@ use weft_compose::{ActorName, HostName};
 use weft_lattice::envelope::Standing;
 
 use super::Member;
+use super::homes::Homes;
 use crate::desired::Desired;
 
 /// Converts the serving hosts to the planner's input.
@@ -36,7 +37,7 @@ pub(crate) fn hosts_to_plan(
 
 /// The actors with a placement. A revision that is being rolled out runs where the current one does, except for its new
 /// actors.
-pub(crate) fn actors_to_plan(desired: &Desired) -> Vec<Wanted<'_>> {
+pub(crate) fn actors_to_plan<'a>(desired: &'a Desired, homes: Homes<'_>) -> Vec<Wanted<'a>> {
     let of_canaries = desired
         .canaries
         .values()
@@ -45,11 +46,31 @@ pub(crate) fn actors_to_plan(desired: &Desired) -> Vec<Wanted<'_>> {
         .map(|(record, _)| record)
         .filter(|record| !desired.actors.contains_key(&record.name));
     let all = desired.actors.values().map(|record| &**record).chain(new);
-    all.filter_map(|record| Some(wanted(desired, &record.name, record.placement.as_ref()?)))
-        .collect()
+    all.filter_map(|record| {
+        let placement = record.placement.as_ref()?;
+        let near = placement
+            .near
+            .as_ref()
+            .and_then(|name| desired.providers.get(name));
+        let regions = near
+            .filter(|near| near.allows(&record.name.app_name()))
+            .map(|near| homes.regions_of(near, desired));
+        Some(wanted(
+            desired,
+            &record.name,
+            placement,
+            regions.unwrap_or_default(),
+        ))
+    })
+    .collect()
 }
 
-pub(crate) fn wanted<'a>(desired: &'a Desired, actor: &'a ActorName, placement: &'a Placement) -> Wanted<'a> {
+pub(crate) fn wanted<'a>(
+    desired: &'a Desired,
+    actor: &'a ActorName,
+    placement: &'a Placement,
+    regions: Vec<String>,
+) -> Wanted<'a> {
     let current = desired
         .plans
         .get(actor)
@@ -57,6 +78,7 @@ pub(crate) fn wanted<'a>(desired: &'a Desired, actor: &'a ActorName, placement: 
     Wanted {
         actor,
         placement,
+        regions,
         current,
     }
 }

@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_capabilities::sql::consistency::Consistency;
 use weft_compose::{ActorName, FaultKind};
 use weft_ingress::IngressLimits;
 use weft_ingress::body::RequestBody;
@@ -294,7 +295,15 @@ impl HostService {
                 .map(|(_, span)| span),
             span: self.span_of(invocation, &state.actor(at).actor.info.caller, name),
         };
-        Invocation::remote(state, at, from)
+        let call = Invocation::remote(state, at, from);
+        let trace = invocation
+            .trace
+            .as_ref()
+            .filter(|_| invocation.origin == CallOrigin::Host);
+        if let Some(consistency) = trace.and_then(|trace| Consistency::of_caller(&trace.reads)) {
+            call.consistency.get_or_init(|| consistency);
+        }
+        call
     }
 
     async fn schedule(&self, invocation: &rpc::Invocation) -> Result<Bytes, Failure> {
@@ -321,6 +330,7 @@ impl HostService {
         let scheme = if secure { Scheme::Https } else { Scheme::Http };
         let answered = answer(&self.tasks, &call, scheme, Box::new(request)).await;
         let response = answered.map_err(|error| failure_of(&error))?;
+        report_writes(&call);
         call.span.respond(response.status().as_u16(), Instant::now());
         self.respond(response, stream, invocation.reply_len_max).await
     }
@@ -397,11 +407,19 @@ impl HostService {
             .run(&call, call::run(call.clone(), position, step))
             .await
             .map_err(|error| failure_of(&error))?;
+        report_writes(&call);
         if call.causes.reports_failure() {
             rpc::report_failure();
         }
         let encoded = types.encode_result(&result);
         encoded.map_err(|error| Failure::started(FailureKind::Unavailable, error.to_string()))
+    }
+}
+
+/// Adds the positions of the commits of `call` to its reply.
+fn report_writes(call: &Invocation) {
+    if let Some(consistency) = call.consistency.get() {
+        rpc::report_writes(consistency.for_caller());
     }
 }
 

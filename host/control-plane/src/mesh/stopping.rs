@@ -80,7 +80,7 @@ impl Mesh {
                     .get(host)
                     .is_some_and(|member| !member.details.is_stopping)
         };
-        let choices = planner::plan(&hosts, &actors_to_plan(desired), false).into_iter();
+        let choices = planner::plan(&hosts, &actors_to_plan(desired, self.homes()), false).into_iter();
         let choices: BTreeMap<_, _> = choices.map(|choice| (choice.actor, choice.hosts)).collect();
         companions.iter().any(|(actor, others)| {
             let next = choices

@@ -124,6 +124,15 @@ impl LiveConditions {
                     .full_since()
                     .map(|since| disk_limit(name).since(since)),
             );
+            let faults = guard
+                .replication()
+                .into_iter()
+                .flat_map(|servers| servers.faults());
+            conditions.extend(
+                faults.map(|fault| {
+                    of_provider(ConditionKind::Replication, name, fault.reason).since(fault.since)
+                }),
+            );
             if let Some(trouble) = self.store_trouble(mesh, progress, name) {
                 conditions.push(trouble);
                 continue;

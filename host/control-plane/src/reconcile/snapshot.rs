@@ -90,6 +90,7 @@ impl Reconciler {
         );
         let mut state = Snapshot::new(states, remotes.into_values().collect(), routes);
         self.add_rollouts(&mut state, desired, &targets, found);
+        state.apps_with_standbys = super::regions::apps_with_standbys(desired);
         self.add_handling(&mut state, desired, &providers);
         state
     }
@@ -285,6 +286,7 @@ impl Reconciler {
         revision: Option<u64>,
     ) -> Option<Arc<RemoteActor>> {
         let name = &record.name;
+        let mesh = self.mesh.as_ref()?;
         let info = || {
             ActorInfo::new(
                 name.clone(),
@@ -292,13 +294,19 @@ impl Reconciler {
                 self.metrics.actor(name.as_str()),
             )
         };
-        Some(Arc::new(RemoteActor {
-            hosts: self.mesh.as_ref()?.group(name.namespace(), hosts),
+        let info = here.map_or_else(info, |actor| actor.info.clone());
+        let in_region = |region: Option<&str>| RemoteActor {
+            hosts: mesh.group_in(name.namespace(), hosts.clone(), region),
             idempotent: record.idempotent.clone().into(),
             description: self.descriptions.get(record).cloned(),
-            info: here.map_or_else(info, |actor| actor.info.clone()),
+            info: info.clone(),
             revision,
             app_revision,
+            near: None,
+        };
+        Some(Arc::new(RemoteActor {
+            near: self.near_database(record, |region| in_region(Some(region))),
+            ..in_region(None)
         }))
     }
 }

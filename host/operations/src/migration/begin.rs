@@ -405,9 +405,13 @@ impl Migrator {
         let name = &wanted.name.value;
         let desired = self.progress.borrow().desired.clone();
         let before = desired.homes.get(name).map(|home| &home.host);
-        let chosen = mesh
-            .homes()
-            .choose_home(&wanted.home, before, &mesh.homes().counts(&desired), &desired);
+        let chosen = mesh.homes().choose_home(
+            &wanted.home,
+            before,
+            &mesh.homes().counts(&desired),
+            &mesh.homes().regions_of_users(name, &desired),
+            &desired,
+        );
         let chosen = chosen.map_err(|reason| BeginError::NoHome(name.clone(), reason))?;
         Ok(Some(chosen))
     }

@@ -4,11 +4,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
+use weft_capabilities::sql::consistency::Consistency;
 use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
 use weft_observability::metrics::{Operation, OperationOutcome, Outcome, Value};
-use weft_observability::trace::{Kind, Name, Span, current};
-use weft_providers::usage::{Noted, noting};
+use weft_observability::trace::{Kind, Name, Peer, Span, current};
+use weft_providers::usage::{Noted, noting, peer_answering};
 use weft_remote::called_by;
 
 use crate::invocation::Invocation;
@@ -113,23 +114,33 @@ impl<'a> Running<'a> {
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let mut future = std::pin::pin!(future);
-        let mut noted = None;
+        let (mut noted, mut provider, mut server) = (None, None, None);
         let result = std::future::poll_fn(|cx| {
             let _entered = self.span.enter();
-            let (polled, note) = noting(|| future.as_mut().poll(cx));
+            let (polled, note) =
+                noting(|| Consistency::during(self.call.consistency.get(), || future.as_mut().poll(cx)));
             if let Some(peer) = note.peer {
+                provider = peer.distance.map(|_| peer.clone());
                 self.span.set_peer(peer);
             }
+            server = note.server.or(server);
             noted = note.error.or(noted.take());
             polled
         })
         .await;
-        self.end(result.as_ref().err().map(|error| (error as &dyn Display, noted)));
+        if let (Some(provider), Some(server)) = (&mut provider, server) {
+            *provider = Arc::new(peer_answering(provider, server));
+            self.span.set_peer(provider.clone());
+        }
+        self.end(
+            result.as_ref().err().map(|error| (error as &dyn Display, noted)),
+            provider.as_deref(),
+        );
         result
     }
 
     /// Records the end of the operation. An error comes with what its provider noted about it.
-    fn end(&self, error: Option<(&dyn Display, Option<Noted>)>) {
+    fn end(&self, error: Option<(&dyn Display, Option<Noted>)>, provider: Option<&Peer>) {
         let (of_span, outcome) = match error {
             None => (Outcome::Ok, OperationOutcome::Ok),
             Some((error, Some(Noted::Expected))) => {
@@ -141,10 +152,16 @@ impl<'a> Running<'a> {
             Some((_, Some(Noted::Failure(cause)))) => self.fail(&cause),
             Some((error, None)) => self.fail(error),
         };
-        self.call
-            .actor
-            .metrics
-            .operation(self.operation, outcome, self.span.end(of_span, Instant::now()));
+        let (metrics, duration) = (&self.call.actor.metrics, self.span.end(of_span, Instant::now()));
+        metrics.operation(self.operation, outcome, duration);
+        if let Some(Peer {
+            provider,
+            distance: Some(distance),
+            ..
+        }) = provider
+        {
+            metrics.record_distance(provider, *distance, of_span != Outcome::Ok, duration);
+        }
     }
 
     fn fail(&self, cause: &dyn Display) -> (Outcome, OperationOutcome) {

@@ -14,6 +14,7 @@ use weft_observability::trace::Span;
 use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::group::RemoteActor;
 use crate::invocation::Invocation;
+use crate::standbys::RemoteWrites;
 use crate::trace_context::wire_trace;
 use crate::value::wire::Signature;
 
@@ -34,7 +35,7 @@ pub(super) async fn run(
         .encode_args(args)
         .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?;
     let hops = caller.next_hop()?;
-    let call = rpc::Call {
+    let mut call = rpc::Call {
         target: callee.info.name.as_str().to_owned(),
         interface: interface.to_owned(),
         function: function.to_owned(),
@@ -49,8 +50,11 @@ pub(super) async fn run(
         stream: None,
     };
     let reach = callee.reach()?;
+    let writes = RemoteWrites::begin(caller.consistency.get(), &mut call);
     // The callee's time is charged to its own account, and nothing is computed here meanwhile.
-    let answer = reach.client.call(&reach.targets, call).await.map_err(failed)?;
+    let answer = reach.client.call(&reach.targets, call).await;
+    writes.end(answer.as_ref());
+    let answer = answer.map_err(failed)?;
     let output = types
         .decode_result(&answer.body, &caller.actor.metrics)
         .map_err(TypeMismatch::InResult)?;

@@ -445,6 +445,7 @@ const PROVIDERS: &[Column<Provider>] = &[
     ("BACKUP", |provider| {
         or_dash(provider.backup.as_ref().map(last_backup))
     }),
+    ("REGION", |provider| or_dash(provider.region.as_ref())),
 ];
 
 const LINKS: &[Column<Link>] = &[

@@ -291,6 +291,20 @@ pub(crate) async fn providers(
                 .filter(|_| is_single_host(&record.backend))
                 .and_then(|mesh| mesh.homes().home_of(record.host.as_ref()))
                 .map(|host| host.to_string()),
+            region: progress
+                .guards
+                .get(name)
+                .and_then(|guard| Some(guard.replication()?.primary_region()?.to_string()))
+                .or_else(|| record.region.clone())
+                .or_else(|| {
+                    admin
+                        .status
+                        .mesh
+                        .as_ref()?
+                        .homes()
+                        .regions_of(record, desired)
+                        .pop()
+                }),
             host_labels: desired
                 .home_labels
                 .get(name)

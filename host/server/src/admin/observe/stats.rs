@@ -47,6 +47,7 @@ struct Sums {
     routes: Rows,
     calls: Rows,
     providers: Rows,
+    far: Rows,
     push: Rows,
     history: BTreeMap<u64, Interval>,
 }
@@ -115,6 +116,9 @@ impl Sums {
                     }
                     Series::Provider(provider) if is_wanted(provider) => {
                         row(&mut sums.providers, provider, None)
+                    }
+                    Series::Far(actor, provider) if is_wanted(actor) => {
+                        row(&mut sums.far, actor, Some(provider))
                     }
                     Series::Push(app) if is_app_wanted(app) => row(&mut sums.push, app, None),
                     _ => continue,
@@ -185,6 +189,7 @@ impl Sums {
             (&mut self.routes, other.routes),
             (&mut self.calls, other.calls),
             (&mut self.providers, other.providers),
+            (&mut self.far, other.far),
             (&mut self.push, other.push),
         ] {
             for one in more {
@@ -192,6 +197,7 @@ impl Sums {
                     calls: one.calls,
                     errors: one.errors,
                     shed: one.shed,
+                    nanos: (one.total_ms * 1e6) as u64,
                     ..Counts::default()
                 };
                 counts.add_buckets(&one.buckets);
@@ -241,6 +247,7 @@ impl Sums {
             routes: list(self.routes),
             calls: list(self.calls),
             providers: list(self.providers),
+            far: list(self.far),
             push: list(self.push),
             history: self
                 .history
@@ -280,12 +287,14 @@ impl Sum {
             calls,
             errors,
             shed,
+            nanos,
             buckets,
         } = self.counts;
         let [p50_ms, p95_ms, p99_ms] = percentiles(&self.counts);
         StatsRow {
             name,
             target,
+            total_ms: nanos as f64 / 1e6,
             calls,
             errors,
             shed,

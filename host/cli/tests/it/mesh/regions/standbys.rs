@@ -1,0 +1,169 @@
+//! A Postgres primary in `eu`, with a standby in `us`.
+
+use std::time::Instant;
+
+use futures::future::join_all;
+use weft_servers::Postgres;
+
+use super::*;
+
+/// Each host has its own addresses of the servers, because a proxy delays only the bytes from the other region.
+pub(super) const PRIMARY: &str = "${env:WEFT_SECRET_PRIMARY}";
+pub(super) const STANDBY: &str = "${env:WEFT_SECRET_STANDBY}";
+
+pub(super) struct Replicated {
+    pub(super) lattice: Lattice,
+    /// The network to the primary, from `eu` and from `us`.
+    to_primary: [Proxy; 2],
+    _others: [Proxy; 2],
+    standby: Postgres,
+    primary: Postgres,
+}
+
+impl Replicated {
+    pub(super) async fn start() -> Self {
+        let primary = Postgres::start();
+        let to_primary = [Proxy::to(primary.port()).await, distant(primary.port()).await];
+        let standby = primary.start_standby(to_primary[1].port());
+        let to_standby = distant(standby.port()).await;
+        let ports = [
+            [to_primary[0].port(), to_standby.port()],
+            [to_primary[1].port(), standby.port()],
+        ];
+        let urls = ports.map(|ports| ports.map(|port| primary.url_at(port)));
+        let [eu, us] = urls.each_ref().map(|[primary, standby]| {
+            [
+                ("WEFT_SECRET_PRIMARY", &**primary),
+                ("WEFT_SECRET_STANDBY", &**standby),
+            ]
+        });
+        let (lattice, to_nats) = two_regions([&eu, &us]).await;
+        Self {
+            lattice,
+            to_primary,
+            _others: [to_standby, to_nats],
+            standby,
+            primary,
+        }
+    }
+
+    async fn with_ledger() -> Self {
+        let world = Self::start().await;
+        world
+            .primary
+            .run("CREATE TABLE t (n int); CREATE VIEW server AS SELECT pg_is_in_recovery() AS standby");
+        let store = format!(
+            "backend: postgres, region: eu, config: {{ url: '{PRIMARY}' }}, standbys: {{ us: '{STANDBY}' }}"
+        );
+        world.lattice.deploy(&ledger("near: db", &store)).await;
+        let read = async || query(&world.lattice.hosts[1], "GET", &[], "SELECT standby FROM server").await;
+        eventually("the standby serves", async || {
+            when(read().await.json(), |answer| answer["rows"][0][0] == true)
+        })
+        .await;
+        world
+    }
+
+    /// Writes in each region in turn, and reads the row in `us`. Returns the number of reads that the standby has served.
+    async fn read_own_writes(&self, tries: usize) -> usize {
+        const CLIENTS: usize = 4;
+        let client = async |client: usize| {
+            let mut on_standby = 0;
+            for n in (client * tries..).take(tries / CLIENTS) {
+                let written = query(
+                    &self.lattice.hosts[n % 2],
+                    "POST",
+                    &[],
+                    &format!("INSERT INTO t VALUES ({n})"),
+                )
+                .await;
+                assert_eq!(
+                    (written.status, written.header("cache-control")),
+                    (200, "private")
+                );
+                let position = match client % 2 {
+                    0 => ("cookie", written.header("set-cookie").split(';').next().unwrap()),
+                    _ => ("weft-position", written.header("weft-position")),
+                };
+                let read = format!("SELECT n, standby FROM t, server WHERE n = {n}");
+                let read = query(&self.lattice.hosts[1], "GET", &[position], &read).await;
+                assert_eq!(read.json()["rows"][0][0], n, "{}", read.text());
+                assert!(!read.headers.contains_key("set-cookie"));
+                on_standby += usize::from(read.json()["rows"][0][1] == true);
+            }
+            on_standby
+        };
+        join_all((0..CLIENTS).map(client)).await.into_iter().sum()
+    }
+
+    /// Silences the primary until its pool is full, and promotes the standby. Returns how long writes fail after that.
+    async fn fail_over(&self) -> Duration {
+        let write = async |host| query(host, "POST", &[], "INSERT INTO t VALUES (-1)").await.status;
+        self.to_primary.iter().for_each(Proxy::cut);
+        let in_flight = join_all(self.lattice.hosts.iter().cycle().take(24).map(write));
+        let recovery = async {
+            eventually("writes stall", async || {
+                self.lattice.hosts[0].live_instances() >= 10
+            })
+            .await;
+            self.standby.run("SELECT pg_promote()");
+            let promoted = Instant::now();
+            for host in &self.lattice.hosts {
+                eventually("writes resume", async || {
+                    when(write(host).await, |status| *status == 200)
+                })
+                .await;
+            }
+            promoted.elapsed()
+        };
+        tokio::join!(in_flight, recovery).1
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_stay_in_their_region_and_see_the_clients_writes_until_and_after_a_failover() {
+    let world = Replicated::with_ledger().await;
+    let (lattice, eu, us) = (&world.lattice, &world.lattice.hosts[0], &world.lattice.hosts[1]);
+    let trips = async |method| {
+        let before = round_trips(lattice).await;
+        assert_eq!(query(us, method, &[], "SELECT count(*) FROM t").await.status, 200);
+        round_trips(lattice).await - before
+    };
+    eventually("only the POST crosses", async || {
+        when([trips("GET").await, trips("POST").await], |trips| {
+            *trips == [0, 1]
+        })
+    })
+    .await;
+    assert!(world.read_own_writes(40).await > 0);
+
+    let preflight = [
+        ("origin", "http://a.test"),
+        ("access-control-request-method", "GET"),
+        ("access-control-request-headers", "Weft-Position"),
+    ];
+    assert_eq!(query(us, "OPTIONS", &preflight, "").await.status, 204);
+    let written = query(us, "GET", &preflight[..1], "DELETE FROM t").await;
+    assert_eq!(written.header("access-control-expose-headers"), "weft-position");
+
+    world.fail_over().await;
+    eu.cli_until(&["get", "conditions"], "was promoted, and is now the primary")
+        .await;
+    assert_eq!(eu.api("/v1/providers")["providers"][0]["region"], "us");
+    let before = far_operations(eu).await;
+    assert_eq!(world.read_own_writes(8).await, 0);
+    assert_eq!(far_operations(eu).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes: `cargo xtask faults --only regions` runs it"]
+async fn none_of_two_thousand_reads_misses_its_write() {
+    let world = Replicated::with_ledger().await;
+    let on_standby = world.read_own_writes(2_000).await;
+    eprintln!("The standby served {on_standby} of 2,000 reads, and none was stale.");
+    assert!(on_standby > 1_000);
+    eprintln!(
+        "Writes resumed {:.1?} after the promotion.",
+        world.fail_over().await
+    );
+}
