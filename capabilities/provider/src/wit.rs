@@ -1,7 +1,7 @@
 //! Converts between Rust values and WIT values. Only generated bindings use this module.
 
 pub use weft_lattice::codec::{Fields, Names, Type, Value};
-use weft_lattice::codec::{Limits, UnknownValues, decode_all, decode_converted, encode_all};
+use weft_lattice::codec::{UnknownValues, decode_converted, encode_all};
 
 use crate::Outcome;
 
@@ -70,7 +70,8 @@ pub(crate) fn encode_args<A: Payload>(args: A) -> Outcome<Vec<u8>> {
 }
 
 pub(crate) fn decode_args<A: Payload>(types: &[Type], bytes: &[u8]) -> Outcome<A> {
-    let values = decode_all("args", types, bytes, &Limits::default())?;
+    // This process keeps serving while the program with the deployed types fails to start.
+    let values = decode_converted("args", types, bytes, UnknownValues::Drop)?.values;
     converted((!values.is_empty()).then_some(Value::Tuple(values)))
 }
 

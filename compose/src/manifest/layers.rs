@@ -43,8 +43,16 @@ pub(super) fn tree(
     emptied: &mut Vec<Fault>,
 ) -> Option<Rc<Node>> {
     let roots = layers.iter().zip(starts(layers));
+    let has_content = |layer: &Layer<'_>| {
+        layer
+            .text
+            .lines()
+            .any(|line| !matches!(line.split('#').next().map(str::trim), Some("" | "---")))
+    };
     let roots: Vec<_> = roots
-        .map(|(layer, before)| tree::read(layer.text, before, faults))
+        .enumerate()
+        .filter(|(at, (layer, _))| *at == 0 || has_content(layer))
+        .map(|(_, (layer, before))| tree::read(layer.text, before, faults))
         .collect();
     // Stop if a layer cannot be parsed, because it may contain keys that would otherwise be reported as missing.
     let roots: Vec<_> = roots.into_iter().collect::<Option<_>>()?;
@@ -128,7 +136,7 @@ impl Merger<'_> {
         // The most specific change comes last and wins, because the keys of a map have no order.
         let mut changes = Vec::from_iter(changes);
         changes.sort_by_key(|change| (change.key != ALL_ROUTES, !change.key.starts_with('/')));
-        let mut routes: Vec<_> = routes.iter().cloned().map(Some).collect();
+        let (original, mut routes) = (routes, Vec::from_iter(routes.iter().cloned().map(Some)));
         for change in changes {
             let Some(positions) = selected.get(&selector(&change.key)) else {
                 self.faults.push(change.key_span, || FaultKind::Found(format!(
@@ -146,7 +154,10 @@ impl Merger<'_> {
                     });
                     return Vec::new();
                 }
-                let kept = routes[at].take().filter(|_| !change.node.is_null());
+                let kept = routes[at]
+                    .take()
+                    .or_else(|| original.get(at).cloned())
+                    .filter(|_| !change.node.is_null());
                 routes[at] =
                     kept.map(|route| self.merged(&format!("routes.{}.", change.key), &route, &change.node));
             }
@@ -307,8 +318,14 @@ routes:
                 "s.test/ s.test/a t.test/a",
             ),
             ("y.test/a: null, '*': { host: null }", "/ /a"),
+            ("'*': null, /: { host: s.test }", "s.test/"),
         ] {
-            let manifest = read(&[routes, &format!("routes: {{ {change} }}")]).unwrap();
+            let manifest = read(&[
+                routes,
+                "---\n# host: s.test\n",
+                &format!("routes: {{ {change} }}"),
+            ])
+            .unwrap();
             let found = manifest
                 .routes()
                 .map(|route| route.host.clone().unwrap_or_default() + &route.path);

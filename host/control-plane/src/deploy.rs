@@ -283,7 +283,7 @@ impl Deployer {
             app: &app,
             after: Canary::of(manifest.resolved(&digests), 0, by, String::new())
                 .as_ref()
-                .map(Revision::of),
+                .map(|canary| Revision::of_deploy(canary, &options)),
             breaks_callers: options.break_callers,
             lists_changes: options.dry_run,
             by,
@@ -741,7 +741,9 @@ impl Deployer {
         let described = components
             .iter()
             .map(|(name, component)| (name.clone(), &component.description));
+        let is_unchanged = |target: &str| has_same_callers(target, manifest, components, desired);
         let others = |name: &ActorName| match elsewhere.get(name) {
+            _ if is_unchanged(name.as_str()) => OtherActor::Unknown,
             // An app that may not call an actor must not learn its types.
             _ if desired
                 .actors
@@ -757,7 +759,7 @@ impl Deployer {
         check::manifest(manifest, &described, others, &mut faults);
         check::custom_links(manifest, &described, &mut faults, |import, name| {
             match desired.providers.get(name) {
-                _ if name.app_name() == manifest.app.value => Ok(()),
+                _ if name.app_name() == manifest.app.value || is_unchanged(name.as_str()) => Ok(()),
                 // An app that may not use a provider must not learn its types.
                 Some(record) if !record.allows(&manifest.app.value) => Ok(()),
                 record => check::check_custom(import, record.map(|record| &record.exports)),
@@ -798,6 +800,31 @@ impl Deployer {
             None => Ok(None),
         }
     }
+}
+
+/// Whether each link of `manifest` to `target` is deployed already, with the same component. If the target has broken such a
+/// link, the app must still be able to make other changes.
+fn has_same_callers(
+    target: &str,
+    manifest: &Manifest,
+    components: &BTreeMap<String, Arc<LazyComponent>>,
+    desired: &Desired,
+) -> bool {
+    manifest.actors.iter().all(|(short, actor)| {
+        let name = &actor.name.value;
+        let mut links = actor
+            .links
+            .iter()
+            .filter(|(_, link)| link.target.value.name() == Some(target));
+        links.all(|(key, link)| {
+            let revisions = desired.actors.get(name).zip(components.get(short));
+            revisions.is_some_and(|(deployed, new)| deployed.component == new.digest.to_string())
+                && desired
+                    .links_of(name)
+                    .iter()
+                    .any(|own| own.interface == *key && own.target == link.target.value)
+        })
+    })
 }
 
 /// Rejects a deploy if one of its providers got another store after the deploy was checked, for example through a migration. The

@@ -83,6 +83,16 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// The revision of an actor that is being rolled out.
+    pub fn in_rollout(desired: &'a Desired, target: &LinkTarget) -> Option<Self> {
+        match target {
+            LinkTarget::Actor { name } => Some(Self::Actor(
+                &desired.canaries.get(&name.app_name())?.actors.get(name)?.0,
+            )),
+            _ => None,
+        }
+    }
+
     /// Whether its `allowFrom` admits the caller. An app that is not admitted must not learn the target's types.
     pub fn admits(self, caller: Caller<'_>) -> bool {
         let app = &caller.actor.name.app_name();
@@ -106,8 +116,8 @@ impl<'a> Target<'a> {
 pub struct Descriptions(HashMap<String, Option<Arc<Description>>>);
 
 impl Descriptions {
-    /// Describes `actors`, and asks other hosts about those that this host does not know.
-    pub async fn of(components: &Components, actors: Vec<&ActorRecord>) -> Self {
+    /// Describes those of `actors` that this host knows.
+    pub(crate) fn known(components: &Components, actors: Vec<&ActorRecord>) -> Self {
         let digests: BTreeSet<_> = actors.into_iter().map(|actor| &actor.component).collect();
         let known = |digest: &String| {
             (
@@ -118,7 +128,12 @@ impl Descriptions {
                     .and_then(|digest| components.known_description(digest)),
             )
         };
-        let mut all = Self(digests.into_iter().map(known).collect());
+        Self(digests.into_iter().map(known).collect())
+    }
+
+    /// Describes `actors`, and asks other hosts about those that this host does not know.
+    pub async fn of(components: &Components, actors: Vec<&ActorRecord>) -> Self {
+        let mut all = Self::known(components, actors);
         let ask = |digest: String| async move {
             let description = components.description(digest.parse().ok()?).await;
             Some((digest, description))
@@ -181,6 +196,16 @@ impl Descriptions {
                 .map(|import| InterfaceFit::of(import, exporter))
                 .collect(),
         )
+    }
+
+    /// Why the calls fail that reach the revision which another app is rolling out.
+    pub fn trouble_in_rollout(&self, caller: Caller<'_>, desired: &Desired) -> Option<String> {
+        let app = caller
+            .target_app()
+            .filter(|app| *app != caller.actor.name.app_name())?;
+        let target = Target::in_rollout(desired, &caller.link.target)?;
+        let trouble = caller.trouble(&self.misfits(caller, Some(target))?)?;
+        Some(format!("in the revision that {app} is rolling out, {trouble}"))
     }
 
     /// Why calls through a link to `target` fail or give wrong results. Returns `None` if a description is missing.

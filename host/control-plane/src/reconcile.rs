@@ -466,6 +466,7 @@ impl Reconciler {
             live: Some(Arc::new(conditions::LiveConditions {
                 commands: self.commands.clone(),
                 mesh: self.mesh.as_ref().map(Arc::downgrade),
+                components: Arc::downgrade(&self.components),
                 schedules: self.invoker.schedules.clone(),
                 push: self.invoker.push.clone(),
                 recordings: self.recordings.clone(),

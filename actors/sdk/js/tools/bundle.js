@@ -17,13 +17,13 @@ import { withVersion } from "./world.js";
  * @property {(text: string) => string} withSourceLines Replaces the positions in the bundle that a text names.
  */
 
-/** @type {import("esbuild").Plugin} */
-const weft = {
+/** @type {(actor: string) => import("esbuild").Plugin} */
+const weft = (actor) => ({
   name: "weft",
   setup(esbuild) {
     // The host resolves imports such as wasi:keyvalue/store.
     esbuild.onResolve({ filter: /^[a-z][\w-]*:[\w-]+\// }, ({ path }) =>
-      path.startsWith("node:") ? null : { path: withVersion(path), external: true },
+      path.startsWith("node:") ? null : { path: withVersion(path, actor), external: true },
     );
     esbuild.onLoad({ filter: /node_modules\/drizzle-orm\/utils\.js$/ }, ({ path }) => ({
       contents: withFastRows(readFileSync(path, "utf8")),
@@ -33,7 +33,7 @@ const weft = {
       contents: readFileSync(path, "utf8").replace("other: () => ({})", "other: () => c.env"),
     }));
   },
-};
+});
 
 /**
  * @param {string} actor
@@ -50,7 +50,7 @@ async function run(actor, entry, options) {
       define: { "process.env.NODE_ENV": '"production"', global: "globalThis" },
       sourcemap: "external",
       sourcesContent: false,
-      plugins: [nodeModules, weft],
+      plugins: [nodeModules, weft(actor)],
       ...options,
       metafile: true,
       write: false,

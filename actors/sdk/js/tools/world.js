@@ -39,27 +39,40 @@ const witFiles = (folder) =>
 const packageOf = (text) => text.match(/^\s*package\s+([^\s;{]+)\s*;/m)?.[1];
 
 /**
- * Adds the version to the name of an interface, if the project's WIT has exactly one version of its package. A new version of
- * an interface thus needs no change of the code that imports it.
+ * Adds the version to the name of an interface: the only version in the project's WIT, or else the newest that the
+ * actor's world names. A new version of an interface thus needs no change of the code that imports it.
  * @param {string} name
+ * @param {string} actor
  */
-export function withVersion(name) {
+export function withVersion(name, actor) {
   if (name.includes("@")) return name;
-  const packages = witFiles("wit").map(([, text]) => packageOf(text)?.replaceAll("%", "").split("@") ?? []);
-  const versions = new Set(packages.filter(([own]) => name.startsWith(`${own}/`)).map(([, version]) => version));
-  const [version] = versions;
-  return versions.size === 1 && version ? `${name}@${version}` : name;
+  const files = witFiles("wit").map(([file, text]) => [file, text.replace(/\/\/.*|%/g, "")]);
+  const packages = files.flatMap(([file, text]) => {
+    const [id, version] = packageOf(text)?.split("@") ?? [];
+    return name.startsWith(`${id}/`) ? [{ version, isOwn: !file.startsWith("deps") }] : [];
+  });
+  let versions = [...new Set(packages.map(({ version }) => version))];
+  if (versions.length > 1) {
+    const world = files.flatMap(([, text]) => text.split(`world ${actor}-actor`).slice(1)).join();
+    const words = world.split(/\bworld\s/)[0].split(/[\s;{}]+/);
+    const named = packages.filter(({ version, isOwn }) =>
+      words.includes(isOwn ? name.split("/")[1] : `${name}@${version}`),
+    );
+    versions = named.map(({ version }) => version).sort((a, b) => b.localeCompare(a, "en", { numeric: true }));
+  }
+  return versions[0] ? `${name}@${versions[0]}` : name;
 }
 
 /**
  * Declares each interface in the folder `types` again without its version.
  * @param {string} types
+ * @param {string} actor
  */
-function writeAliases(types) {
+function writeAliases(types, actor) {
   const folder = join(types, "interfaces");
   const aliases = readdirSync(folder).flatMap((file) => {
     const [, full, name] = read(join(folder, file)).match(/^declare module '(([^@']+)@[^']+)'/m) ?? [];
-    return name && withVersion(name) === full ? [`declare module '${name}' { export * from '${full}'; }\n`] : [];
+    return name && withVersion(name, actor) === full ? [`declare module '${name}' { export * from '${full}'; }\n`] : [];
   });
   writeFileSync(join(types, "aliases.d.ts"), aliases.join(""));
 }
@@ -116,7 +129,7 @@ function writeTypes(actor) {
     const reason = stderr.replaceAll(wit, "wit").replace(/^\s+at .*\n/gm, "");
     throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.trim()}`);
   }
-  writeAliases(types);
+  writeAliases(types, actor);
   writeFileSync(`${types}/.digest`, digest(files));
 }
 

@@ -126,7 +126,7 @@ class Dispatcher:
             raise CallError("not-found", f"the running program does not serve `{name}` of {interface}")
         function, handler = self.functions[key]
         try:
-            args = function.parameters.read(cbor2.loads(request["args"]))
+            args = function.read_arguments(request["args"])
         except (Mismatch, cbor2.CBORDecodeError) as error:
             raise CallError("refused-by-guest", f"the arguments of `{name}` have other types: {error}") from None
         weight = int(key not in CONTINUING and interface != PROCESS)

@@ -6,7 +6,6 @@ Values have the same form as in actors that are written in Python.
 import enum
 import struct
 from collections.abc import Callable, Sequence
-from contextvars import ContextVar
 from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, TypeAlias, TypeVar
 
@@ -14,9 +13,6 @@ import cbor2
 
 T = TypeVar("T")
 E = TypeVar("E")
-
-# An actor may return a record with more or fewer optional fields. Arguments must fit exactly, because the host converts them.
-_reads_result = ContextVar("reads_result", default=False)
 
 
 @dataclass
@@ -55,6 +51,7 @@ class Type:
     write: Callable[[Any], Any]
     read: Callable[[Any], Any]
     is_option: bool = False
+    items: Sequence["Type"] = ()
 
 
 def _expect(is_valid: bool, expected: str, value: Any) -> Any:
@@ -110,6 +107,7 @@ def tuple_of(*items: Type) -> Type:
     return Type(
         lambda value: [item.write(each) for item, each in zip(items, _items(value, len(items)), strict=True)],
         lambda value: tuple(item.read(each) for item, each in zip(items, _items(value, len(items)), strict=True)),
+        items=items,
     )
 
 
@@ -143,7 +141,7 @@ def record(cls: type[Any], members: dict[str, Type]) -> Type:
         return {name: _at(name, member.write, getattr(value, attributes[name])) for name, member in members.items()}
 
     def read(value: Any) -> Any:
-        if isinstance(value, dict) and _reads_result.get():
+        if isinstance(value, dict):
             value = _with_own_options(value, members)
         _expect(isinstance(value, dict) and value.keys() == members.keys(), f"the fields of {cls.__name__}", value)
         return cls(*(_at(name, member.read, value[name]) for name, member in members.items()))
@@ -209,6 +207,13 @@ class Function:
     raises: bool = False
     signature: str = ""
 
+    def read_arguments(self, encoded: bytes) -> Any:
+        """Reads the arguments. The deployed version may have more or fewer optional parameters than this program."""
+        values, own = list(_items(cbor2.loads(encoded))), self.parameters.items
+        while len(values) > len(own) and isinstance(values[-1], list) and not values[-1][1:]:
+            values.pop()
+        return self.parameters.read(values + [[] for item in own[len(values) :] if item.is_option])
+
     def write_result(self, value: Any) -> bytes:
         if self.result is None:
             return cbor2.dumps([])
@@ -218,11 +223,7 @@ class Function:
 
     def read_result(self, encoded: bytes) -> Any:
         values = _items(cbor2.loads(encoded), int(self.result is not None))
-        token = _reads_result.set(True)
-        try:
-            value = self.result.read(values[0]) if self.result else None
-        finally:
-            _reads_result.reset(token)
+        value = self.result.read(values[0]) if self.result else None
         if isinstance(value, Err) and self.raises:
             raise value
         return value.value if isinstance(value, Ok) and self.raises else value

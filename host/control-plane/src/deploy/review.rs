@@ -28,7 +28,7 @@ use weft_runtime::link::changes::export_changes;
 use weft_runtime::link::check::Misfit;
 use weft_runtime::snapshot::Snapshot;
 
-use super::{DeployError, Deployed, Deployer, TRIES_MAX};
+use super::{DeployError, DeployOptions, Deployed, Deployer, TRIES_MAX};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
 
@@ -37,6 +37,8 @@ use crate::link_fit::{Caller, Descriptions, Target};
 pub(super) struct Revision {
     pub(super) actors: BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>,
     providers: BTreeMap<ProviderName, ProviderRecord>,
+    /// Whether the deployed revision keeps running beside this one for a while, and stores further jobs.
+    is_gradual: bool,
 }
 
 impl Revision {
@@ -62,6 +64,7 @@ impl Revision {
             providers: providers
                 .map(|(name, provider)| (name.clone(), ProviderRecord::clone(provider)))
                 .collect(),
+            is_gradual: false,
         }
     }
 
@@ -69,9 +72,23 @@ impl Revision {
         let providers = canary.manifest.providers.values();
         Self {
             actors: canary.actors.clone(),
+            is_gradual: false,
             providers: providers
                 .map(|provider| (provider.name.value.clone(), provider.record()))
                 .collect(),
+        }
+    }
+
+    /// The revision that a deploy with `options` brings.
+    pub(super) fn of_deploy(canary: &Canary, options: &DeployOptions) -> Self {
+        let has_steps = canary
+            .manifest
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| !rollout.steps.is_empty());
+        Self {
+            is_gradual: !options.immediate && (has_steps || options.paused),
+            ..Self::of(canary)
         }
     }
 
@@ -227,6 +244,7 @@ impl<'a> Comparison<'a> {
         static DELETED: Revision = Revision {
             actors: BTreeMap::new(),
             providers: BTreeMap::new(),
+            is_gradual: false,
         };
         let after = proposal.after.as_ref().unwrap_or(&DELETED);
         let prefix = format!("{}/", proposal.app);
@@ -343,6 +361,13 @@ impl Deployer {
             review.decide(proposal, &desired)?;
             if review.needs_conversions {
                 self.require(Feature::Conversions)?;
+                let departed = self.mesh.as_ref().and_then(|mesh| mesh.lowest_departed_level());
+                if departed.is_some_and(|level| !Feature::Conversions.is_known_at(level)) {
+                    return Err(DeployError::refused(
+                        "a host that does not support calls between different versions of an interface has just left, and may be \
+                         restarting: update that host first, or try again in 5 minutes",
+                    ));
+                }
             }
             Ok(Review { fence, ..review })
         };

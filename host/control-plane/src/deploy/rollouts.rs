@@ -153,26 +153,34 @@ impl Deployer {
         self.advance_rollout((app, active), &transition, &why, by).await
     }
 
-    /// Names the callers and jobs that only the revision of a rolled-back rollout could serve. They also become an event, because
-    /// nobody sees the result of an automatic rollback.
-    async fn warn_of_rollback(&self, app: &AppName, desired: &Desired, by: &str) -> Vec<String> {
+    /// Names the callers and jobs that only the losing revision of a rollout could serve. They also become an event, because
+    /// nobody sees the result of an automatic promotion or rollback.
+    async fn warn_of_end(
+        &self,
+        app: &AppName,
+        is_promoted: bool,
+        desired: &Desired,
+        by: &str,
+    ) -> Vec<String> {
         let Some(canary) = desired.canaries.get(app) else {
             return Vec::new();
         };
+        let (old, new) = (Revision::deployed(desired, app), Revision::of(canary));
+        let (before, after, end) = if is_promoted {
+            (old, new, "promoted")
+        } else {
+            (new, old, "rolled back")
+        };
         let proposal = Proposal {
             app,
-            after: Some(Revision::deployed(desired, app)),
+            after: Some(after),
             breaks_callers: true,
             lists_changes: false,
             by,
         };
-        let warnings = self.warnings_of(&proposal, desired, &Revision::of(canary)).await;
+        let warnings = self.warnings_of(&proposal, desired, &before).await;
         if !warnings.is_empty() {
-            let message = format!(
-                "revision {} is rolled back: {}",
-                canary.revision,
-                warnings.join("; ")
-            );
+            let message = format!("revision {} is {end}: {}", canary.revision, warnings.join("; "));
             crate::events::record(&*self.control, by, "rollout", Some(app), &message).await;
         }
         warnings
@@ -266,7 +274,7 @@ impl Deployer {
                     .await?;
                 undone
                     .warnings
-                    .extend(self.warn_of_rollback(app, &desired, by).await);
+                    .extend(self.warn_of_end(app, false, &desired, by).await);
                 Ok(undone)
             }
             Transition::Promote => {
@@ -289,7 +297,11 @@ impl Deployer {
                     super::placements::add_home_labels(manifest, &desired, &mut change);
                     Ok(change)
                 };
-                self.write_new(app, by, true, plan).await
+                let mut promoted = self.write_new(app, by, true, plan).await?;
+                promoted
+                    .warnings
+                    .extend(self.warn_of_end(app, true, &desired, by).await);
+                Ok(promoted)
             }
         }
     }

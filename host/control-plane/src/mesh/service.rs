@@ -394,8 +394,10 @@ impl HostService {
         let signature =
             signature.ok_or_else(|| denied(&"this function cannot be called from another host"))?;
         let types = signature.get().map_err(|error| denied(&error))?;
-        // A deploy has compared the types of an actor, but a client may have misspelled a name.
-        let unknown = if invocation.origin == CallOrigin::Host {
+        // Actors and the app's providers have generated bindings, but a client may have misspelled a name.
+        let client = invocation.caller.strip_prefix(rpc::CLIENT_CALLER);
+        let is_provider = client.is_some_and(|name| name.starts_with(call.actor.name.app_prefix()));
+        let unknown = if invocation.origin == CallOrigin::Host || is_provider {
             UnknownValues::Drop
         } else {
             UnknownValues::Reject

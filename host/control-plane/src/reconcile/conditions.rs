@@ -15,6 +15,7 @@ use weft_os::clock::unix_seconds;
 use weft_providers::custody::Trouble;
 use weft_providers::has_data;
 use weft_providers::health::HealthState;
+use weft_runtime::artifact::Components;
 use weft_runtime::snapshot::Snapshot;
 
 use super::abandoned::Abandoned;
@@ -30,6 +31,7 @@ use crate::progress::{ConditionSource, NewestBackups, Progress};
 pub(super) struct LiveConditions {
     pub(super) commands: Option<Arc<ProviderProcesses>>,
     pub(super) mesh: Option<Weak<Mesh>>,
+    pub(super) components: Weak<Components>,
     pub(super) schedules: Arc<ScheduleState>,
     pub(super) push: Arc<Hub>,
     pub(super) recordings: Arc<dyn RecordingStore>,
@@ -96,6 +98,10 @@ impl LiveConditions {
             && let Err(reason) = mesh.view().require(Feature::Placements)
         {
             conditions.push(Condition::of_host(ConditionKind::Placements, reason).since(since));
+        }
+        if let Some(components) = self.components.upgrade() {
+            let found = super::link_types::on_older_hosts(mesh, &components, desired);
+            conditions.extend(found.into_iter().map(|condition| condition.since(self.started)));
         }
         for (name, since) in mesh.providers().without_host(desired) {
             let reason = crate::mesh::NO_HOST_FOR_COMMAND.to_owned();

@@ -1,11 +1,17 @@
 //! Learns the types at both ends of the links that start on this host, and reports the links whose ends do not fit.
 
-use weft_compose::LinkTarget;
+use weft_compose::release::Feature;
+use weft_compose::{ActorRecord, HostName, LinkTarget};
+use weft_runtime::artifact::Components;
+use weft_runtime::link::check::InterfaceFit;
 
 use super::Reconciler;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
+use crate::mesh::Mesh;
+
+const REMEDY: &str = "deploy a version of one side that fits the other side";
 
 impl Reconciler {
     /// Describes each caller on this host, and each revision of its callees. Must be called before a snapshot is built.
@@ -22,10 +28,7 @@ impl Reconciler {
             }
         }
         links.retain(|(caller, _)| caller.has_types());
-        let in_canary = |target: &LinkTarget| match target {
-            LinkTarget::Actor { name } => Some(&desired.canaries.get(&name.app_name())?.actors.get(name)?.0),
-            _ => None,
-        };
+        let in_canary = |target: &LinkTarget| Target::in_rollout(desired, target)?.actor();
         let mut actors = Vec::new();
         for (Caller { actor, link, .. }, _) in &links {
             actors.push(*actor);
@@ -44,8 +47,13 @@ impl Reconciler {
             let misfits = target
                 .filter(|target| target.admits(caller))
                 .and_then(|target| descriptions.misfits(caller, Some(target)));
-            if let Some(trouble) = misfits.and_then(|misfits| caller.trouble(&misfits)) {
-                let reason = format!("{trouble}: deploy a version of one side that fits the other side");
+            let trouble = misfits.and_then(|misfits| {
+                caller
+                    .trouble(&misfits)
+                    .or_else(|| descriptions.trouble_in_rollout(caller, desired))
+            });
+            if let Some(trouble) = trouble {
+                let reason = format!("{trouble}: {REMEDY}");
                 let condition = Condition::in_app(ConditionKind::Links, name.app_name(), name, reason);
                 found.push(match revision {
                     Some(revision) => condition.in_revision(revision.number),
@@ -55,4 +63,37 @@ impl Reconciler {
         }
         self.descriptions = descriptions;
     }
+}
+
+/// Reports the links between different types that have an end on an older host, which neither converts nor reports them.
+pub(super) fn on_older_hosts(mesh: &Mesh, components: &Components, desired: &Desired) -> Vec<Condition> {
+    let members = mesh.members();
+    let older = members.iter().filter(|member| {
+        !member.details.http.is_empty() && !Feature::Conversions.is_known_at(member.details.level)
+    });
+    let older: Vec<HostName> = older.filter_map(|member| member.host.name.parse().ok()).collect();
+    if older.is_empty() {
+        return Vec::new();
+    }
+    let callers = desired
+        .actors
+        .values()
+        .flat_map(|actor| Caller::of_actor(actor, desired.links_of(&actor.name)));
+    let found = callers.filter(Caller::has_types).filter_map(|caller| {
+        let target = Target::deployed(desired, &caller.link.target).filter(|target| target.admits(caller))?;
+        let ends: Vec<&ActorRecord> = target.actor().into_iter().chain([caller.actor]).collect();
+        let host = older.iter().find(|host| ends.iter().any(|end| desired.is_placed(&end.name, host)))?;
+        let descriptions = Descriptions::known(components, ends);
+        let (name, callee) = (&caller.actor.name, caller.link.target.name()?);
+        let reason = match caller.trouble(&descriptions.misfits(caller, Some(target))?) {
+            Some(_) if desired.is_placed(name, &mesh.name) => return None,
+            Some(trouble) => format!("{trouble}: {REMEDY}"),
+            None if descriptions.fits(caller, target)?.iter().any(InterfaceFit::needs_conversions) => format!(
+                "calls of {callee} fail on {host}, whose version does not convert between versions of an interface: update that host"
+            ),
+            None => return None,
+        };
+        Some(Condition::in_app(ConditionKind::Links, name.app_name(), name, reason))
+    });
+    found.collect()
 }

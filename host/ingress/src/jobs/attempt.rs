@@ -20,7 +20,7 @@ use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::{CurrentJob, Invocation, RemoteCall};
-use weft_runtime::link::job_types::{JobTypes, SIDES};
+use weft_runtime::link::job_types::{JobTypes, SIDES, moved_parameter};
 use weft_runtime::link::queue::QueueLink;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::trace_context::parent_of_stored;
@@ -338,6 +338,11 @@ async fn step(
     let mismatch = |error: &dyn std::fmt::Display| {
         AttemptError::Failed(format!("the actor can't take the stored arguments: {error}"))
     };
+    if let Some(name) = moved_parameter(&job.trace, export) {
+        return Err(mismatch(&format_args!(
+            "the parameter `{name}` has moved to another position"
+        )));
+    }
     let fit = JobTypes(&job.types).fit([], export).unwrap_or_default();
     if let Some(worst) = fit
         .differences

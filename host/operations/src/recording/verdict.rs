@@ -9,6 +9,7 @@ use weft_compose::text::one_line;
 use weft_observability::Outcome;
 use weft_runtime::tape::Played;
 use weft_runtime::tape::format::{Call, HTTP, Invocation, Recording};
+use weft_runtime::tape::values::is_same_value;
 
 use super::hidden::starred;
 
@@ -125,7 +126,7 @@ pub(super) fn difference(original: &Invocation, replayed: &Invocation) -> Option
     } else if !has_returned(original) {
         return None;
     } else if before.name != HTTP {
-        (before.result != now.result).then_some("the result differs")?
+        (!is_same_value(&before.result, &now.result)).then_some("the result differs")?
     } else if !before
         .received
         .clone()

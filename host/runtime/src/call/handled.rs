@@ -19,7 +19,7 @@ use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::link::fault::Injectable as _;
 use crate::link::handling::{Handling, Verdict, verdict};
-use crate::link::job_types::JobTypes;
+use crate::link::job_types::{JobTypes, parameter_names};
 use crate::link::queue::QueueLink;
 use crate::trace_context::stored_trace;
 use crate::value::wire::Signature;
@@ -133,15 +133,21 @@ async fn enqueue(
     let queue = queue
         .ok_or_else(|| unavailable(&"the link has no target, or the provider of its queue is not open"))?;
     let running = Running::start(caller, Operation::JobEnqueue);
+    let is_compared = !has_moved_parameters(caller, at);
+    let stored_types = JobTypes::column(function, is_compared && !caller.state.older_hosts.are_present());
+    let mut trace = stored_trace(&running.span);
+    if is_compared && JobTypes(&stored_types).signature([]).is_none() {
+        trace = format!("{trace} {}", parameter_names(function));
+    }
     let job = NewJob {
         id: new_id(),
         interface: import.interface.clone(),
         function: function.name.clone(),
-        types: JobTypes::column(function, records_signature(caller, at)),
+        types: stored_types,
         args: types
             .encode_args(args)
             .map_err(|error| CallError::refused(ErrorKind::Denied, Some(error.into())))?,
-        trace: stored_trace(&running.span),
+        trace,
         schedule,
     };
     running.span.set_attributes([
@@ -182,15 +188,14 @@ async fn enqueue(
     })
 }
 
-/// Whether a job is stored with its signature. An older host would take that for other types. A link whose parameters have moved
-/// already must keep running, so its jobs must not be compared either.
-fn records_signature(caller: &Invocation, at: ImportedFunction) -> bool {
+/// Whether the parameters of a link have moved already. Such a link must keep running, so its jobs must not be compared either.
+fn has_moved_parameters(caller: &Invocation, at: ImportedFunction) -> bool {
     let import = &caller.target().actor.component.description.actor_imports[at.import];
     let link = caller.links(Import::actor(at.import)).actor(at.import);
     let severity = link.and_then(|link| {
         link.plans(import, link.callee, caller.state.description(link.callee))[at.function].severity
     });
-    severity != Some(Severity::WrongResults) && !caller.state.older_hosts.are_present()
+    severity == Some(Severity::WrongResults)
 }
 
 async fn store(caller: &Invocation, queue: &QueueLink, job: NewJob) -> Result<(), SqlError> {

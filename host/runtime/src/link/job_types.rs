@@ -1,10 +1,11 @@
 //! The types with which a job was stored, and whether a later revision can run the job.
 //!
 //! The column `types` has the digest of the caller's types, a space, and the caller's signature. Hosts up to Weft 0.3 store only
-//! the digest.
+//! the digest, and reject anything else. The names of the parameters are therefore also stored as the fourth word of the column
+//! `trace`, which all versions ignore. They keep a job without a signature from running with moved parameters.
 
 use weft_engine::component::description::Function;
-use weft_lattice::codec::Fit;
+use weft_lattice::codec::{Fit, FunctionType};
 
 /// The longest signature that is repeated in each job, in bytes.
 const SIGNATURE_LEN_MAX: usize = 4 << 10;
@@ -52,4 +53,30 @@ impl<'a> JobTypes<'a> {
             Fit::of(signature, &export.signature)
         })
     }
+}
+
+/// The word that follows the trace of a job for the imported `function`.
+pub fn parameter_names(function: &Function) -> String {
+    FunctionType::parse(&function.signature)
+        .map(|ty| ty.names.join(","))
+        .unwrap_or_default()
+}
+
+/// A parameter in a job's column `trace` that has another position in `export`.
+pub fn moved_parameter<'a>(trace: &'a str, export: &Function) -> Option<&'a str> {
+    let (stored, names) = (
+        trace.split(' ').nth(3)?,
+        FunctionType::parse(&export.signature)?.names,
+    );
+    let has_moved = |(at, name): &(usize, &str)| {
+        names
+            .iter()
+            .position(|own| own == name)
+            .is_some_and(|own| own != *at)
+    };
+    stored
+        .split(',')
+        .enumerate()
+        .find(has_moved)
+        .map(|(_, name)| name)
 }

@@ -19,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 use weft_compose::injection::InjectedFailure;
 use weft_observability::metrics::{Operation, nanos};
 
-use super::format::{Call, Invocation, TIMER, Wait};
+use super::format::{Call, FUNCTION, Invocation, TIMER, Wait};
 use super::json::json_of;
 use super::log::Log;
+use super::values::is_same_call;
 
 /// How much longer than the whole original invocation a replay waits for one step.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -159,7 +160,11 @@ impl Player {
             return None;
         };
         let (calls, mut state) = (&self.recorded.calls, self.state.lock());
-        let is_same = |at: &usize| calls[*at].name == asked.name && calls[*at].args == asked.args;
+        let is_same = |at: &usize| {
+            calls[*at].name == asked.name
+                && (calls[*at].args == asked.args
+                    || asked.name == FUNCTION && is_same_call(&calls[*at].args, &asked.args))
+        };
         let is_of_family = |at: &usize| calls[*at].family() == asked.family();
         let mut family = state.open.iter().copied().filter(is_of_family);
         // Calls that ran at the same time have no order.

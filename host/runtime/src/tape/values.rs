@@ -65,14 +65,42 @@ impl Put for Value {
     }
 }
 
-/// Reads recorded arguments. The function may have gained optional parameters since.
+/// Reads recorded arguments. The function may have gained or lost optional parameters since.
 pub fn take_arguments(types: &[Type], json: &Json) -> Option<Vec<Value>> {
-    let (known, added) = types.split_at_checked(json.as_array()?.len())?;
-    take_all(known, json)?
-        .into_iter()
-        .map(Some)
-        .chain(added.iter().map(none_of))
-        .collect()
+    let recorded = json
+        .as_array()
+        .filter(|all| all.iter().skip(types.len()).all(Json::is_null))?;
+    let argument = |(at, ty)| {
+        recorded
+            .get(at)
+            .map_or_else(|| none_of(ty), |json| take(ty, json))
+    };
+    types.iter().enumerate().map(argument).collect()
+}
+
+/// Whether two recorded values are equal, apart from optional fields without a value that only one of them has.
+pub fn is_same_value(a: &Json, b: &Json) -> bool {
+    match (a, b) {
+        (Json::Array(a), Json::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same_value(a, b))
+        }
+        (Json::Object(more), Json::Object(fewer)) if more.len() >= fewer.len() => {
+            fewer.keys().all(|name| more.contains_key(name))
+                && more.iter().all(|(name, value)| is_same_value(value, &b[name]))
+        }
+        (Json::Object(_), Json::Object(_)) => is_same_value(b, a),
+        _ => a == b,
+    }
+}
+
+/// Like [`is_same_value`] for two [`FunctionCall`]s, whose last arguments may be optional too.
+pub(super) fn is_same_call(a: &Json, b: &Json) -> bool {
+    let count = |call: &Json| call["args"].as_array().map(Vec::len);
+    let are_same = |(own, other): (usize, usize)| {
+        (0..own.max(other)).all(|at| is_same_value(&a["args"][at], &b["args"][at]))
+    };
+    ["interface", "function"].iter().all(|key| a[key] == b[key])
+        && count(a).zip(count(b)).is_some_and(are_same)
 }
 
 /// The value of a field or a parameter that a recording lacks, if it is optional.
@@ -231,6 +259,34 @@ mod tests {
                     Some(&value)
                 );
             }
+        }
+    }
+
+    #[test]
+    fn calls_are_equal_if_they_differ_only_in_absent_options() {
+        use serde_json::json;
+
+        let call = |args| json!({ "interface": "a:b/c", "function": "f", "args": args });
+        let recorded = call(json!([{ "state": { "open": null }, "notes": [null] }]));
+        for (args, is_same) in [
+            (
+                json!([{ "state": { "open": null }, "notes": [null], "fee": null }, null]),
+                true,
+            ),
+            (
+                json!([{ "state": { "open": null }, "notes": [null], "fee": 1 }]),
+                false,
+            ),
+            (json!([{ "state": { "open": null }, "notes": [null] }, 1]), false),
+            (json!([{ "state": { "paid": null }, "notes": [null] }]), false),
+            (json!([{ "state": { "open": null }, "notes": [] }]), false),
+        ] {
+            let asked = call(args);
+            assert_eq!(
+                [is_same_call(&recorded, &asked), is_same_call(&asked, &recorded)],
+                [is_same; 2],
+                "{asked}"
+            );
         }
     }
 }

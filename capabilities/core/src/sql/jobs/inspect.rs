@@ -113,6 +113,8 @@ pub struct Signature {
     pub function: String,
     /// A digest of the function's types.
     pub types: String,
+    /// The names of the parameters, separated by commas, if the jobs have them after their trace.
+    pub parameters: String,
     /// The number of jobs.
     pub jobs: u64,
 }
@@ -255,9 +257,11 @@ impl Jobs<'_> {
 
     /// The functions of the unfinished jobs of the whole app, including jobs for other actors.
     pub async fn signatures(&self) -> Result<Vec<Signature>, SqlError> {
+        // The ids of a trace take 50 characters, and its optional W3C context takes 55 more.
         let statement = format!(
-            "SELECT actor, interface_name, function_name, types, count(*) FROM {} \
-             WHERE app = $1 AND state <> 'done' GROUP BY 1, 2, 3, 4 ORDER BY 1, 2, 3, 4",
+            "SELECT actor, interface_name, function_name, types, \
+             substr(trace, CASE WHEN substr(trace, 51, 1) = ' ' THEN 52 ELSE 107 END), count(*) FROM {} \
+             WHERE app = $1 AND state <> 'done' GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3, 4, 5",
             self.table.reference()
         );
         let rows = self
@@ -270,6 +274,7 @@ impl Jobs<'_> {
             interface: row.text(),
             function: row.text(),
             types: row.text(),
+            parameters: row.text(),
             jobs: row.count(),
         };
         Ok(rows.into_iter().map(Row::of).map(signature).collect())

@@ -404,3 +404,13 @@ async fn types_are_checked_at_the_deploy_and_against_the_running_program() {
     .await;
     assert_eq!(host.get("/nothing").await.status, 200);
 }
+
+#[tokio::test]
+async fn provider_with_a_newer_interface_serves_an_older_actor() {
+    let app = EchoApp::new(Language::Python);
+    app.run("sed -i 's/flag: bool,/note: option<string>, &/; s/red, green/green, red/' wit/call.wit; weft compile echo --provider python");
+    let lattice = app.serve(1).await;
+    let host = &lattice.hosts[0];
+    assert_has(&host.api("/v1/providers").to_string(), "note: option<string>");
+    assert_eq!(host.get("/mix").await.text(), "same\n");
+}

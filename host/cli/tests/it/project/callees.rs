@@ -155,3 +155,31 @@ fn errors_name_the_line_of_the_users_own_file() {
     );
     assert_has(&said, "staging.yaml:5:16: ");
 }
+
+#[test]
+fn update_respects_the_users_edits_and_never_mixes_up_two_apps() {
+    let folder = Folder::empty();
+    folder.run(
+        "weft new book --lang js; weft new store --lang js; cd store; weft add stock; weft add ledger; cd ../book
+        weft wit add ../store; grep 'actor: store/stock' app.yaml
+        sed -i '/ledger/d; s|stock@1.0.0;|& // the warehouse|; s|store/stock|depot/stock|' app.yaml wit/api.wit",
+    );
+    assert_has(
+        &folder.run("cd book; weft wit add ../store"),
+        "still leads to default/depot/stock",
+    );
+    folder.fails("grep ledger book/app.yaml book/wit/api.wit");
+    assert_has(
+        &folder.run("cd book; rm ../store/wit/ledger.wit; weft wit add ../store"),
+        "does not have: ledger",
+    );
+
+    folder.run(
+        "sed -i 's/^package .*/package app:actors;/' store/wit/*.wit; cp -r store mail; sed -i 's/^name:.*/name: mail/' mail/app.yaml
+        cd book; weft wit add ../store",
+    );
+    assert_has(
+        &folder.fails("cd book; weft wit add ../mail"),
+        "already imports app:actors/stock from default/store/stock",
+    );
+}

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use weft_capabilities::sql::jobs::Signature;
 use weft_compose::text::one_line;
-use weft_compose::{ActorName, ProviderName};
+use weft_compose::{ActorName, ActorRecord, ProviderName};
 use weft_engine::component::description::Function;
 use weft_lattice::codec::Fit;
 use weft_remote::called_by;
 use weft_runtime::link::check::Misfit;
-use weft_runtime::link::job_types::{JobTypes, SIDES};
+use weft_runtime::link::job_types::{JobTypes, SIDES, parameter_names};
 use weft_runtime::link::queue::QueueName;
 use weft_runtime::snapshot::Snapshot;
 
@@ -29,13 +29,26 @@ impl Comparison<'_> {
                 queue.jobs().await?.signatures().await
             })
             .await;
-            let stored = stored.unwrap_or_else(|error| {
+            let is_admitted = |(actor, _): &(ActorRecord, _)| actor.allows(&queue.state.app);
+            if let Err(error) = &stored
+                && (queue.state.app == *app || self.before.actors.get(&name.actor).is_some_and(is_admitted))
+            {
                 review.warnings.insert(format!(
                     "failed to check whether the jobs in {} still fit: {error}",
                     name.provider
                 ));
-                self.possible_jobs(&name.provider)
-            });
+            }
+            let may_have_others = stored.is_err() || self.after.is_gradual;
+            let mut stored = stored.unwrap_or_default();
+            if may_have_others {
+                let mut possible = self.possible_jobs(&name.provider);
+                possible.retain(|new| {
+                    !stored.iter().any(|own| {
+                        (&own.actor, &own.function, &own.types) == (&new.actor, &new.function, &new.types)
+                    })
+                });
+                stored.extend(possible);
+            }
             for jobs in &stored {
                 // An app can write any row into its table, but only the jobs of a queue can block the app that runs them.
                 let has_queue =
@@ -63,6 +76,7 @@ impl Comparison<'_> {
                             interface: import.interface.clone(),
                             function: function.name.clone(),
                             types: JobTypes::column(function, true),
+                            parameters: String::new(),
                             jobs: 0,
                         }),
                 );
@@ -90,12 +104,17 @@ impl Comparison<'_> {
             .filter_map(|caller| self.descriptions.imports(caller))
             .flatten()
             .flat_map(|import| &import.functions);
-        let stored = JobTypes(&jobs.types).signature(
+        let mut known = Vec::from_iter(
             deployed
                 .into_iter()
                 .chain(new)
                 .chain(imported.filter(|own| own.name == jobs.function)),
         );
+        // Several functions can have the digest of a job, because it ignores the names of parameters.
+        known.sort_by_cached_key(|function| {
+            jobs.parameters.is_empty() || parameter_names(function) != jobs.parameters
+        });
+        let stored = JobTypes(&jobs.types).signature(known);
         // Without its signature, a job is taken to fit the deployed revision.
         let signature = stored.or(deployed.map(|function| &*function.signature));
         let fit = |export: &Function| {
@@ -141,6 +160,7 @@ impl Comparison<'_> {
             return;
         };
         let stores = match jobs.jobs {
+            0 if self.after.is_gradual => "may, until the rollout ends, store jobs".to_owned(),
             0 => "may store jobs".to_owned(),
             1 => "stores 1 job".to_owned(),
             count => format!("stores {count} jobs"),

@@ -41,6 +41,7 @@ pub(crate) async fn list(
     for caller in &callers {
         ends.extend(caller.has_types().then_some(caller.actor));
         ends.extend(Target::deployed(&whole, &caller.link.target).and_then(Target::actor));
+        ends.extend(Target::in_rollout(&whole, &caller.link.target).and_then(Target::actor));
     }
     let descriptions = Descriptions::of(deployer.components(), ends).await;
     let state = admin.services.state.load();
@@ -70,7 +71,8 @@ pub(crate) async fn list(
                     .iter()
                     .all(|misfit| misfit.severity != Severity::AllCallsFail),
             condition: link_fault(&progress, link)
-                .or_else(|| weft_runtime::link::check::Misfit::summary(&misfits)),
+                .or_else(|| weft_runtime::link::check::Misfit::summary(&misfits))
+                .or_else(|| descriptions.trouble_in_rollout(caller, &whole)),
             by: link.by.clone(),
         }
     });

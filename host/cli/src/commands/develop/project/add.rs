@@ -76,11 +76,20 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
         .or_else(|| others.find_map(|other| Language::of_actor(&draft, other)));
     let language =
         language.ok_or_else(|| Failure::text(Exit::Usage, "choose the actor's language with --lang"))?;
+    let own = draft.package();
+    let mut packages = draft
+        .wit_files()
+        .into_values()
+        .filter_map(|text| super::package::PackageName::declared_in(&text));
+    let has_versions = packages.any(|other| other.name == own.name && other != own);
     let values = Values {
-        package: draft.package(),
+        package: own,
         app: manifest.app.value.app(),
         actor,
-        flags: vec!["callee"],
+        flags: ["callee"]
+            .into_iter()
+            .chain(has_versions.then_some("versions"))
+            .collect(),
     };
     for caller in &add.called_by {
         check_actor(&manifest, caller)?;

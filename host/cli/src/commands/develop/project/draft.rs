@@ -124,16 +124,27 @@ impl Draft {
         }
     }
 
+    /// The code of the WIT file of an actor, without comments and spaces.
+    pub(super) fn world_code(&self, actor: &str) -> String {
+        without_layout(
+            &self
+                .wit_files()
+                .remove(&format!("wit/{actor}.wit"))
+                .unwrap_or_default(),
+        )
+    }
+
     /// Adds an item to the WIT world of an actor, unless the world already contains it.
     pub(super) fn add_to_world(&mut self, actor: &str, item: &str) {
         let by_hand = format!("add `{item}` to the WIT world that {actor} is built with");
         self.edit(&format!("wit/{actor}.wit"), by_hand, |text| {
             let world = text.find(&format!("world {actor}-actor"))?;
             let (head, body) = text.split_at(world + text[world..].find('{')? + 1);
-            Some(if body.lines().any(|line| line.trim() == item) {
+            let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
+            Some(if without_layout(body).contains(&without_layout(item)) {
                 text.to_owned()
             } else {
-                format!("{head}\n    {item}{body}")
+                format!("{head}{newline}    {item}{body}")
             })
         });
     }
@@ -215,4 +226,9 @@ impl Draft {
             Output::Text => print(format!("{}\n\n{}", lines.join("\n"), self.hints.join("\n")).trim()),
         }
     }
+}
+
+fn without_layout(wit: &str) -> String {
+    let code = wit.lines().filter_map(|line| line.split("//").next());
+    code.flat_map(|code| code.split([' ', '\t', '%'])).collect()
 }

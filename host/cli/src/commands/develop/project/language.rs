@@ -43,7 +43,7 @@ pub(super) struct Values<'a> {
     pub(super) app: &'a str,
     pub(super) package: PackageName,
     pub(super) actor: &'a str,
-    /// The flags for `#if`: either `http` or `callee`, and the names of capabilities.
+    /// The flags for `#if`: either `http` or `callee`, the names of capabilities, and `versions`.
     pub(super) flags: Vec<&'a str>,
 }
 
@@ -59,11 +59,23 @@ impl Values<'_> {
             }
         }
         let package = self.package.plain();
+        // Generators add the version to their names if the project has two versions of the package.
+        let version = if self.flags.contains(&"versions") {
+            self.package.version.to_snake_case()
+        } else {
+            String::new()
+        };
         text.replace("{{app}}", self.app)
             .replace("{{package-with-version}}", &self.package.to_string())
             .replace("{{package}}", &package)
-            .replace("{{package-path}}", &package.replace('-', "_").replace(':', "::"))
-            .replace("{{package-snake}}", &package.to_snake_case())
+            .replace(
+                "{{package-path}}",
+                &(package.replace('-', "_").replace(':', "::") + &version),
+            )
+            .replace(
+                "{{package-snake}}",
+                &format!("{package}_{version}").to_snake_case(),
+            )
             .replace("{{actor}}", self.actor)
             .replace("{{snake}}", &self.actor.to_snake_case())
             .replace("{{camel}}", &self.actor.to_lower_camel_case())

@@ -103,7 +103,14 @@ pub(super) fn run(command: &Command, output: Output) -> Result<(), Failure> {
     };
     let addition = match find(package) {
         Ok(choice) => Addition::Package(choice),
-        Err(unknown) => Addition::Callee(callee::Callee::read(package, host)?.ok_or(unknown)?),
+        Err(unknown) => {
+            let own = project
+                .find()
+                .and_then(|project| Draft::new(project).manifest())
+                .ok();
+            let namespace = own.as_ref().map_or("default", |own| own.app.value.namespace());
+            Addition::Callee(callee::Callee::read(package, namespace, host)?.ok_or(unknown)?)
+        }
     };
     let mut draft = Draft::new(project.find()?);
     let manifest = draft.manifest()?;

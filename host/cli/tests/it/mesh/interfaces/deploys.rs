@@ -257,3 +257,52 @@ async fn parameters_that_move_within_an_app_get_a_rollout_on_several_hosts() {
         "rollout of revision 2",
     );
 }
+
+#[tokio::test]
+async fn caller_with_its_own_names_cannot_arrive_while_parameters_move() {
+    let lattice = Lattice::of(1).await;
+    let (host, caller) = (
+        &lattice.hosts[0],
+        book(
+            "1.0.0",
+            &BASE.replace("payer", "source").replace("payee", "target"),
+        ),
+    );
+    let swapped = pay(&with(SWAPPED), "");
+    deploy(host, &pay(BASE, "")).await;
+    host.cli(&["deploy", &swapped.arg(), "--paused", "--detach"])
+        .await;
+    assert_has(
+        &host.cli_fails(3, &["deploy", &caller.arg()]).await,
+        "wrong parameters",
+    );
+    host.cli(&["rollout", "abort", "pay"]).await;
+    deploy(host, &caller).await;
+    host.cli(&["delete", "app", "pay"]).await;
+    assert_has(
+        &deploy(host, &swapped).await,
+        "passes (source, target) to `transfer`, which takes (payee, payer)",
+    );
+}
+
+#[tokio::test]
+async fn link_that_a_rollout_breaks_is_shown_and_leaves_its_caller_deployable() {
+    let lattice = Lattice::of(1).await;
+    let (host, caller) = (&lattice.hosts[0], book("1.0.0", BASE));
+    deploy(host, &pay(BASE, "")).await;
+    deploy(host, &caller).await;
+    host.cli(&["deploy", &pay(&with(WIDER_ID), "").arg(), "--paused", "--detach"])
+        .await;
+    for view in ["links", "conditions"] {
+        host.cli_until(&["get", view], "in the revision that default/pay is rolling out")
+            .await;
+    }
+    assert_has(
+        &warnings(host, &["rollout", "promote", "pay"]).await,
+        "default/book/near does not fit",
+    );
+    // The command reports the condition of the broken link, after it has made the change.
+    host.try_cli(&["deploy", &caller.arg(), "--set", "version=next"])
+        .await;
+    assert_eq!(host.api("/v1/apps")["apps"][0]["version"], "next");
+}

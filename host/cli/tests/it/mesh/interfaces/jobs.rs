@@ -6,6 +6,10 @@ use crate::apps::jobs::until_counts;
 const SETTLE: &str = "record order { id: u32, note: option<string> } settle: func(payer: string, payee: string, order: order);";
 
 fn app(change: [&str; 2]) -> AppFile {
+    app_of(SETTLE, change)
+}
+
+fn app_of(interface: &str, change: [&str; 2]) -> AppFile {
     let app = AppFile::new(
         "
 apiVersion: weft/v1
@@ -16,15 +20,15 @@ actors:
   desk: { component: a.wasm, links: { 'acme:pay': { actor: worker, queue: db, retries: 0 } } }
   worker: { component: b.wasm }",
     );
-    let body = SETTLE.replace(change[0], change[1]);
+    let body = interface.replace(change[0], change[1]);
     app.beside("a.wasm", echoes::caller("1.0.0", &body));
     app.beside("b.wasm", echoes::callee(&[("1.0.0", &body)]));
     app
 }
 
-async fn with_waiting_job() -> Lattice {
+async fn with_waiting_job(app: &AppFile) -> Lattice {
     let lattice = Lattice::of(1).await;
-    lattice.deploy(&app([""; 2])).await;
+    lattice.deploy(app).await;
     let host = &lattice.hosts[0];
     host.cli(&["actor", "place", "worker", "--host", "missing"]).await;
     host.cli(&[
@@ -39,7 +43,7 @@ async fn with_waiting_job() -> Lattice {
 
 #[tokio::test]
 async fn stored_job_blocks_an_incompatible_change_and_runs_after_a_compatible_one() {
-    let lattice = with_waiting_job().await;
+    let lattice = with_waiting_job(&app([""; 2])).await;
     let host = &lattice.hosts[0];
     for (change, remedy) in [
         (WIDER_ID, "--break-callers"),
@@ -67,8 +71,35 @@ async fn stored_job_blocks_an_incompatible_change_and_runs_after_a_compatible_on
 }
 
 #[tokio::test]
+async fn rollout_must_fit_the_jobs_that_are_stored_until_it_ends() {
+    let lattice = Lattice::of(1).await;
+    lattice.deploy(&app([""; 2])).await;
+    let (host, wider) = (&lattice.hosts[0], app(WIDER_ID));
+    assert_has(
+        &host
+            .cli_fails(3, &["deploy", &wider.arg(), "--paused", "--detach"])
+            .await,
+        "until the rollout ends",
+    );
+    deploy(host, &wider).await;
+}
+
+#[tokio::test]
 async fn job_that_no_deploy_has_seen_does_not_run_with_moved_parameters() {
-    let lattice = with_waiting_job().await;
+    // The second signature is too long to be stored with each job.
+    let fields: String = (0..200)
+        .map(|n| format!("further-field-n{n}: option<u8>, "))
+        .collect();
+    let long = format!(
+        "record more {{ {fields} }} {}",
+        SETTLE.replace("id: u32,", "id: u32, more: option<list<more>>,")
+    );
+    tokio::join!(hide_a_job_from_a_swap(SETTLE), hide_a_job_from_a_swap(&long));
+}
+
+async fn hide_a_job_from_a_swap(interface: &str) {
+    let app = |change| app_of(interface, change);
+    let lattice = with_waiting_job(&app([""; 2])).await;
     let host = &lattice.hosts[0];
     // This stands for a job that is stored between the review of the deploy and its commit.
     host.cli(&["sql", "shop", "UPDATE weft_jobs SET app = 'hidden'"])

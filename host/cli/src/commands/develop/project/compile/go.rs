@@ -7,6 +7,7 @@
 use std::fs;
 use std::process::Command;
 
+use heck::ToUpperCamelCase as _;
 use serde_json::json;
 use wit_bindgen_go::{Format, Opts};
 
@@ -125,20 +126,31 @@ fn with_own_support(code: &str) -> String {
 }
 
 /// Changes the generated exports so that they call the functions of the package `main`, instead of one package for each
-/// interface. `export_a_b_c.Greet(name)` becomes `weftBegin(Greet)(name)`.
+/// interface. `export_a_b_c.Greet(name)` becomes `weftBegin(Greet)(name)`. If the interface is exported in several versions,
+/// the function is named after its package, as in `AB100CGreet`.
 fn in_package_main(exports: &str) -> String {
     let mut code = exports.replace("package wit_exports", "package main");
-    for line in exports.lines().filter(|line| line.contains("/export_")) {
+    let imports = || exports.lines().filter(|line| line.contains("/export_"));
+    let without_version =
+        |line: &str| String::from_iter(line.split('_').filter(|word| word.parse::<u64>().is_err()));
+    for line in imports() {
+        let has_versions =
+            imports().any(|other| other != line && without_version(other) == without_version(line));
         let package = line
             .trim()
             .trim_matches('"')
             .rsplit('/')
             .next()
             .unwrap_or_default();
+        let prefix = if has_versions {
+            package.trim_start_matches("export_").to_upper_camel_case()
+        } else {
+            String::new()
+        };
         code = code.replacen(line, "", 1);
         while let Some((before, after)) = code.split_once(&format!("{package}.")) {
             let (function, rest) = after.split_at(after.find('(').unwrap_or_default());
-            code = format!("{before}weftBegin({function}){rest}");
+            code = format!("{before}weftBegin({prefix}{function}){rest}");
         }
     }
     code

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use weft_api::ExportedWit;
 use weft_compose::InterfacePattern;
+use weft_compose::manifest::{Actor, parse};
 use weft_compose::name::label_from;
 use weft_engine::component::exported::ExportedInterfaces;
 use wit_parser::Resolve;
@@ -23,11 +24,13 @@ pub(super) struct Callee {
     interfaces: ExportedInterfaces,
     /// The full name of the actor, if it is deployed.
     actor: Option<String>,
+    /// The name of the app, if the source is in a project.
+    app: Option<String>,
 }
 
 impl Callee {
     /// Reads a WIT file or folder, a component or a deployed actor. Returns `None` if `source` is none of these.
-    pub(super) fn read(source: &str, host: &HostArgs) -> Result<Option<Self>, Failure> {
+    pub(super) fn read(source: &str, namespace: &str, host: &HostArgs) -> Result<Option<Self>, Failure> {
         let (path, mut actor) = (Path::new(source), None);
         let read = if files::is_component(path) || source::is_reference(source) {
             let registries = RegistryArgs::from_env().registries([source])?;
@@ -47,7 +50,13 @@ impl Callee {
         } else if source.contains('.') || source.starts_with('/') {
             Err("expected a file that ends with .wit or .wasm, or a folder of WIT files".to_owned())
         } else {
-            let path = format!("/v1/exports?name={}", percent_encoded(source));
+            // As in a link, `APP/NAME` is in the namespace of the project.
+            let full = if source.split('/').count() == 2 {
+                format!("{namespace}/{source}")
+            } else {
+                source.to_owned()
+            };
+            let path = format!("/v1/exports?name={}", percent_encoded(&full));
             let ExportedWit {
                 actor: name,
                 exports,
@@ -74,12 +83,55 @@ impl Callee {
                 format!("{source} exports no interface with functions that another actor could call"),
             ));
         }
-        Ok(Some(Self { interfaces, actor }))
+        let app = match &actor {
+            Some(actor) => actor.split('/').nth(1).map(str::to_owned),
+            None => app_of(path),
+        };
+        Ok(Some(Self {
+            interfaces,
+            actor,
+            app,
+        }))
     }
 
     /// Copies the interfaces into the project, and adds the imports and links that `caller` lacks.
     pub(super) fn add(mut self, draft: &mut Draft, caller: &str) -> Result<(), Failure> {
-        let newest = self.keep_newest_versions();
+        let mut newest = self.keep_newest_versions();
+        let (world, files) = (draft.world_code(caller), draft.wit_files());
+        let is_imported = |interface: &InterfacePattern| {
+            let import = format!(
+                "import{}/{}",
+                interface.package(),
+                interface.interface().unwrap_or_default()
+            );
+            ['@', ';']
+                .iter()
+                .any(|end| world.contains(&format!("{import}{end}")))
+        };
+        let is_copied = |interface: &InterfacePattern| {
+            let definition = format!("interface {} ", interface.interface().unwrap_or_default());
+            files.values().any(|text| {
+                PackageName::declared_in(text).is_some_and(|package| package.plain() == interface.package())
+                    && text.replace('%', "").contains(&definition)
+            })
+        };
+        if newest.iter().any(is_imported) {
+            // An update does not bring back the imports that the user has removed.
+            newest.retain(|interface| is_imported(interface) || !is_copied(interface));
+        }
+        for new in newest.iter().filter(|interface| !is_imported(interface)) {
+            let name = new.interface().unwrap_or_default();
+            if draft.has(&format!("{caller}/app.py"))
+                && ['@', ';']
+                    .iter()
+                    .any(|end| world.contains(&format!("/{name}{end}")))
+            {
+                draft.hints.push(format!(
+            "two imports are now called {name}, so their Python modules get the names of their packages: after the next build, \
+                     take the new names from types/{caller}"
+        ));
+            }
+        }
         dependencies::copy(draft, caller, &self.interfaces.wit)?;
         for interface in &newest {
             let (full, name) = (interface.to_string(), interface.interface().unwrap_or_default());
@@ -132,11 +184,33 @@ impl Callee {
 
     fn link(&self, draft: &mut Draft, caller: &str, interface: &InterfacePattern) -> Result<(), Failure> {
         let manifest = draft.manifest()?;
-        if manifest
-            .actors
-            .get(caller)
-            .is_some_and(|own| own.link(&interface.to_string()).is_some())
+        let linked = |own: &Actor| {
+            Some(
+                own.link(&interface.to_string())?
+                    .1
+                    .target
+                    .value
+                    .name()?
+                    .to_owned(),
+            )
+        };
+        let is_of_other_app =
+            |target: &String| self.app.is_some() && target.split('/').nth(1) != self.app.as_deref();
+        if interface.package() == PackageName::unnamed().name
+            && let Some(other) = manifest.actors.values().filter_map(linked).find(is_of_other_app)
         {
+            return Err(Failure::text(
+                Exit::Input,
+                format!(
+                    "this project already imports {interface} from {other}: give one of the two apps its own name in the `package` \
+                     lines of its wit/ folder, such as `package acme:pay@1.0.0;`"
+                ),
+            ));
+        }
+        if let Some(target) = manifest.actors.get(caller).and_then(linked) {
+            if is_of_other_app(&target) || self.actor.as_ref().is_some_and(|actor| *actor != target) {
+                draft.hints.push(format!("the link of {interface} still leads to {target}: change it in the manifest if that is wrong"));
+            }
             return Ok(());
         }
         let (app, package, name) = (
@@ -152,7 +226,9 @@ impl Callee {
                 .to_owned(),
             None => format!(
                 "{}/{}",
-                label_from(package.rsplit(':').next().unwrap_or_default()),
+                self.app
+                    .clone()
+                    .unwrap_or_else(|| label_from(package.rsplit(':').next().unwrap_or_default())),
                 label_from(name)
             ),
         };
@@ -170,6 +246,13 @@ impl Callee {
             &format!("{package}/{name}: {{ actor: {target}, onFailure: error }}"),
         )
     }
+}
+
+/// The app of the project whose folder, `wit` folder or WIT file is at `path`.
+fn app_of(path: &Path) -> Option<String> {
+    let wit = path.ancestors().take(2).find(|folder| folder.ends_with("wit"));
+    let text = files::text(&wit.and_then(Path::parent).unwrap_or(path).join("app.yaml")).ok()?;
+    Some(parse("app.yaml", &text).ok()?.app.value.app().to_owned())
 }
 
 fn has_wit_files(folder: &Path) -> bool {

@@ -153,6 +153,18 @@ fn replace(
         .filter(|(old, _)| is_compatible(old))
         .flat_map(|(_, kept)| kept.clone())
         .collect();
+    let kept = Vec::from_iter(
+        interfaces
+            .keys()
+            .filter(|name| !new.contains_key(*name))
+            .map(String::as_str),
+    )
+    .join(", ");
+    if !kept.is_empty() {
+        draft.hints.push(format!(
+            "the copy of {package} keeps these interfaces, which this source does not have: {kept}"
+        ));
+    }
     interfaces.extend(new.clone());
     let text = text_of(package, &interfaces);
     for (old, _) in former.iter().filter(|(old, _)| old != package) {
