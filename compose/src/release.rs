@@ -70,6 +70,7 @@ pub enum Feature {
     StorePromises,
     StoppingHosts,
     Conversions,
+    Standbys,
 }
 
 impl Feature {
@@ -97,6 +98,7 @@ impl Feature {
             Self::Exceptions => (Release::V0_3, "WebAssembly exceptions"),
             Self::Recordings => (Release::V0_3, "recordings"),
             Self::Conversions => (Release::V0_4, "calls between different versions of an interface"),
+            Self::Standbys => (Release::V0_4, "standbys"),
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
             Self::StorePromises => (
                 Release::V0_4,

@@ -160,7 +160,7 @@ pub trait Sql: Send + Sync + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// The state of the database's servers, if it has several.
+    /// The state of the database's servers, if it is not embedded.
     fn replication(&self) -> Option<Arc<dyn Replication>> {
         None
     }

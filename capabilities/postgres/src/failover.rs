@@ -13,6 +13,8 @@ pub(crate) enum Verdict {
     Silent,
     /// Another server has been promoted since this one was the primary.
     Superseded,
+    /// Another server was promoted to the same timeline, and hosts could not agree on one of them.
+    Contested,
     /// It is listed as a standby, and has not taken over.
     Standby,
 }
@@ -45,12 +47,26 @@ impl<'a> Survey<'a> {
         server < self.listed || self.written_log(server).is_some_and(was_promoted)
     }
 
+    fn has_rival(self, server: usize) -> bool {
+        let log = |server: usize| {
+            self.written_log(server)
+                .filter(|_| self.servers[server].reaction == Reaction::Answers && self.is_candidate(server))
+        };
+        log(server).filter(|own| own.end.timeline > 1).is_some_and(|own| {
+            let mut others = (0..self.servers.len()).filter_map(log);
+            others.any(|other| {
+                (&other.database, other.end.timeline) == (&own.database, own.end.timeline)
+                    && other.started != own.started
+            })
+        })
+    }
+
     pub(crate) fn verdict(self, server: usize) -> Verdict {
         let seen = &self.servers[server];
         let supersedes = |other: &Log| match &seen.log {
             Some(own) => own.database == other.database && own.end.timeline < other.end.timeline,
             // A server that has never answered may be the former primary.
-            None => seen.reaction != Reaction::Answers && other.end.timeline > 1,
+            None => seen.is_in_recovery.is_none() && other.end.timeline > 1,
         };
         let candidates = (0..self.servers.len()).filter(|other| self.is_candidate(*other));
         if !self.is_candidate(server) {
@@ -61,6 +77,8 @@ impl<'a> Survey<'a> {
                 .any(supersedes)
         {
             Verdict::Superseded
+        } else if self.target.writes() && self.has_rival(server) {
+            Verdict::Contested
         } else if seen.reaction == Reaction::Silent {
             Verdict::Silent
         } else {
@@ -96,6 +114,7 @@ mod tests {
         let (role, state) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         let log = role[1..].parse().ok().map(|timeline| Log {
             database: (state == "unrelated").to_string(),
+            started: (state == "rival").to_string(),
             end: Position { timeline, lsn: 0 },
         });
         Observation {
@@ -122,6 +141,10 @@ mod tests {
             ("? silent, ?", "", Some(1)),
             ("P1", "S1, P2", Some(2)),
             ("S2", "P2", Some(1)),
+            ("?", "P2", Some(1)),
+            ("P1", "P2, P2 rival", None),
+            ("P1", "P2, P2", Some(1)),
+            ("P2", "P2 rival", Some(0)),
             ("? silent", "P2, P3", Some(2)),
             ("? silent", "P1", None),
             ("P2 silent", "P2", None),

@@ -486,7 +486,7 @@ impl Sql for PostgresSql {
     }
 
     fn replication(&self) -> Option<Arc<dyn Replication>> {
-        (self.connector.servers.len() > 1).then(|| self.monitor.clone() as Arc<dyn Replication>)
+        Some(self.monitor.clone())
     }
 
     fn tables(&self) -> Option<&dyn SqlTables> {

@@ -127,7 +127,11 @@ impl Monitor {
             let is_in_use = self.pools.iter().any(|pool| pool.is_in_use());
             let finished_uses = is_in_use.then(|| server.finished_uses.load(Relaxed));
             let stalls = std::mem::replace(&mut busy_after, finished_uses) == finished_uses && is_in_use;
-            if stalls || self.has_outage.load(Relaxed) || self.connector.servers.len() > 1 {
+            let was_unwell = matches!(
+                self.state.lock().seen[number].reaction,
+                Reaction::Silent | Reaction::Stalls
+            );
+            if stalls || was_unwell || self.connector.servers.len() > 1 {
                 let asked = Instant::now();
                 self.observe(number, prober.probe().await, asked);
             } else {
@@ -191,12 +195,17 @@ impl Monitor {
         let survey = self.survey(&state.seen);
         let (chosen, before) = (survey.chosen(), state.chosen);
         let has_successor = chosen.is_some_and(|server| state.seen[server].reaction == Reaction::Answers);
-        let mut silence = None;
+        let mut outage = None;
         for (number, server) in self.connector.servers.iter().enumerate() {
             let verdict = survey.verdict(number);
             *server.barred.lock() = match verdict {
                 Verdict::Usable => None,
-                Verdict::Silent => Some(silence.insert(server.silence()).clone()),
+                Verdict::Silent => Some(outage.insert(server.silence()).clone()),
+                Verdict::Contested => Some(
+                    outage
+                        .insert("two servers were promoted, and neither is used".to_owned())
+                        .clone(),
+                ),
                 Verdict::Superseded => Some(format!("{server} is not on the newest timeline")),
                 Verdict::Standby => Some(format!("{server} is a standby")),
             };
@@ -228,7 +237,7 @@ impl Monitor {
             tracing::info!(server = %self.connector.servers[server], "this Postgres server is now the first that can take statements");
         }
         state.chosen = chosen;
-        state.outage = silence.filter(|_| chosen.is_none());
+        state.outage = outage.filter(|_| chosen.is_none());
         self.has_outage.store(state.outage.is_some(), Relaxed);
     }
 
@@ -243,7 +252,11 @@ impl Monitor {
                     primary.database == log.database && primary.end.timeline == log.end.timeline
                 })
             });
-            if log.is_some_and(|log| log.end.timeline > 1) && seen.is_in_recovery == Some(false) {
+            if log
+                .zip(primary)
+                .is_some_and(|(log, primary)| log.end.timeline > 1 && log.started == primary.started)
+                && seen.is_in_recovery == Some(false)
+            {
                 promoted_region.get_or_insert(standby.region.clone());
             }
             let replayed =
@@ -255,7 +268,7 @@ impl Monitor {
                     .rfind(|(_, end)| end.timeline == log.end.timeline && end.lsn <= log.end.lsn)
             });
             state.complete_until[number] = reached.map(|(at, _)| *at);
-            if seen.reaction == Reaction::Silent {
+            if matches!(seen.reaction, Reaction::Silent | Reaction::Stalls) {
                 standby.end_sessions();
             } else if !was_fresh && state.is_fresh(number) {
                 standby.forget_statements();
@@ -312,6 +325,33 @@ impl Replication for Monitor {
 
     fn primary_region(&self) -> Option<Arc<str>> {
         self.state.lock().primary_region().cloned()
+    }
+
+    fn promoted_standby(&self) -> Option<Arc<str>> {
+        let state = self.state.lock();
+        let chosen = state
+            .chosen
+            .filter(|server| state.seen[*server].reaction == Reaction::Answers)?;
+        Some(
+            self.numbered_standbys()
+                .find(|(server, _)| *server == chosen)?
+                .1
+                .region
+                .clone(),
+        )
+    }
+
+    fn unrelated_standby(&self) -> Option<Arc<str>> {
+        let state = self.state.lock();
+        let own = &state.seen[state.chosen?].log.as_ref()?.database;
+        let mut standbys = self.numbered_standbys();
+        let (_, standby) = standbys.find(|(server, _)| {
+            state.seen[*server]
+                .log
+                .as_ref()
+                .is_some_and(|log| log.database != *own)
+        })?;
+        Some(standby.region.clone())
     }
 
     fn has_usable_standby(&self) -> bool {

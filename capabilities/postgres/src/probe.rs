@@ -26,13 +26,13 @@ const PAGE_HEADER_LEN_MAX: u64 = 40;
 
 const ROLE: &str = "SELECT pg_catalog.pg_is_in_recovery()";
 
-/// Asks for the role, the database, the timeline, the durable end of the log, and the end of the log in memory.
+/// Asks for the role, the database, the timeline, the durable end of the log, its end in memory, and the server's start.
 const LOG: &str = "SELECT standby, system_identifier || ' ' || current_database(),
     CASE WHEN standby THEN to_hex(greatest((pg_control_checkpoint()).timeline_id,
         (pg_control_recovery()).min_recovery_end_timeline, (SELECT received_tli FROM pg_stat_wal_receiver)))
     ELSE left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) END,
     CASE WHEN standby THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0',
-    CASE WHEN NOT standby THEN pg_current_wal_insert_lsn() - '0/0' END
+    CASE WHEN NOT standby THEN pg_current_wal_insert_lsn() - '0/0' END, extract(epoch FROM pg_postmaster_start_time())
     FROM pg_is_in_recovery() standby, pg_control_system()";
 
 /// Commits an empty transaction, after which a primary flushes its log.
@@ -44,6 +44,8 @@ pub(crate) enum Reaction {
     #[default]
     NotProbed,
     Answers,
+    /// It answers logins but no query, like a pooler that is full or has lost its server.
+    Stalls,
     /// It rejects connections or logins for this reason.
     Refuses(String),
     Silent,
@@ -56,6 +58,8 @@ pub(crate) struct Log {
     pub(crate) database: String,
     /// The end of what a primary has flushed, or a standby has replayed.
     pub(crate) end: Position,
+    /// When the server started, which tells whether two addresses lead to one server.
+    pub(crate) started: String,
 }
 
 /// The result of a probe.
@@ -123,13 +127,13 @@ impl<'a> Prober<'a> {
         let finished_uses = self.server.finished_uses.load(Relaxed);
         let login = self.connector.connect(self.server, CancellationToken::new());
         match timeout(self.server.connect_wait(), login).await {
-            Ok(Ok(connection)) => self.ask(connection).await.unwrap_or(Reaction::Answers.into()),
+            Ok(Ok(connection)) => self.ask(connection).await.unwrap_or(Reaction::Stalls.into()),
             Ok(Err(failure)) if !failure.has_no_route => Reaction::Refuses(match failure.error {
                 SqlError::Unavailable { message } => message,
                 other => other.to_string(),
             })
             .into(),
-            _ if self.server.finished_uses.load(Relaxed) != finished_uses => Reaction::Answers.into(),
+            _ if self.server.finished_uses.load(Relaxed) != finished_uses => Reaction::Stalls.into(),
             _ => Reaction::Silent.into(),
         }
     }
@@ -173,6 +177,7 @@ impl<'a> Prober<'a> {
             };
             Some(Log {
                 database: value(1)?.to_owned(),
+                started: value(5)?.to_owned(),
                 end,
             })
         };

@@ -26,6 +26,7 @@ mod routes;
 pub mod schema;
 mod secrets;
 mod size;
+mod standbys;
 mod static_files;
 mod stores;
 mod tokens;
@@ -337,6 +338,7 @@ impl Deployer {
             // A deploy that would be refused must not change the schema.
             self.planned(&app, &plan).await?;
         }
+        self.check_standbys(manifest, &desired).await?;
         let buckets = self.check_buckets(manifest, &desired).await?;
         let missing_files = self.missing_files(manifest, &homes, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;

@@ -116,7 +116,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// The state of the servers of a database, if it has several.
+    /// The state of the servers of a database that is not embedded.
     pub fn replication(&self) -> Option<Arc<dyn Replication>> {
         match &self.gate {
             Some(Gate::Sql(gate)) => gate.store().replication(),
@@ -665,8 +665,15 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
     }
 }
 
-/// Describes the parameters in the addresses of a Postgres provider that have no effect. Secrets must be expanded.
+/// Describes the parts of the addresses of Postgres or Redis that have no effect. Secrets must be expanded.
 pub fn ineffective_parameters(record: &ProviderRecord) -> Vec<&'static str> {
+    if record.backend == "redis" {
+        let has_spares = |options: RedisOptions| {
+            options.urls.len() > 1 && matches!(options.deployment, Deployment::Server)
+        };
+        let unused = "only the first address of `url` is used, because `deployment` is neither `sentinel` nor `cluster`";
+        return Vec::from_iter(redis_options(record).is_ok_and(has_spares).then_some(unused));
+    }
     postgres_options(record)
         .map(|options| options.ineffective_parameters())
         .unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What a host knows about a database with several servers: where its primary is, and whether a standby can serve reads.
+//! What a host knows about the servers of a database: where its primary is, and whether a standby can serve reads.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,6 +10,12 @@ pub trait Replication: Send + Sync {
 
     /// The region of the primary. After a failover, that is the region of the promoted standby.
     fn primary_region(&self) -> Option<Arc<str>>;
+
+    /// The region of the standby that serves as the primary, if the provider's own address does not lead to that server.
+    fn promoted_standby(&self) -> Option<Arc<str>>;
+
+    /// The region of a standby that has another database than the primary.
+    fn unrelated_standby(&self) -> Option<Arc<str>>;
 
     /// Whether a standby in this host's region serves reads at the moment.
     fn has_usable_standby(&self) -> bool;

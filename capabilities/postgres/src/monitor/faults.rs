@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use weft_capabilities::sql::replication::ReplicationFault;
 
 use super::{LAG_MAX, Monitor, State};
+use crate::failover::Verdict;
 use crate::probe::Reaction;
 
 impl Monitor {
@@ -18,8 +19,8 @@ impl Monitor {
                 self.name_of(server)
             ))
         });
-        let of_timelines = (0..state.seen.len()).filter_map(|server| self.second_primary(state, server));
-        let faults = of_timelines.chain(of_standbys).map(|reason| {
+        let of_primaries = (0..state.seen.len()).filter_map(|server| self.primary_fault(state, server));
+        let faults = of_primaries.chain(of_standbys).map(|reason| {
             let known = state.faults.iter().find(|known| known.reason == reason);
             known.cloned().unwrap_or_else(|| {
                 tracing::warn!(reason, "the replication of a Postgres database has a fault");
@@ -35,6 +36,20 @@ impl Monitor {
             Some((_, standby)) => format!("the standby of the region {}", standby.region),
             None => format!("server {} of `url`", server + 1),
         }
+    }
+
+    fn primary_fault(&self, state: &State, server: usize) -> Option<String> {
+        let fault = match (state.verdicts[server], &state.seen[server].reaction) {
+            (Verdict::Contested, _) => {
+                "was promoted to the same timeline as another server, so Weft uses neither: stop the one that was promoted \
+                 later, and save any writes that only it has"
+            }
+            (Verdict::Usable, Reaction::Stalls) => {
+                "answers no query of a new client: if it is a pooler, check whether its pool is full, or its server is down"
+            }
+            _ => return self.second_primary(state, server),
+        };
+        Some(format!("{} {fault}", self.name_of(server)))
     }
 
     /// Reports `server` if it still accepts writes after the promotion of another server.
@@ -55,10 +70,11 @@ impl Monitor {
         let seen = &state.seen[server];
         match &seen.reaction {
             Reaction::NotProbed => return None,
-            Reaction::Silent => {
+            Reaction::Silent | Reaction::Stalls => {
                 return Some("it does not answer: check that server, and the network to it".to_owned());
             }
             Reaction::Refuses(reason) => {
+                let reason = reason.replace(&self.connector.servers[server].to_string(), "it");
                 return Some(format!(
                     "it accepts no connection ({reason}): check that server and its address"
                 ));
@@ -76,7 +92,10 @@ impl Monitor {
         let lags = state.complete_until[server].is_none() && state.measured_since.elapsed() > LAG_MAX;
         let fault = if own.database != of_primary.database {
             "it has another database than the primary: correct its address"
-        } else if seen.is_in_recovery == Some(false) && is_on_timeline && own.end.timeline > 1 {
+        } else if seen.is_in_recovery == Some(false)
+            && own.started == of_primary.started
+            && own.end.timeline > 1
+        {
             "it was promoted, and is now the primary: deploy its address as `url` and its region as `region`, without --copy, and \
              remove it from `standbys`"
         } else if seen.is_in_recovery == Some(false) {

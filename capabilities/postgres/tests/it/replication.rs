@@ -227,3 +227,25 @@ async fn full_pool_is_busy_on_a_slow_server_and_unavailable_on_a_silent_one() {
     line.heal();
     eventually("statements run again", async || ask().await.is_ok()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_promotion_stops_writes_until_one_server_is_stopped() {
+    let primary = Postgres::start();
+    primary.run(SCHEMA);
+    let [first, mut second] = [0; 2].map(|_| primary.start_standby(primary.port()));
+    let standbys = [("us".to_owned(), first.url()), ("ap".to_owned(), second.url())].into();
+    let database = PostgresSql::open(&PostgresOptions {
+        standbys,
+        ..PostgresOptions::new(primary.url())
+    })
+    .unwrap();
+    for standby in [&first, &second] {
+        standby.run("SELECT pg_promote()");
+    }
+    until_fault(&database, "Weft uses neither").await;
+    let write = || database.execute(WRITE, Vec::new(), None);
+    write().await.unwrap_err();
+    second.kill();
+    eventually("writes resume", async || write().await.is_ok()).await;
+    assert_eq!(first.run("SELECT count(*) FROM t"), "2");
+}

@@ -42,13 +42,13 @@ impl Deployer {
         join_all(checks).await.into_iter().flatten().collect()
     }
 
-    /// Warnings about the parameters in the addresses of Postgres providers that have no effect.
+    /// Warnings about the parts of the addresses of Postgres and Redis that have no effect.
     pub(super) async fn ineffective_parameters(&self, manifest: &Manifest, desired: &Desired) -> Vec<String> {
         let mut warnings = Vec::new();
         for provider in manifest
             .providers
             .values()
-            .filter(|provider| provider.backend.value == "postgres")
+            .filter(|provider| ["postgres", "redis"].contains(&&*provider.backend.value))
         {
             let record = provider.record();
             // A missing secret is a condition of the provider.
@@ -58,7 +58,7 @@ impl Deployer {
                 .and_then(|used| Expanded::new(&record, &used))
             {
                 let found = weft_providers::ineffective_parameters(expanded.record()).into_iter();
-                warnings.extend(found.map(|found| format!("in an address of {}, {found}", record.name)));
+                warnings.extend(found.map(|found| format!("in the settings of {}, {found}", record.name)));
             }
         }
         warnings

@@ -99,6 +99,17 @@ impl LiveConditions {
         {
             conditions.push(Condition::of_host(ConditionKind::Placements, reason).since(since));
         }
+        if let Err(reason) = mesh.view().require(Feature::Standbys) {
+            for record in desired
+                .providers
+                .values()
+                .filter(|record| super::regions::has_standbys(record))
+            {
+                let reason = format!("the standbys serve no reads, because {reason}");
+                conditions
+                    .push(of_provider(ConditionKind::Replication, &record.name, reason).since(self.started));
+            }
+        }
         if let Some(components) = self.components.upgrade() {
             let found = super::link_types::on_older_hosts(mesh, &components, desired);
             conditions.extend(found.into_iter().map(|condition| condition.since(self.started)));

@@ -84,7 +84,7 @@ impl Reconciler {
     }
 }
 
-fn has_standbys(record: &ProviderRecord) -> bool {
+pub(super) fn has_standbys(record: &ProviderRecord) -> bool {
     standbys(&record.config).next().is_some()
 }
 

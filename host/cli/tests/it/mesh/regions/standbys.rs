@@ -146,17 +146,31 @@ async fn reads_stay_in_their_region_and_see_the_clients_writes_until_and_after_a
     let written = query(us, "GET", &preflight[..1], "DELETE FROM t").await;
     assert_eq!(written.header("access-control-expose-headers"), "weft-position");
 
+    let alone = format!("backend: postgres, region: eu, config: {{ url: '{PRIMARY}' }}");
+    let unrelated = format!(
+        "{alone}, standbys: {{ us: '{}' }}",
+        world.primary.create_database("other")
+    );
+    assert_has(
+        &eu.cli_fails(3, &["deploy", &ledger("", &unrelated).arg()]).await,
+        "has another database",
+    );
+
     world.fail_over().await;
     eu.cli_until(&["get", "conditions"], "was promoted, and is now the primary")
         .await;
     assert_eq!(eu.api("/v1/providers")["providers"][0]["region"], "us");
+    assert_has(
+        &eu.cli_fails(3, &["deploy", &ledger("", &alone).arg()]).await,
+        "would return to the old primary",
+    );
     let before = far_operations(eu).await;
     assert_eq!(world.read_own_writes(8).await, 0);
     assert_eq!(far_operations(eu).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes: `cargo xtask faults --only regions` runs it"]
+#[ignore = "takes a minute: `cargo xtask faults --only regions` runs it"]
 async fn none_of_two_thousand_reads_misses_its_write() {
     let world = Replicated::with_ledger().await;
     let on_standby = world.read_own_writes(2_000).await;
