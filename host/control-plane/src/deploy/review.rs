@@ -7,6 +7,7 @@
 //! each app that it links to is unchanged, and rewrites that app's key below [`CALLERS`]. A callee commits only if that key is
 //! unchanged. After a conflict, the change is reviewed again.
 
+mod deleted;
 mod jobs;
 mod links;
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp};
+use weft_compose::encoding::{decode, encode};
 use weft_compose::journal::CALLERS;
 use weft_compose::release::Feature;
 use weft_compose::{
@@ -28,9 +30,13 @@ use weft_runtime::link::changes::export_changes;
 use weft_runtime::link::check::Misfit;
 use weft_runtime::snapshot::Snapshot;
 
+use self::deleted::FormerOrder;
 use super::{DeployError, DeployOptions, Deployed, Deployer, TRIES_MAX};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
+
+/// How long a change that must always be possible waits for databases and other hosts.
+const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The actors, links and providers of one revision of an app. The default is an app that is not deployed.
 #[derive(Default, Clone)]
@@ -349,16 +355,29 @@ impl Deployer {
         proposal: &Proposal<'_>,
         mut desired: Arc<Desired>,
     ) -> Result<Review, DeployError> {
-        let fence = self.fence(proposal, &desired).await?;
+        let mut fence = self.fence(proposal, &desired).await?;
         if !fence.expects.is_empty() {
             // The records must be at least as new as the fence.
             desired = self.desired().await?;
         }
         let reviewed = async {
-            let mut review = self
-                .effects(proposal, &desired, &Revision::deployed(&desired, proposal.app))
-                .await;
+            let (before, mut former) = (Revision::deployed(&desired, proposal.app), Vec::new());
+            if !desired.apps.contains_key(proposal.app)
+                && let Some(entry) = self.control.get(&deleted::key_of(proposal.app)).await?
+            {
+                former = decode(&entry.key, &entry.value)?;
+                fence.deletes.push(entry.key);
+            }
+            let mut review = self.effects(proposal, &desired, &before, &former).await;
             review.decide(proposal, &desired)?;
+            if proposal.after.is_none() {
+                let orders = self
+                    .former_orders(Comparison::new(proposal, &desired, &before))
+                    .await;
+                fence
+                    .puts
+                    .extend((!orders.is_empty()).then(|| (deleted::key_of(proposal.app), encode(&orders))));
+            }
             if review.needs_conversions {
                 self.require(Feature::Conversions)?;
                 let departed = self.mesh.as_ref().and_then(|mesh| mesh.lowest_departed_level());
@@ -381,8 +400,8 @@ impl Deployer {
         desired: &Desired,
         before: &Revision,
     ) -> Vec<String> {
-        const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
-        let Ok(review) = tokio::time::timeout(WAIT_MAX, self.effects(proposal, desired, before)).await else {
+        let Ok(review) = tokio::time::timeout(WAIT_MAX, self.effects(proposal, desired, before, &[])).await
+        else {
             return vec!["the effect on callers and stored jobs could not be checked in time: see `weft get conditions`".to_owned()];
         };
         let effects = review.unfit.iter().chain(&review.wrong).chain(&review.broken);
@@ -391,7 +410,30 @@ impl Deployer {
             .collect()
     }
 
-    async fn effects(&self, proposal: &Proposal<'_>, desired: &Desired, before: &Revision) -> Review {
+    async fn former_orders(&self, mut comparison: Comparison<'_>) -> Vec<FormerOrder> {
+        let state = self.invoker.state.load_full();
+        if comparison.incoming.is_empty()
+            && !state
+                .queues
+                .keys()
+                .any(|queue| comparison.before.actors.contains_key(&queue.actor))
+        {
+            return Vec::new();
+        }
+        comparison.descriptions = Descriptions::of(&self.components, comparison.involved(&state)).await;
+        match tokio::time::timeout(WAIT_MAX, comparison.former_orders(&state)).await {
+            Ok(orders) => orders,
+            Err(_) => comparison.former_orders(&Snapshot::default()).await,
+        }
+    }
+
+    async fn effects(
+        &self,
+        proposal: &Proposal<'_>,
+        desired: &Desired,
+        before: &Revision,
+        former: &[FormerOrder],
+    ) -> Review {
         let (mut comparison, mut review) = (Comparison::new(proposal, desired, before), Review::default());
         // A deleted app keeps its jobs, and breaks its callers whatever their types are.
         if proposal.after.is_some() {
@@ -399,6 +441,7 @@ impl Deployer {
             comparison.descriptions = Descriptions::of(&self.components, comparison.involved(&state)).await;
             comparison.descriptions.load_missing(&self.components).await;
             comparison.check_own_links(&mut review);
+            comparison.check_former_orders(former, &mut review);
             comparison.check_jobs(&state, &mut review).await;
         }
         comparison.check_callers(&mut review);
@@ -452,6 +495,7 @@ impl Deployer {
                 if !change.is_empty() {
                     change.expects.extend_from_slice(&review.fence.expects);
                     change.puts.extend_from_slice(&review.fence.puts);
+                    change.deletes.extend_from_slice(&review.fence.deletes);
                 }
                 change.warnings.extend(review.warnings.iter().cloned());
                 Ok(change)

@@ -51,9 +51,7 @@ impl Comparison<'_> {
             let mut added = Misfit::added(&old, &new);
             if let Some(after) = after.filter(|_| is_admitted) {
                 self.note_conversions(caller, after, review);
-                if before.is_none() {
-                    review.warnings.extend(self.unverified_order(caller, after));
-                }
+
                 if !has_wrong_results(&new) && !has_wrong_results(&old) {
                     added.extend(
                         before
@@ -78,27 +76,6 @@ impl Comparison<'_> {
     fn is_started_together(&self, caller: Caller<'_>) -> bool {
         let app = self.desired.apps.get(&caller.actor.name.app_name());
         self.proposal.by == BY_MANIFEST && app.is_some_and(|app| app.by == BY_MANIFEST)
-    }
-
-    /// Warns if a target returns after it was deleted, and the caller's names do not show that its parameters are in the same order.
-    fn unverified_order(&self, caller: Caller<'_>, target: Target<'_>) -> Option<String> {
-        let (exporter, names) = (self.descriptions.exporter(target)?, |signature: &str| {
-            FunctionType::parse(signature).map(|ty| ty.names)
-        });
-        let imports = self.descriptions.imports(caller)?;
-        let mut functions = imports
-            .iter()
-            .flat_map(|import| import.functions.iter().map(move |function| (import, function)));
-        functions.find_map(|(import, function)| {
-        let own = names(&function.signature)?;
-        let of_target = names(exporter.signature(exporter.serving(&import.interface)?, &function.name)?)?;
-        (own.iter().zip(&of_target).filter(|(own, other)| own != other).count() > 1).then(|| {
-            format!(
-                "{} passes ({}) to `{}`, which takes ({}): check that order, because no deployed revision is left to compare with",
-                caller.actor.name, own.join(", "), function.name, of_target.join(", ")
-            )
-        })
-    })
     }
 
     /// The parameters of the caller's functions that move between two revisions of its target.

@@ -280,9 +280,11 @@ async fn caller_with_its_own_names_cannot_arrive_while_parameters_move() {
     deploy(host, &caller).await;
     host.cli(&["delete", "app", "pay"]).await;
     assert_has(
-        &deploy(host, &swapped).await,
-        "passes (source, target) to `transfer`, which takes (payee, payer)",
+        &host.cli_fails(3, &["deploy", &swapped.arg()]).await,
+        "took (payer, payee) until the app was deleted",
     );
+    host.cli(&["delete", "app", "book"]).await;
+    deploy(host, &swapped).await;
 }
 
 #[tokio::test]

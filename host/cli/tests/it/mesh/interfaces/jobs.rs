@@ -113,3 +113,20 @@ async fn hide_a_job_from_a_swap(interface: &str) {
     host.cli(&["jobs", "retry", "worker", "--state", "dead"]).await;
     until_counts(host, [0; 4]).await;
 }
+
+#[tokio::test]
+async fn job_without_names_keeps_its_order_of_parameters_while_its_app_is_deleted() {
+    let lattice = with_waiting_job(&app([""; 2])).await;
+    let host = &lattice.hosts[0];
+    // Weft 0.3 stores only the digest of the types.
+    let as_released =
+        "UPDATE weft_jobs SET trace = '', types = substr(types, 1, instr(types || ' ', ' ') - 1)";
+    host.cli(&["sql", "shop", as_released]).await;
+    host.cli(&["delete", "app", "shop"]).await;
+    assert_has(
+        &host.cli_fails(3, &["deploy", &app(SWAPPED).arg()]).await,
+        "a stored job calls `settle`",
+    );
+    deploy(host, &app([""; 2])).await;
+    until_counts(host, [0; 4]).await;
+}
