@@ -3,12 +3,13 @@
 //! All remote actors with the same placement share one group, which is updated when a host joins or leaves. The cost of
 //! such an update therefore does not grow with the number of actors.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
+use weft_capabilities::sql::replication::Replication;
 use weft_compose::{HostName, Limits};
 use weft_engine::component::description::Description;
 use weft_lattice::rpc::{Candidate, Client, Locality, Targets};
@@ -19,7 +20,6 @@ use weft_observability::trace::{Span, service_name};
 
 use crate::actor_info::ActorInfo;
 use crate::error::{CallError, ErrorKind};
-use crate::standbys::NearDatabase;
 
 /// The namespace of messages between hosts. It is not a valid label, so no namespace of actors can have this name.
 pub const HOST_NAMESPACE: &str = "_host";
@@ -40,6 +40,14 @@ pub struct RemoteActor {
     pub description: Option<Arc<Description>>,
     /// Its hosts by region, if it is placed near a database with standbys.
     pub near: Option<NearDatabase>,
+}
+
+/// The hosts of an actor that is placed near a database with standbys.
+pub struct NearDatabase {
+    /// The servers of that database.
+    pub replication: Arc<dyn Replication>,
+    /// The actor in each region of the database, except for the region of this host.
+    pub other_regions: BTreeMap<String, Arc<RemoteActor>>,
 }
 
 impl RemoteActor {

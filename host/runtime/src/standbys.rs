@@ -3,25 +3,15 @@
 //! An actor that is placed `near` a database with standbys runs in all regions of that database. Each host decides for each call
 //! whether it stays, by its own probes of the servers. Calls therefore follow a failover without a change of any record.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weft_capabilities::sql::consistency::{Consistency, PendingWrite};
-use weft_capabilities::sql::replication::Replication;
 use weft_lattice::envelope::Failure;
 use weft_lattice::rpc::{Answer, Call};
 
 use crate::callee::Callee;
-use crate::group::RemoteActor;
+use crate::group::{NearDatabase, RemoteActor};
 use crate::snapshot::Snapshot;
-
-/// The hosts of an actor that is placed near a database with standbys.
-pub struct NearDatabase {
-    /// The servers of that database.
-    pub replication: Arc<dyn Replication>,
-    /// The actor in each region of the database, except for the region of this host.
-    pub other_regions: BTreeMap<String, Arc<RemoteActor>>,
-}
 
 impl Snapshot {
     /// The hosts beside the primary, if a call of `callee` needs a primary in another region.

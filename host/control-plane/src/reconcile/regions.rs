@@ -8,8 +8,7 @@ use weft_compose::placement::region_of;
 use weft_compose::{ActorRecord, AppName, LinkRecord, LinkTarget, ProviderRecord};
 use weft_observability::metrics::CallPath;
 use weft_providers::usage::peer_of;
-use weft_runtime::group::RemoteActor;
-use weft_runtime::standbys::NearDatabase;
+use weft_runtime::group::{NearDatabase, RemoteActor};
 
 use super::Reconciler;
 use crate::desired::Desired;
