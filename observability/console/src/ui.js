@@ -179,6 +179,7 @@ export function figuresOf(rows, name) {
       p50_ms: null,
       p95_ms: null,
       p99_ms: null,
+      total_ms: 0,
     }
   );
 }
