@@ -7,7 +7,7 @@ urls=("${@:2}")
 example=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
 trap 'rm -f "$work/running"; wait; rm -rf "$work"' EXIT
-cp -r "$example/payments" "$example/booking" "$work"
+cp -R "$example/payments" "$example/booking" "$work"
 cd "$work"
 
 quietly() { "$@" >log 2>&1 || { cat log; return 1; }; }
