@@ -121,8 +121,11 @@ pub(crate) fn failed_reply() -> Reply {
 
 /// `envelope` as a later version may write it: with unknown fields before and after the known ones.
 fn with_unknown_fields(envelope: &[u8]) -> Bytes {
-    let fields = envelope[0] - 0xa0;
-    let mut newer = vec![0xa0 + fields + 2];
+    let mut newer = match envelope[0] - 0xa0 + 2 {
+        fields @ ..24 => vec![0xa0 + fields],
+        // From 24 on, CBOR has the length of a map in a second byte.
+        fields => vec![0xb8, fields],
+    };
     // "!": [{1: null}] of indefinite length, and "zzzzzzzzzz": 1.5 with a tag.
     newer.extend(from_hex("61 21 9f a1 01 f6 ff"));
     newer.extend(&envelope[1..]);

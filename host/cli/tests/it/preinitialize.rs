@@ -132,7 +132,7 @@ async fn failed_initialization_rejects_the_deploy_and_says_why() {
         let output = weft.try_cli(&["deploy", &app.arg(), "--set", &change]).await;
         let error = String::from_utf8(output.stderr).unwrap();
         for part in [
-            "app.yaml:4",
+            &*format!("--set {change}:1:13"),
             "the initialization of `model` failed",
             "the model is loading",
             reason,

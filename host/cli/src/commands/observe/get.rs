@@ -712,7 +712,8 @@ mod tests {
                     "SERVED",
                     "CONDITION",
                     "DRIFT",
-                    "BY"
+                    "BY",
+                    "IMPORTS"
                 ],
                 [
                     actor,
@@ -722,7 +723,8 @@ mod tests {
                     "true",
                     "-",
                     declared,
-                    "root"
+                    "root",
+                    "unknown"
                 ],
                 [
                     actor,
@@ -732,7 +734,8 @@ mod tests {
                     "true",
                     "-",
                     "declared: nothing",
-                    "root"
+                    "root",
+                    "unknown"
                 ],
                 [
                     actor,
@@ -742,7 +745,8 @@ mod tests {
                     "true",
                     "-",
                     "-",
-                    "root"
+                    "root",
+                    "unknown"
                 ],
             ]
         );

@@ -48,12 +48,17 @@ async fn publish(host: &Weft, subject: &str, body: &str) {
 
 /// Publishes a message for each subject that its handler fails to count, and deploys `next`. Handlers then work again.
 async fn change_while_waiting(host: &Weft, subjects: &[&str], next: &AppFile) {
+    change_while_failing(host, subjects, next).await;
+    host.send("DELETE", "/counts/heard/order", "").await;
+}
+
+/// Leaves the handler failing, so that a delivery that is under way during the change cannot consume its message.
+async fn change_while_failing(host: &Weft, subjects: &[&str], next: &AppFile) {
     host.send("PUT", "/counts/heard/order", "broken").await;
     for subject in subjects {
         publish(host, subject, "order").await;
     }
     host.cli(&["deploy", &next.arg()]).await;
-    host.send("DELETE", "/counts/heard/order", "").await;
 }
 
 async fn wait_for_count(host: &Weft, body: &str, count: &str) {
@@ -191,7 +196,7 @@ async fn backlog_that_the_dead_letters_have_no_room_for_stays_in_the_stream() {
         vec![0; 1_040_000].into(),
     );
     earlier.await.unwrap();
-    change_while_waiting(&host, &["orders.created"; 40], &app(&backend, &[])).await;
+    change_while_failing(&host, &["orders.created"; 40], &app(&backend, &[])).await;
     host.cli_until(&["events"], "the dead letters are full").await;
     let waiting = stream_state(&server).await["messages"].as_u64().unwrap();
     assert!(waiting > 0);

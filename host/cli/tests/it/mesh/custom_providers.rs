@@ -351,11 +351,11 @@ async fn types_are_checked_at_the_deploy_and_against_the_running_program() {
     for (edit, expected) in [
         (
             "s/first: u32/first: u64/",
-            "`sum` of test:call/echo is func(first: u32",
+            "in `sum` of test:call/echo, `first` is a u32 in the caller, but a u64 in the callee",
         ),
         (
             "s/nothing: func/other: func/",
-            "`nothing` of test:call/echo, which the provider does not export",
+            "`nothing` of test:call/echo, which the target's test:call/echo does not have",
         ),
         ("s/package test:call/package weft:host/", "reserved for hosts"),
         (

@@ -381,3 +381,15 @@ fn each_section_with_a_command_has_a_test() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_stores_of_a_region_are_listed() {
+    let lattice = production().await;
+    let names_the_region = |listed: &str| {
+        let last_cells = listed.lines().filter_map(|line| line.split_whitespace().last());
+        last_cells.eq(["REGION", "eu", "eu"])
+    };
+    Runbook::of("A region is lost")
+        .until(&lattice, "weft get providers", names_the_region)
+        .await;
+}

@@ -45,6 +45,7 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         "weft deploy > h1 PUT /v1/artifacts/{digest}",
         "weft deploy > h1 POST /v1/deploy",
         "POST /v1/deploy > h1 deploy",
+        "deploy > h1 check callers",
         "deploy > h1 commit",
         "deploy > h1 wait until applied",
     ]
