@@ -22,7 +22,7 @@ const REPLAY_PAUSE: Duration = Duration::from_millis(3);
 /// How long a query for a position may take.
 const POSITION_WAIT: Duration = Duration::from_secs(1);
 
-/// A promoted server keeps its last replay position for ever.
+/// A promoted server keeps its last replay position while it runs.
 const REPLAYED: &str =
     "SELECT pg_catalog.pg_last_wal_replay_lsn() - '0/0' WHERE pg_catalog.pg_is_in_recovery()";
 

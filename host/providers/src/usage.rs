@@ -79,7 +79,7 @@ pub fn peer_answering(provider: &Peer, server: AnsweredBy) -> Peer {
     });
     let location = match server {
         AnsweredBy::Standby => Location::Standby,
-        // After a failover to another region, the primary no longer has the declared address.
+        // The primary can be a promoted standby, whose address differs from the declared address.
         _ if distance != provider.distance => Location::Unknown,
         _ => provider.location.clone(),
     };

@@ -57,7 +57,7 @@ pub fn decode_all(
     Ok(values)
 }
 
-/// What a receiver does with an optional field or parameter that its own types lack.
+/// A receiver's treatment of an optional field or parameter that its own types lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnknownValues {
     /// The value is dropped, because the sender was built against another version of the interface.

@@ -38,7 +38,7 @@ pub struct Difference {
     pub severity: Severity,
     /// The parameter or the result, with the fields and cases that lead to the difference, such as `order.note`.
     pub place: String,
-    /// What differs there.
+    /// The kind of difference at that place.
     pub kind: DifferenceKind,
 }
 
@@ -64,7 +64,7 @@ pub enum Side {
     Callee,
 }
 
-/// What differs between an import and an export.
+/// A kind of difference between an import and an export.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DifferenceKind {
     /// Only one side has a parameter, a field, a case or a flag.

@@ -70,7 +70,7 @@ impl Positions {
         }
     }
 
-    /// Adds the positions in `text`. A damaged position may have been that of any database.
+    /// Adds the positions in `text`. A damaged position may belong to any database.
     fn read(&mut self, text: &str) {
         let parse = |item: &str| {
             let (database, rest) = item.split_once('-')?;
@@ -122,7 +122,7 @@ struct Known {
 }
 
 impl Consistency {
-    /// For a request whose client has sent the texts `positions`.
+    /// For a request whose client has sent the encoded `positions`.
     pub fn new<'a>(allows_standbys: bool, positions: impl IntoIterator<Item = &'a str>) -> Arc<Self> {
         let mut known = Known::default();
         positions.into_iter().for_each(|text| known.received.read(text));

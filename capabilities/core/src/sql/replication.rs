@@ -1,4 +1,4 @@
-//! What a host knows about the servers of a database: where its primary is, and whether a standby can serve reads.
+//! A host's view of the servers of a database: where its primary is, and whether a standby can serve reads.
 
 use std::cell::Cell;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Describes the faults of a database's servers for operators.
 //!
-//! The texts name servers by their place in the manifest, because an address may come from a secret.
+//! The messages name servers by their place in the manifest, because an address may come from a secret.
 
 use std::time::SystemTime;
 

@@ -85,7 +85,7 @@ pub(super) struct Choice {
     interface: Option<String>,
 }
 
-/// What `weft wit add` was asked to add.
+/// The source that `weft wit add` was asked to add.
 enum Addition {
     Package(Choice),
     Callee(callee::Callee),
