@@ -6,7 +6,7 @@ use std::time::Duration;
 use http_body_util::BodyExt as _;
 use weft_servers::{Nats, eventually};
 
-use super::{Lattice, calls, component};
+use super::{Lattice, calls, component, hosts_of};
 use crate::support::guests::{ECHO, SCRIPTED};
 use crate::support::{AppFile, Weft, assert_all_ok, empty, http2, request, under_requests};
 
@@ -55,15 +55,22 @@ async fn requests_with_any_body_pass_a_nearer_host_that_is_full() {
                 "/",
             ))
             .await;
+        // A host gets no calls until its caller has heard that it serves, and the last round's request may still run.
+        for host in [front, near] {
+            eventually("all hosts have reported that they serve", async || {
+                hosts_of(host)
+                    .await
+                    .iter()
+                    .all(|seen| seen["applied_index"].as_u64() > Some(0))
+            })
+            .await;
+        }
+        near.wait_until_idle().await;
         let mut client = http2(near.http).await;
         let quiet = request("GET", &format!("http://weft.test{QUIET}"))
             .body(empty())
             .unwrap();
         let _held = client.send_request(quiet).await.unwrap();
-        eventually("the first host knows the third", async || {
-            front.get("/?steps=answer").await.status == 200
-        })
-        .await;
         // The budget for retries would allow a dozen.
         for len in [300_000, 0, 10].repeat(10) {
             lattice.hosts[2].wait_until_idle().await;
