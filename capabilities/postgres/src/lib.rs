@@ -349,14 +349,17 @@ impl PostgresSql {
     ) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
         let deadline = deadline_of(deadline);
-        let mut writer = self.request();
-        if writer.take_if(|_| only_reads(text)).is_some()
+        let request = self.request();
+        let is_read = request.is_some() && only_reads(text);
+        if is_read
             && let Some(output) = Box::pin(self.read_on_standby((text, &params), effect, deadline)).await
         {
             return Ok(output);
         }
         let mut lease = self.lease_from(pool, deadline).await?;
-        let write = writer.map(|(id, request)| request.begin_write(id));
+        let write = request
+            .filter(|_| !is_read || lease.has_writing_views())
+            .map(|(id, request)| request.begin_write(id));
         if text != HEALTH_CHECK {
             self.listener.start(&self.connector);
         }

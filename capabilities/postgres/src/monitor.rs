@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::consistency::Position;
-use weft_capabilities::sql::replication::{AnsweredBy, Replication, ReplicationFault};
+use weft_capabilities::sql::replication::{AnsweredBy, LAG_MAX, Replication, ReplicationFault};
 
 use crate::connect::Connector;
 use crate::failover::{Survey, Verdict};
@@ -27,9 +27,6 @@ use crate::server::CONNECT_WAIT;
 use crate::standby::Standby;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The age of the oldest data that a standby may serve.
-const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// How long the sessions from before a silence may take once the address answers again. Another machine may have taken over the
 /// address, and they would then wait until their deadlines.

@@ -35,6 +35,11 @@ const LOG: &str = "SELECT standby, system_identifier || ' ' || current_database(
     CASE WHEN NOT standby THEN pg_current_wal_insert_lsn() - '0/0' END, extract(epoch FROM pg_postmaster_start_time())
     FROM pg_is_in_recovery() standby, pg_control_system()";
 
+/// Finds a view or a policy that calls a volatile function of the database's users.
+const WRITING_VIEWS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
+    JOIN pg_catalog.pg_language l ON l.oid = p.prolang
+    WHERE d.classid IN ('pg_catalog.pg_rewrite'::regclass, 'pg_catalog.pg_policy'::regclass) AND d.refclassid = 'pg_catalog.pg_proc'::regclass
+    AND d.refobjid >= 16384 AND p.provolatile = 'v' AND l.lanname NOT IN ('c', 'internal'))";
 /// Commits an empty transaction, after which a primary flushes its log.
 const FLUSH: &str = "SELECT pg_catalog.txid_current()";
 
@@ -169,6 +174,12 @@ impl<'a> Prober<'a> {
             && self.has_standbys
         {
             first_row(client, FLUSH).await;
+        }
+        if self.has_standbys && value(0) == Some("f") {
+            let has_none = first_row(client, WRITING_VIEWS)
+                .await
+                .is_some_and(|row| matches!(row.try_get(0), Ok(Some("f"))));
+            self.server.has_writing_views.store(!has_none, Relaxed);
         }
         let log = || {
             let end = Position {

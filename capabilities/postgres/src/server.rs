@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -46,6 +46,8 @@ pub(crate) struct Server {
     tls: TlsConnector,
     /// Counts the sessions that have returned to a pool. While it rises, the server is not silent.
     pub(crate) finished_uses: AtomicU64,
+    /// Whether a view or a policy calls a volatile function, so that any query may write. Only a database with standbys is asked.
+    pub(crate) has_writing_views: AtomicBool,
     /// Ends the sessions that are open, without waiting for the server.
     pub(crate) sessions: Mutex<CancellationToken>,
     /// Why no session may be opened, if that is so.
@@ -77,6 +79,7 @@ impl Server {
                 user_timeout: address.user_timeout,
                 tls: tls.clone(),
                 finished_uses: AtomicU64::new(0),
+                has_writing_views: AtomicBool::new(false),
                 sessions: Mutex::default(),
                 barred: Mutex::default(),
             }

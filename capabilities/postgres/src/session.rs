@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use futures::TryStreamExt as _;
@@ -531,6 +532,12 @@ impl Lease {
     /// Reports that the transaction has ended.
     pub(crate) fn ended(&mut self) {
         self.left = Cleanup::Nothing;
+    }
+
+    pub(crate) fn has_writing_views(&self) -> bool {
+        self.session
+            .as_ref()
+            .is_some_and(|session| session.server().has_writing_views.load(Relaxed))
     }
 
     pub(crate) fn is_retired(&self) -> bool {

@@ -137,7 +137,7 @@ impl Execute for Transaction {
         self.monitor.note_use_of_primary();
         let write = self
             .request
-            .filter(|_| self.may_have_written)
+            .filter(|_| self.may_have_written || lease.has_writing_views())
             .map(|(id, request)| request.begin_write(id));
         let committed = lease.commit(self.deadline).await;
         if let Some(write) = write {

@@ -2,6 +2,10 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The age of the oldest data that a standby may serve.
+pub const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// The servers of one database, as this host sees them.
 pub trait Replication: Send + Sync {
