@@ -5,7 +5,6 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::capability::has_files;
 use crate::encoding::known_version;
 use crate::fault::Spanned;
 use crate::name::ProviderName;
@@ -141,10 +140,10 @@ pub(crate) static KEYS: Object = Object {
 };
 
 impl Reader {
-    /// Reads the key `backup` of a provider with this `backend`. The returned span points at the value of `to`.
-    pub(crate) fn backup(&mut self, backend: &str, entry: &Entry) -> Option<Spanned<BackupPolicy>> {
-        if !has_files(backend) {
-            let text = "only the backends `redb`, `sqlite` and `fs` are backed up by Weft: remove this key, and use the \
+    /// Reads the key `backup` of a provider. The returned span points at the value of `to`.
+    pub(crate) fn backup(&mut self, has_backups: bool, entry: &Entry) -> Option<Spanned<BackupPolicy>> {
+        if !has_backups {
+            let text = "only the backends `redb`, `sqlite` and `fs`, and stores on `nats` without a `url`, are backed up by Weft: remove this key, and use the \
                         backend's own backup tools";
             return self.checked("backup", &entry.node, Err(text.to_owned()));
         }

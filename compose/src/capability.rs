@@ -146,7 +146,7 @@ const CA_FILE: BackendOption = operational(
 const TIMEOUT_MS: BackendOption = operational(
     "timeoutMs",
     V0_1,
-    "Maximum time of an operation, in milliseconds. Default: 2000.",
+    "Maximum time of an operation, in milliseconds. Default: 2000, or 5000 on the NATS servers of the lattice.",
     OptionValue::Number { min: 1, max: 60_000 },
 );
 
@@ -220,7 +220,7 @@ const REDIS: &[BackendOption] = &[
 const NATS_URL: BackendOption = option(
     "url",
     V0_1,
-    "Address of the server: `nats://USER:PASSWORD@HOST:PORT`, or `tls://` for TLS. Several servers of a cluster are separated by spaces.",
+    "Address of the server: `nats://USER:PASSWORD@HOST:PORT`, or `tls://` for TLS. Several servers of a cluster are separated by spaces. Default: the servers of the lattice.",
     OptionValue::Text,
 );
 
@@ -639,6 +639,16 @@ pub fn is_server(backend: &str) -> bool {
 /// Whether the backend with this name stores its data in files of one host.
 pub fn has_files(backend: &str) -> bool {
     is_single_host(backend) && backend != "memory"
+}
+
+/// Whether a provider with this backend and configuration uses the NATS servers of the lattice.
+pub fn uses_lattice_servers(backend: &str, config: &BTreeMap<String, String>) -> bool {
+    matches!(backend, "nats" | "jetstream") && !config.contains_key("url")
+}
+
+/// Whether Weft makes backups of a provider with these settings.
+pub fn has_backups(capability: Capability, backend: &str, config: &BTreeMap<String, String>) -> bool {
+    has_files(backend) || capability.is_store() && uses_lattice_servers(backend, config)
 }
 
 /// Whether the option with this name can change without selecting different data.

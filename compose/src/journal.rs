@@ -60,6 +60,9 @@ impl GroupRecord {
 
     /// The settings that say where `provider` stores its messages, without credentials.
     pub fn place_of(provider: &ProviderRecord) -> String {
+        if provider.uses_lattice_servers() {
+            return provider.name.to_string();
+        }
         let setting = |key| credentials::shown(key, provider.config.get(key).map_or("", String::as_str));
         ["url", "creds", "domain", "apiPrefix", "stream"]
             .map(setting)

@@ -47,6 +47,11 @@ impl BackendConfig {
         }
     }
 
+    /// Whether it is on the NATS servers of the lattice, where each provider has its own store.
+    pub fn uses_lattice_servers(&self) -> bool {
+        crate::capability::uses_lattice_servers(&self.backend, &self.config)
+    }
+
     /// Whether it is a bucket with `layout: plain`, whose keys other programs may use too.
     pub fn is_plain(&self) -> bool {
         self.config.get("layout").is_some_and(|layout| layout == "plain")
@@ -96,6 +101,9 @@ pub struct MigrationRecord {
     pub from: BackendConfig,
     /// The new backend.
     pub to: BackendConfig,
+    /// The region that the manifest declares for the new backend.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// The current step.
     pub step: Step,
     /// The number of the current pass: how often copying has begun.

@@ -275,6 +275,11 @@ impl CommandRecord {
 }
 
 impl ProviderRecord {
+    /// Whether the provider uses the NATS servers of the lattice.
+    pub fn uses_lattice_servers(&self) -> bool {
+        crate::capability::uses_lattice_servers(&self.backend, &self.config)
+    }
+
     /// Whether `other` names the same backend, and reaches it in the same way. Settings that only tune its use may differ,
     /// because an operator must be able to change them while the server is down.
     #[must_use]

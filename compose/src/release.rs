@@ -71,6 +71,7 @@ pub enum Feature {
     StoppingHosts,
     Conversions,
     Standbys,
+    LatticeStores,
 }
 
 impl Feature {
@@ -99,6 +100,7 @@ impl Feature {
             Self::Recordings => (Release::V0_3, "recordings"),
             Self::Conversions => (Release::V0_4, "calls between different versions of an interface"),
             Self::Standbys => (Release::V0_4, "standbys"),
+            Self::LatticeStores => (Release::V0_4, "providers on NATS without a `url`"),
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
             Self::StorePromises => (
                 Release::V0_4,

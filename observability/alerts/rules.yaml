@@ -105,6 +105,13 @@ groups:
         annotations:
           summary: "The scheduled backup of {{ $labels.weft_subject }} is failing or overdue."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftbackupfailing"
+      - alert: WeftReplicationFault
+        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="replication"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A replica or a standby has a fault: {{ $labels.weft_subject }}."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftreplicationfault"
       - alert: WeftBuildsMixed
         expr: max by (job) (weft_lattice_builds) > 1
         for: 30m

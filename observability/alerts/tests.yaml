@@ -216,6 +216,18 @@ tests:
               summary: "The scheduled backup of p is failing or overdue."
               runbook: /user/runbooks.html#weftbackupfailing
   - input_series:
+      - { series: 'weft_condition_active{job="bad", weft_kind="replication", weft_subject="p"}', values: 1x20 }
+      - { series: 'weft_condition_active{job="good", weft_kind="replication", weft_subject="p"}', values: 0x20 }
+      - { series: 'weft_condition_active{job="brief", weft_kind="replication", weft_subject="p"}', values: 0x12 1x8 }
+    alert_rule_test:
+      - alertname: WeftReplicationFault
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: warning, weft_subject: p }
+            exp_annotations:
+              summary: "A replica or a standby has a fault: p."
+              runbook: /user/runbooks.html#weftreplicationfault
+  - input_series:
       - { series: 'weft_lattice_builds{job="bad"}', values: 2x40 }
       - { series: 'weft_lattice_builds{job="good"}', values: 1x40 }
       - { series: 'weft_lattice_builds{job="brief"}', values: 1x9 2x30 }

@@ -67,11 +67,12 @@ services:
     image: nats:2.11-alpine
     restart: unless-stopped
     depends_on: { init: { condition: service_completed_successfully } }
-    working_dir: /etc/weft
-    command: nats-server -c nats.conf
+    # JetStream writes into the working folder, and the lattice's folder is read-only.
+    working_dir: /data
+    command: [sh, -c, "ln -sf /etc/weft/* . && exec nats-server -c nats.conf"]
     ports: ["127.0.0.1:4222:4222"]
-    volumes: [{ <<: *folder, volume: { subpath: stack/nats/nats } }]
-  # A server for the `nats` providers of apps. It has no access to the lattice, and no published port.
+    volumes: [{ <<: *folder, volume: { subpath: stack/nats/nats } }, "stores:/data"]
+  # A server for the `nats` providers with a `url`. It has no access to the lattice, and no published port.
   jetstream:
     image: nats:2.11-alpine
     restart: unless-stopped
@@ -122,4 +123,4 @@ services:
       - ./grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/weft.yaml:ro
       - ../dashboards:/etc/dashboards:ro
 
-volumes: { lattice: {}, root-key: {}, eu-1: {}, eu-2: {}, us-1: {}, nats: {}, prometheus: {}, tempo: {}, loki: {} }
+volumes: { lattice: {}, root-key: {}, eu-1: {}, eu-2: {}, us-1: {}, nats: {}, stores: {}, prometheus: {}, tempo: {}, loki: {} }

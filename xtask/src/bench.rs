@@ -259,7 +259,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Compile => compile::measure(&subjects, &mut rows),
             Part::Lattice => lattice::measure(&subjects, &mut rows),
             Part::Commits => commits::measure(&subjects, &mut rows),
-            Part::Regions => regions::measure(&subjects, &mut rows),
+            Part::Regions => regions::measure(project, &subjects, &mut rows),
             Part::Placement => placement::measure(&subjects, &mut rows),
         };
         let name = part.to_possible_value().map(|value| value.get_name().to_owned());

@@ -78,7 +78,7 @@ enum Part {
     Signals,
     /// 10,000 transactions with durable calls, on SQLite and on Postgres, while hosts are killed at random
     Jobs,
-    /// Two regions that are 80 ms apart: Conduit's round trips, 2,000 reads of own writes, and a failover of Postgres
+    /// Two regions that are 80 ms apart: Conduit's round trips, 2,000 reads of own writes, a failover of Postgres, and the loss of machines with replicas
     Regions,
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
         Some(Part::Signals) => return test::signals(project),
         Some(Part::Jobs) => return test::jobs(project),
-        Some(Part::Regions) => return test::regions(project),
+        Some(Part::Regions) => return test::regions(project, None),
         Some(Part::Backends) => return backends(project, args),
         Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
@@ -107,7 +107,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let has_missed = args.only.is_none() && test::signals(project)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && backends(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && test::jobs(project)? != ExitCode::SUCCESS || has_missed;
-    let has_missed = args.only.is_none() && test::regions(project)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none() && test::regions(project, None)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
 }
 

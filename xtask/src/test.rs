@@ -122,11 +122,13 @@ pub(crate) fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "mesh::jobs::"].map(str::to_owned))
 }
 
-/// Runs the long tests of two regions, which print their figures.
-pub(crate) fn regions(project: &Project) -> anyhow::Result<ExitCode> {
-    run(
+/// Runs the long tests of two regions, which print their figures. They also append them to the file `figures`.
+pub(crate) fn regions(project: &Project, figures: Option<&std::path::Path>) -> anyhow::Result<ExitCode> {
+    let env = figures.map(|file| ("WEFT_FIGURES", file.display().to_string()));
+    run_with(
         project,
         &["--", "--ignored", "--nocapture", "mesh::regions::"].map(str::to_owned),
+        env.as_slice(),
     )
 }
 

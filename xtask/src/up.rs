@@ -67,7 +67,7 @@ pub(crate) fn run(project: &Project, release: bool, args: &[String]) -> anyhow::
     Err(anyhow!(error).context(format!("failed to start {}", weft.display())))
 }
 
-/// Replaces this process by a script that starts a nats-server and `hosts` hosts, and places the shop's actors on them.
+/// Replaces this process by a script that starts three NATS servers and `hosts` hosts, and places the shop's actors on them.
 fn lattice(project: &Project, weft: &Path, hosts: u32) -> anyhow::Result<ExitCode> {
     let server = {
         let cache = Cache::open()?;

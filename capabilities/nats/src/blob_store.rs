@@ -12,7 +12,7 @@ mod read;
 mod waste;
 mod write;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -154,6 +154,28 @@ impl NatsBlobStore {
             closing,
             garbage_collector,
         })))
+    }
+
+    /// The namespace and the name of each app that has a container.
+    ///
+    /// # Errors
+    /// The server is unavailable.
+    pub async fn apps(&self) -> Result<BTreeSet<(String, String)>, BlobError> {
+        let of_any_app = |stream: &str, description: &str| {
+            let mut path = description.strip_prefix(name::DESCRIPTION)?.split('/');
+            Bucket::container(
+                &self.0.options.prefix,
+                Some((path.next()?, path.next()?)),
+                stream,
+                description,
+            )
+        };
+        let containers = self.0.containers(of_any_app).await?;
+        Ok(containers
+            .iter()
+            .filter_map(Container::scope)
+            .map(|(namespace, app)| (namespace.to_owned(), app.to_owned()))
+            .collect())
     }
 
     /// Runs an operation, for which closing waits.
@@ -330,8 +352,11 @@ impl Inner {
         Ok(ObjectPage { names, cursor })
     }
 
-    /// The containers of one app, or the shared ones.
-    async fn containers(&self, scope: Option<(&str, &str)>) -> Result<Vec<Container>, BlobError> {
+    /// The containers that `read` finds in the names and descriptions of streams.
+    async fn containers(
+        &self,
+        read: impl Fn(&str, &str) -> Option<Container>,
+    ) -> Result<Vec<Container>, BlobError> {
         let mut sections = Sections::default();
         let mut containers = HashMap::new();
         loop {
@@ -341,11 +366,11 @@ impl Inner {
                     jetstream::streams(&connection, BUCKETS, offset).await
                 })
                 .await?;
-            containers.extend(streams.iter().filter_map(|stream| {
-                let (name, description) = (&stream.name, &stream.description);
-                let container = Bucket::container(&self.options.prefix, scope, name, description)?;
-                Some((name.clone(), container))
-            }));
+            containers.extend(
+                streams.iter().filter_map(|stream| {
+                    Some((stream.name.clone(), read(&stream.name, &stream.description)?))
+                }),
+            );
             check_containers(containers.len())?;
             if sections.take(total, streams.iter().map(|stream| stream.name.clone())) {
                 break;
@@ -516,7 +541,9 @@ impl BlobStore for NatsBlobStore {
         &'a self,
         scope: Option<(&'a str, &'a str)>,
     ) -> BoxFuture<'a, Result<Vec<Container>, BlobError>> {
-        self.run(self.0.containers(scope))
+        self.run(self.0.containers(move |name, description| {
+            Bucket::container(&self.0.options.prefix, scope, name, description)
+        }))
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

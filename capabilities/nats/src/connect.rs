@@ -11,6 +11,7 @@ use weft_capabilities::error_chain;
 use weft_nats_client::{Auth as Login, Client, ConnectError, Settings, Tls, split_url};
 
 use crate::error::{OpenError, Reason};
+use crate::lattice::LatticeOptions;
 use crate::link::INBOX;
 
 /// The default timeout of an operation: a thousand times its usual duration.
@@ -109,6 +110,8 @@ pub struct NatsOptions {
     pub timeout: Duration,
     /// While such hosts are present, the backends store their data as those hosts do.
     pub older_hosts: OlderHosts,
+    /// Set for a store on the servers of the lattice. It replaces `auth` and `ca_file`.
+    pub lattice: Option<LatticeOptions>,
 }
 
 impl NatsOptions {
@@ -137,6 +140,7 @@ impl NatsOptions {
             api_prefix: None,
             timeout: TIMEOUT_DEFAULT,
             older_hosts: OlderHosts::default(),
+            lattice: None,
         }
     }
 }
@@ -155,6 +159,8 @@ impl fmt::Debug for NatsOptions {
 pub(crate) struct Source {
     settings: Settings,
     pub(crate) api_prefix: Option<String>,
+    pub(crate) lattice: Option<LatticeOptions>,
+    pub(crate) timeout: Duration,
 }
 
 impl Source {
@@ -201,7 +207,7 @@ impl Source {
         {
             return Err(OpenError::ApiPrefix(prefix.to_owned()));
         }
-        let settings = Settings {
+        let mut settings = Settings {
             servers,
             announced: Vec::new(),
             auth: login,
@@ -224,8 +230,17 @@ impl Source {
                     .skip_subject_validation(true)
             }),
         };
+        if let Some(lattice) = &options.lattice {
+            let tls = lattice.login.tls.clone();
+            settings.tls = Tls {
+                required: tls.required || is_encrypted,
+                ..tls
+            };
+        }
         Ok(Self {
             settings,
+            lattice: options.lattice.clone(),
+            timeout: options.timeout,
             api_prefix: api_prefix.map(str::to_owned),
         })
     }
@@ -239,9 +254,14 @@ impl Source {
             ConnectErrorKind::Authentication,
             ConnectErrorKind::AuthorizationViolation,
         ];
+        if let Some(lattice) = &self.lattice {
+            self.settings.auth = lattice.login.auth_for_stores();
+        }
         let client = Client::connect(self.settings.clone(), on_event).await;
         let client = client.map_err(|error| match error {
-            ConnectError::Server(error) if denied.contains(&error.kind()) => Reason::Denied,
+            ConnectError::Server(error) if denied.contains(&error.kind()) && self.lattice.is_some() => Reason::away(
+"the NATS servers refuse this host's credentials for JetStream: `weft lattice check` names the servers that need a restart"),
+ConnectError::Server(error) if denied.contains(&error.kind()) => Reason::Denied,
             ConnectError::Server(error) => Reason::away(error.to_string()),
             error => Reason::away(error_chain(&error)),
         })?;

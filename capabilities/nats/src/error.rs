@@ -81,6 +81,8 @@ pub(crate) enum RequestError {
     Lost,
     /// Nobody subscribes to the subject.
     NoResponders,
+    /// The lattice's JetStream has not elected a leader in time. A write has not started.
+    NoLeader,
     /// The server denies this request to the user.
     Denied,
     /// It is larger than the server allows.
@@ -97,7 +99,9 @@ impl RequestError {
             Self::Not(reason) => reason.to_string(),
             Self::Lost => "the connection was lost before the NATS server responded".to_owned(),
             Self::NoResponders => "JetStream does not respond: is it enabled on this server?".to_owned(),
-            Self::Denied => Reason::Denied.to_string(),
+            Self::NoLeader => "the lattice's JetStream has no leader, is off, or cannot be reached: most of its NATS servers must run, and for \
+                the first election, the servers of all other regions too".to_owned(),
+Self::Denied => Reason::Denied.to_string(),
             Self::TooLarge { len, len_max } => {
                 format!("the message has {len} bytes, but the NATS server accepts at most {len_max}")
             }

@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use weft_capabilities::{BlobError, KeyValueError, Usage, error_chain};
 
 use crate::error::{OpenError, Reason, RequestError};
+use crate::lattice::election;
 use crate::link::Connection;
 
 /// The prefix of the API's subjects.
@@ -56,6 +57,23 @@ pub(crate) mod code {
     const STREAMS_MAX: u32 = 10_027;
     const MEMORY_EXCEEDED: u32 = 10_028;
     const STORAGE_EXCEEDED: u32 = 10_047;
+    pub(crate) const NO_PEERS: u32 = 10_005;
+    pub(crate) const NOT_CLUSTERED: u32 = 10_074;
+    const CLUSTER_UNAVAILABLE: u32 = 10_008;
+    const NOT_LEADER: u32 = 10_009;
+    const STREAM_OFFLINE: u32 = 10_118;
+    const OFF: u32 = 10_076;
+    const OFF_FOR_ACCOUNT: u32 = 10_039;
+
+    /// Whether the request was not handled, because there is no leader.
+    pub(crate) fn is_leaderless(code: u32) -> bool {
+        matches!(code, CLUSTER_UNAVAILABLE | NOT_LEADER | STREAM_OFFLINE)
+    }
+
+    /// Whether JetStream is off on the server or for the account.
+    pub(crate) fn is_off(code: u32) -> bool {
+        matches!(code, OFF | OFF_FOR_ACCOUNT)
+    }
 
     /// Whether a limit of the server or of the account is reached.
     pub(crate) fn is_full(code: u32) -> bool {
@@ -159,6 +177,15 @@ struct Refused {
     error: Refusal,
 }
 
+/// The error in a response, if it has one.
+pub(crate) fn refusal(payload: &[u8]) -> Option<Refusal> {
+    /// A longer response is a result, which is not parsed twice.
+    const LEN_MAX: usize = 1_024;
+    (payload.len() <= LEN_MAX)
+        .then(|| serde_json::from_slice(payload).ok())?
+        .map(|Refused { error }| error)
+}
+
 /// Parses a response. An error response has none of the fields that `T` requires.
 pub(crate) fn read<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(payload).map_err(|error| match serde_json::from_slice(payload) {
@@ -232,9 +259,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     question: &impl Serialize,
 ) -> Result<T, Failure> {
     let question = serde_json::to_vec(question).map_err(|error| Failure::Unreadable(Box::new(error)))?;
-    let answer = connection
-        .request(format!("{API}.{subject}"), None, question.into())
-        .await?;
+    let answer = election::request(connection, format!("{API}.{subject}"), None, question.into()).await?;
     read(&answer.payload)
 }
 
@@ -250,6 +275,29 @@ pub(crate) struct StreamInfo {
     /// The number of subjects that match the request. The response has some of them.
     #[serde(default)]
     pub(crate) total: usize,
+    #[serde(default)]
+    pub(crate) cluster: Cluster,
+}
+
+/// The servers of a stream.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Cluster {
+    pub(crate) name: Option<String>,
+    /// The replicas apart from the leader.
+    pub(crate) replicas: Vec<Replica>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Replica {
+    /// The name of its server.
+    pub(crate) name: String,
+    pub(crate) current: bool,
+    pub(crate) offline: bool,
+    /// Nanoseconds since the leader has heard of it.
+    pub(crate) active: u64,
+    pub(crate) lag: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -417,12 +465,17 @@ pub(crate) async fn streams(
         /// Streams of which no server of the cluster responded.
         #[serde(default)]
         missing: Option<Vec<String>>,
+        /// An error response has a `total` too.
+        error: Option<Refusal>,
     }
     let question = Question {
         subject: filter,
         offset,
     };
     let listed: Listed = ask(connection, "STREAM.LIST", &question).await?;
+    if let Some(refusal) = listed.error {
+        return Err(Failure::Refused(refusal));
+    }
     if let Some(missing) = listed.missing.unwrap_or_default().first() {
         return Err(Failure::Refused(Refusal {
             code: UNAVAILABLE,
@@ -549,7 +602,7 @@ pub(crate) async fn publish(
     headers: Option<HeaderMap>,
     payload: Bytes,
 ) -> Result<u64, Failure> {
-    let answer = connection.request(subject, headers, payload).await?;
+    let answer = election::request(connection, subject, headers, payload).await?;
     read_ack(&answer.payload)
 }
 

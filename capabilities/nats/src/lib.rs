@@ -3,7 +3,7 @@
 //! they are handled.
 //!
 //! Owns the connection of a provider to NATS, and the requests to JetStream. It must not know its callers, nor the
-//! lattice, which has its own connections.
+//! traffic of the lattice, which has its own connections. [`lattice`] puts stores on the same servers.
 //!
 //! It does not use the requests of `async_nats`, nor its JetStream client, which is built on them: an unanswered
 //! request stays in the client's table for the client's lifetime. Here, a cancelled request leaves the table
@@ -16,6 +16,7 @@ mod error;
 mod forward;
 mod jetstream;
 mod key_value;
+pub mod lattice;
 mod link;
 mod listing;
 mod messaging;

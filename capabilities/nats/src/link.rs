@@ -2,6 +2,7 @@
 //!
 //! Owns how a connection is made, set up and monitored; `weft_capabilities::supervised` keeps it up.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{SelectAll, select_all};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -22,12 +24,16 @@ use weft_nats_client::{Client, Subscriber, Unsent};
 use crate::connect::Source;
 use crate::error::{Reason, RequestError};
 use crate::jetstream::{API, Failure};
+use crate::lattice::election::ELECTION_WAIT;
+use crate::lattice::{LatticeOptions, catalog};
 use crate::replies::{PendingReply, Replies};
 
 /// The default prefix of reply subjects.
 pub(crate) const INBOX: &str = "_INBOX";
 /// The maximum time that the setup of a connection takes.
 const SET_UP_WAIT: Duration = Duration::from_secs(5);
+/// How often the entry of a store in the catalog is read, because a notice of its change can get lost.
+const CATALOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A connection. Cheap to clone; all clones share one socket.
 #[derive(Clone)]
@@ -36,6 +42,8 @@ pub(crate) struct Connection(Arc<Inner>);
 struct Inner {
     client: Client,
     api_prefix: Option<String>,
+    lattice: Option<LatticeOptions>,
+    timeout: Duration,
     /// Identifies this connection in reply subjects, between their root and the token of the request.
     own: String,
     replies: Replies,
@@ -47,7 +55,7 @@ struct Inner {
 }
 
 impl Connection {
-    async fn make(source: &mut Source, roots: &[String]) -> Result<Self, Reason> {
+    pub(crate) async fn make(source: &mut Source, roots: &[String]) -> Result<Self, Reason> {
         let (replies, lost) = (Replies::default(), CancellationToken::new());
         let on_event = {
             let (replies, lost) = (replies.clone(), lost.clone());
@@ -74,12 +82,24 @@ impl Connection {
         Ok(Self(Arc::new(Inner {
             client,
             api_prefix: source.api_prefix.clone(),
+            lattice: source.lattice.clone(),
+            timeout: source.timeout,
             own,
             replies,
             inboxes: AtomicU64::new(0),
             lost,
             _reader: AbortOnDropHandle::new(reader),
         })))
+    }
+
+    /// The options of the store, if it is on the servers of the lattice.
+    pub(crate) fn lattice(&self) -> Option<&LatticeOptions> {
+        self.0.lattice.as_ref()
+    }
+
+    /// How long a server may take for one reply.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.0.timeout
     }
 
     /// Sends a request and waits for its reply, without a timeout.
@@ -156,6 +176,11 @@ impl Connection {
         let server = self.0.client.current().server_info();
         let own_prefix = server.domain.map(|domain| format!("$JS.{domain}.API"));
         !server.jetstream || self.0.api_prefix.is_some() && self.0.api_prefix != own_prefix
+    }
+
+    /// Whether the server belongs to a cluster, or has gateways.
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.0.client.current().server_info().cluster.is_some()
     }
 
     /// The maximum number of bytes in a message, including its headers.
@@ -249,6 +274,13 @@ pub(crate) struct Link<T> {
     supervised: Supervised<(Connection, T), Reason>,
     wake: Arc<Notify>,
     timeout: Duration,
+    outage: Arc<Outage>,
+}
+
+/// Makes the operations of a store on the lattice's servers wait during the first seconds without a usable connection.
+struct Outage {
+    wait: Duration,
+    began: Mutex<Option<Instant>>,
 }
 
 struct Connector<T> {
@@ -256,6 +288,7 @@ struct Connector<T> {
     roots: Vec<String>,
     set_up: SetUp<T>,
     wake: Arc<Notify>,
+    outage: Arc<Outage>,
 }
 
 impl<T: Clone + Send + Sync + 'static> Connect for Connector<T> {
@@ -269,25 +302,70 @@ impl<T: Clone + Send + Sync + 'static> Connect for Connector<T> {
             Ok(connection) => connection,
             Err(reason) => return reason,
         };
-        let lost = || Reason::away("the connection was lost");
+        let mut was_usable = false;
+        let keep_up = self.keep_up(&connection, |made| {
+            was_usable = true;
+            connected.publish((connection.clone(), made));
+        });
+        let reason = match connection.0.lost.run_until_cancelled(keep_up).await {
+            Some(Err(reason)) => reason,
+            None => Reason::away("the connection was lost"),
+        };
+        if was_usable {
+            *self.outage.began.lock() = Some(Instant::now());
+        }
+        reason
+    }
+}
+
+impl<T> Connector<T> {
+    /// Sets the connection up, and again whenever that is requested.
+    async fn keep_up(
+        &self,
+        connection: &Connection,
+        mut publish: impl FnMut(T),
+    ) -> Result<Infallible, Reason> {
+        let (mut notices, wait) = (None, SET_UP_WAIT + self.outage.wait);
         loop {
-            let set_up = tokio::select! {
-                set_up = timeout(SET_UP_WAIT, (self.set_up)(connection.clone())) => set_up,
-                () = connection.0.lost.cancelled() => return lost(),
-            };
-            match set_up {
-                Ok(Ok(made)) => connected.publish((connection.clone(), made)),
-                Ok(Err(reason)) => return reason,
-                Err(_) => {
-                    return Reason::away(format!("the NATS server did not answer within {SET_UP_WAIT:?}"));
+            let set_up = async {
+                if let Some(store) = connection.lattice() {
+                    if notices.is_none() {
+                        notices = Some(
+                            connection
+                                .listen(&catalog::notices(&store.name), None)
+                                .await
+                                .map_err(|error| catalog::reason(error.into()))?,
+                        );
+                    }
+                    catalog::objection(connection, store)
+                        .await
+                        .map_err(catalog::reason)?
+                        .map_or(Ok(()), Err)?;
                 }
-            }
+                (self.set_up)(connection.clone()).await
+            };
+            publish(
+                timeout(wait, set_up)
+                    .await
+                    .map_err(|_| Reason::away(format!("the NATS server did not answer within {wait:?}")))??,
+            );
             tokio::select! {
                 () = self.wake.notified() => {}
-                () = connection.0.lost.cancelled() => return lost(),
+                Some(reason) = next_objection(connection, notices.as_mut()) => return Err(reason),
             }
         }
     }
+}
+
+/// Waits until the catalog forbids the use of the store. Returns `None` if the store is not on the lattice's servers.
+async fn next_objection(connection: &Connection, notices: Option<&mut Subscriber>) -> Option<Reason> {
+    let (store, notices) = connection.lattice().zip(notices)?;
+    while !matches!(timeout(CATALOG_INTERVAL, notices.next()).await, Ok(None)) {
+        if let Ok(Some(reason)) = catalog::objection(connection, store).await {
+            return Some(reason);
+        }
+    }
+    None
 }
 
 impl<T: Clone + Send + Sync + 'static> Link<T> {
@@ -296,16 +374,23 @@ impl<T: Clone + Send + Sync + 'static> Link<T> {
     pub(crate) fn start(source: Source, set_up: SetUp<T>, mut roots: Vec<String>, timeout: Duration) -> Self {
         let wake = Arc::new(Notify::new());
         roots.push(INBOX.to_owned());
+        let wait = source.lattice.as_ref().map_or(Duration::ZERO, |_| ELECTION_WAIT);
+        let outage = Arc::new(Outage {
+            wait,
+            began: Mutex::default(),
+        });
         let connector = Connector {
             source,
             roots,
             set_up,
             wake: wake.clone(),
+            outage: outage.clone(),
         };
         Self {
             supervised: Supervised::start(connector, true),
             wake,
-            timeout,
+            timeout: timeout + wait,
+            outage,
         }
     }
 
@@ -314,9 +399,20 @@ impl<T: Clone + Send + Sync + 'static> Link<T> {
         Instant::now() + self.timeout
     }
 
-    /// The connection. Waits only for the first attempt to connect.
+    /// The connection. Waits only for the first attempt to connect, and at the beginning of an [`Outage`].
     pub(crate) async fn connection(&self) -> Result<(Connection, T), RequestError> {
         let connection = self.supervised.connection().await;
+        if !self.outage.wait.is_zero() {
+            let began = match &connection {
+                Ok((connection, _)) => connection.0.lost.is_cancelled().then(Instant::now),
+                Err(_) => *self.outage.began.lock(),
+            };
+            if let Some(began) = began
+                && let Ok(Some(next)) = timeout_at(began + self.outage.wait, self.up()).await
+            {
+                return Ok(next);
+            }
+        }
         connection.map_err(|none| match none {
             NoConnection::Down(reason) => RequestError::Not(reason),
             NoConnection::Closed => RequestError::Closed,
@@ -337,7 +433,10 @@ impl<T: Clone + Send + Sync + 'static> Link<T> {
     ) -> Result<R, Failure> {
         let acted = timeout_at(until, act).await;
         let acted = acted.unwrap_or(Err(RequestError::Late(self.timeout).into()));
-        if let Err(Failure::RequestError(RequestError::NoResponders | RequestError::Late(_))) = acted {
+        if let Err(Failure::RequestError(
+            RequestError::NoResponders | RequestError::NoLeader | RequestError::Late(_),
+        )) = acted
+        {
             // The stream may be gone: repeats the setup.
             self.wake.notify_one();
         }

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use weft_capabilities::messaging::{Guarantee, Listen, Subscription, subscription};
+use weft_capabilities::messaging::{Guarantee, INBOX, Listen, Subscription, subscription};
 use weft_capabilities::{Message, Messaging, MessagingError, Scope};
 
 use self::listen::{ActiveSubscription, SubscriptionTarget};
@@ -59,6 +59,8 @@ impl NatsMessaging {
 /// The connection and the subscriptions, which both messaging backends need.
 struct Broker {
     link: Arc<Link<()>>,
+    /// The first token of all subjects, on the servers of the lattice.
+    root: Option<Arc<str>>,
     requests: Semaphore,
     /// Runs the tasks of subscriptions.
     runtime: Handle,
@@ -66,16 +68,23 @@ struct Broker {
     closing: CancellationToken,
 }
 
+fn root_of(options: &NatsOptions) -> Option<Arc<str>> {
+    options.lattice.as_ref().map(|store| store.name.as_str().into())
+}
+
 impl Broker {
     fn open(options: &NatsOptions, set_up: SetUp<()>) -> Result<Arc<Self>, OpenError> {
         let source = Source::new(options)?.publishing_to_inbox();
+        let root = root_of(options);
+        let mut inboxes = vec![
+            Scope::shared()
+                .below(root.as_ref())
+                .with_root(Scope::inbox_of_all()),
+        ];
+        inboxes.extend(root.iter().map(|root| format!("{root}.{INBOX}")));
         Ok(Arc::new(Self {
-            link: Arc::new(Link::start(
-                source,
-                set_up,
-                vec![Scope::inbox_of_all()],
-                options.timeout,
-            )),
+            root,
+            link: Arc::new(Link::start(source, set_up, inboxes, options.timeout)),
             requests: Semaphore::new(REQUESTS_MAX),
             runtime: Handle::current(),
             tasks: TaskTracker::new(),
@@ -83,8 +92,14 @@ impl Broker {
         }))
     }
 
+    /// A caller's scope within the subjects of this provider.
+    fn own(&self, scope: &Scope) -> Scope {
+        scope.below(self.root.as_ref())
+    }
+
     /// Publishes a message on core NATS.
     async fn send(&self, scope: &Scope, message: Message) -> Result<(), MessagingError> {
+        let scope = &self.own(scope);
         let (subject, named) = (scope.subject(&message.subject)?, message.subject.clone());
         let headers = wire::headers(&message);
         let reply = wire::reply(scope, &message)?;
@@ -201,6 +216,7 @@ impl Messaging for NatsMessaging {
     ) -> BoxFuture<'a, Result<Message, MessagingError>> {
         async move {
             message.check()?;
+            let scope = &self.broker.own(scope);
             let subject = scope.subject(&message.subject)?;
             self.broker.ask(scope, subject, message, timeout).await
         }
@@ -214,6 +230,7 @@ impl Messaging for NatsMessaging {
     ) -> BoxFuture<'a, Result<Subscription, MessagingError>> {
         async move {
             listen.check_group()?;
+            let scope = &self.broker.own(scope);
             let subject = scope.pattern(&listen.pattern)?;
             let target = SubscriptionTarget {
                 subject,

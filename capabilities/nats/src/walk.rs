@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use async_nats::Message;
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::deliveries::Delivered;
 use crate::error::RequestError;
@@ -20,6 +22,10 @@ use crate::pull::{Pulled, create_consumer, pull_now};
 pub(crate) const PULL_LEN: usize = 4_096;
 /// How long an abandoned consumer exists.
 const CONSUMER_IDLE: Duration = Duration::from_secs(5);
+/// How long the creation of a consumer may be silent until another one is requested, and how many are requested. For minutes after the
+/// loss of a server, a cluster still places a share of the new consumers there.
+const PLACEMENT_WAIT: Duration = Duration::from_millis(300);
+const PLACEMENTS_MAX: usize = 12;
 /// The pause before a consumer that is behind is asked again.
 const BEHIND_PAUSE: Duration = Duration::from_millis(5);
 /// How often the consumer must have run empty after the start of the walk before it ends although writes continue.
@@ -186,24 +192,45 @@ impl Consumer {
         from: u64,
         headers_only: bool,
     ) -> Result<Self, Failure> {
-        let name = format!("weft-list-{:032x}", rand::random::<u128>());
-        let config = json!({
-            "name": name,
-            "filter_subject": filter,
-            "deliver_policy": "by_start_sequence",
-            "opt_start_seq": from,
-            "ack_policy": "none",
-            "headers_only": headers_only,
-            "mem_storage": true,
-            "num_replicas": 1,
-            "inactive_threshold": nanos(CONSUMER_IDLE),
-        });
-        create_consumer(connection, stream, &name, &config).await?;
-        Ok(Self {
+        let attempt = async |name: String| {
+            let config = json!({
+                "name": name,
+                "filter_subject": filter,
+                "deliver_policy": "by_start_sequence",
+                "opt_start_seq": from,
+                "ack_policy": "none",
+                "headers_only": headers_only,
+                "mem_storage": true,
+                "num_replicas": 1,
+                "inactive_threshold": nanos(CONSUMER_IDLE),
+            });
+            create_consumer(connection, stream, &name, &config)
+                .await
+                .map(|()| name)
+        };
+        let named = |name: &str| Self {
             name: format!("{stream}.{name}"),
             used: Instant::now(),
             received: 0,
-        })
+        };
+        let (mut attempts, mut names) = (FuturesUnordered::new(), Vec::new());
+        let created = loop {
+            if names.is_empty() || connection.is_clustered() && names.len() < PLACEMENTS_MAX {
+                let name = format!("weft-list-{:032x}", rand::random::<u128>());
+                attempts.push(attempt(name.clone()));
+                names.push(name);
+            }
+            if let Ok(Some(created)) = timeout(PLACEMENT_WAIT, attempts.next()).await {
+                break created;
+            }
+        };
+        for unused in names
+            .iter()
+            .filter(|name| created.as_ref().is_ok_and(|created| created != *name))
+        {
+            named(unused).delete(connection).await;
+        }
+        Ok(named(&created?))
     }
 
     /// Cuts the result off at the first delivery that is missing.

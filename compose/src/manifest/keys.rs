@@ -426,7 +426,7 @@ pub(crate) static PROVIDER: Object = Object {
         optional(
             "backup",
             V0_3,
-            "Scheduled backups to a blob store, for the backends `redb`, `sqlite` and `fs`.",
+            "Scheduled backups to a blob store, for the backends `redb`, `sqlite` and `fs`, and for stores on `nats` without a `url`.",
             Shape::Object(&crate::backup::KEYS),
         ),
         ALLOW_FROM,

@@ -486,6 +486,7 @@ impl Reader {
             }
         }
         config.extend(self.standbys(backend, &fields));
+        let has_backups = crate::capability::has_backups(capability, text, &config);
         let (command, home) = if backend.is_single_host {
             (None, self.home(&fields))
         } else {
@@ -501,7 +502,7 @@ impl Reader {
             home: home.unwrap_or_default(),
             migrations: fields.get("migrations").and_then(|e| self.migrations(text, e)),
             region: fields.get("region").and_then(|e| self.region(backend, e)),
-            backup: fields.get("backup").and_then(|e| self.backup(text, e)),
+            backup: fields.get("backup").and_then(|e| self.backup(has_backups, e)),
             exports: self.exports(capability, entry, &fields),
             project: self.provider_project(&fields),
         })

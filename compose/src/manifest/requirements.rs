@@ -18,6 +18,9 @@ impl Manifest {
             if provider.backend.value == OUTSIDE && !provider.capability.is_store() {
                 found.push(Feature::CustomProviders.into());
             }
+            if capability::uses_lattice_servers(&provider.backend.value, &provider.config) {
+                found.push(Feature::LatticeStores.into());
+            }
             let backend = capability::backend(provider.capability, &provider.backend.value);
             let options = backend.into_iter().flat_map(|backend| backend.options);
             let used = options.filter(|option| provider.config.contains_key(option.name));

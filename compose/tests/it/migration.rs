@@ -21,6 +21,7 @@ fn place(backend: &str) -> BackendConfig {
 
 fn record() -> MigrationRecord {
     MigrationRecord {
+        region: None,
         keeps_history: false,
         v: VERSION,
         provider: "default/shop/carts".parse::<ProviderName>().unwrap(),

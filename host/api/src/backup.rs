@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Starts a backup of a provider with the backend `redb`, `sqlite` or `fs`.
+/// Starts a backup of a provider with the backend `redb`, `sqlite` or `fs`, or of keys or objects on the lattice's NATS servers.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BeginBackup {

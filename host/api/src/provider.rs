@@ -29,6 +29,10 @@ pub struct Provider {
     /// The region of its home, of its server, or of its present primary; missing if it is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// The worst failure that the data survives at present: `nothing`, a `restart`, or the loss of a `machine`. It is `external` if another
+    /// server or program decides that, and missing if it is not known or the provider stores no data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survives: Option<String>,
     /// The labels that the host with its data must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_labels: BTreeMap<String, String>,

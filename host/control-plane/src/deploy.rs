@@ -11,8 +11,10 @@ mod artifacts;
 mod buckets;
 pub mod check;
 mod current;
+mod delete;
 mod faults;
 mod history;
+mod lattice_stores;
 mod links;
 mod outcome;
 pub(crate) mod placements;
@@ -45,12 +47,9 @@ pub use weft_compose::deploy::revision::BY_COMPONENT;
 use weft_compose::deploy::revision::NewRevision;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{self, Change, CurrentApp, Stored};
-use weft_compose::encoding::decode;
 use weft_compose::fault::Collector;
-use weft_compose::key::{self, Key};
 use weft_compose::manifest::HostSelector;
 use weft_compose::migration::{MigrationRecord, Step};
-use weft_compose::record::AppRecord;
 use weft_compose::release::{Feature, Requirement};
 use weft_compose::trigger::DeclaredTrigger;
 use weft_compose::{ActorName, AppName, FaultKind, HostName, LinkTarget, Manifest, Trigger};
@@ -58,7 +57,7 @@ use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_http::HttpClient;
 use weft_ingress::invoker::Invoker;
-use weft_lattice::control::{CommitError, ControlStore, Entry, Expected, Index, ReadError, Transaction};
+use weft_lattice::control::{CommitError, ControlStore, Expected, Index, ReadError, Transaction};
 use weft_observability::trace::step::{traced, traced_as};
 use weft_observability::{HostMetrics, step};
 use weft_runtime::artifact::lazy::LazyComponent;
@@ -72,7 +71,7 @@ use self::regions::AppRegions;
 use self::review::{Proposal, Revision};
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
-use crate::config::{Deployment, SchemaFiles};
+use crate::config::SchemaFiles;
 use crate::desired::{Desired, read_all};
 use crate::events;
 use crate::locks::Locks;
@@ -340,6 +339,10 @@ impl Deployer {
         }
         self.check_standbys(manifest, &desired).await?;
         let buckets = self.check_buckets(manifest, &desired).await?;
+        let records = Vec::from_iter(manifest.providers.values().map(|provider| provider.record()));
+        let lattice_stores = self
+            .prepare_lattice_stores(&records, &desired, options.dry_run)
+            .await?;
         let missing_files = self.missing_files(manifest, &homes, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
@@ -361,11 +364,16 @@ impl Deployer {
         } else {
             self.write_reviewed(&proposal, review, true, plan).await?
         };
+        if migrated.affects_standbys && !deployed.changed {
+            // No new revision tells the hosts to check their standbys. After this wait, a standby has the schema or is not used.
+            tokio::time::sleep(weft_capabilities::sql::replication::LAG_MAX).await;
+        }
         deployed.changed |= !migrated.summary.is_empty();
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
         deployed.warnings.extend(missing_files);
         deployed.warnings.extend(buckets);
+        deployed.warnings.extend(lattice_stores);
         deployed
             .warnings
             .extend(self.ineffective_parameters(manifest, &desired).await);
@@ -508,53 +516,6 @@ impl Deployer {
         faults.finish(Some(homes)).map_err(DeployError::Faults)
     }
 
-    /// Deletes an app's records. The data of its providers stays on disk.
-    ///
-    /// # Errors
-    /// [`DeployError`]; nothing was changed.
-    pub async fn delete_app(
-        &self,
-        app: &AppName,
-        breaks_callers: bool,
-        by: &str,
-    ) -> Result<Deployed, DeployError> {
-        let proposal = Proposal {
-            app,
-            after: None,
-            breaks_callers,
-            lists_changes: false,
-            by,
-        };
-        let review = self.review(&proposal, self.desired().await?).await?;
-        size::shrink_for_delete(&*self.control, app, by).await?;
-        let deleted = self.write_reviewed(&proposal, review, false, delete).await?;
-        self.forget(app, by).await?;
-        Ok(deleted)
-    }
-
-    /// Deletes apps that an earlier start created from component files, except those in `deployments`: a bare component
-    /// is only served while the command names it.
-    ///
-    /// # Errors
-    /// [`DeployError`].
-    pub async fn retire(&self, deployments: &[Deployment]) -> Result<(), DeployError> {
-        let (entries, _) = read_all(&*self.control, &[key::APPS]).await?;
-        for Entry { key, value, .. } in &entries {
-            // The reconciler reports records that can't be decoded.
-            let (Some(Key::App(name)), Ok(record)) = (key::parse(key), decode::<AppRecord>(key, value))
-            else {
-                continue;
-            };
-            let named = deployments
-                .iter()
-                .any(|deployment| deployment.manifest.app.value == name);
-            if record.by == BY_COMPONENT && !named {
-                self.delete_app(&name, false, BY_COMPONENT).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Another app that already has one of the routes of `manifest`.
     ///
     /// # Errors
@@ -566,39 +527,6 @@ impl Deployer {
             Ok(holders.next())
         };
         Ok(self.planned(&manifest.app.value, nothing).await?.0)
-    }
-
-    /// Deletes an app's records in the control store of a host that does not run.
-    ///
-    /// # Errors
-    /// [`DeployError`]; nothing was changed.
-    pub async fn delete_stopped(
-        control: &dyn ControlStore,
-        app: &AppName,
-        breaks_callers: bool,
-        by: &str,
-    ) -> Result<Deployed, DeployError> {
-        let proposal = Proposal {
-            app,
-            after: None,
-            breaks_callers,
-            lists_changes: false,
-            by,
-        };
-        let warnings = review::of_stopped(&proposal, &Desired::read(control).await?)?;
-        size::shrink_for_delete(control, app, by).await?;
-        let (change, _) = current::planned(control, app, delete).await?;
-        let index = control
-            .commit(events::with_summary(
-                transaction(&change, by),
-                Some(app),
-                &change.summary,
-            ))
-            .await?;
-        Ok(Deployed {
-            warnings,
-            ..Deployed::new(index, &change, Vec::new())
-        })
     }
 
     /// Plans a change to `app` from the current records and commits it, retrying after a conflict. Then waits until
@@ -854,15 +782,6 @@ fn refuse_after_switch(
         }
     }
     Ok(())
-}
-
-fn delete(current: &CurrentApp, _: &deploy::Claims) -> Result<Change, DeployError> {
-    match &current.app {
-        Some(_) => Ok(deploy::delete_app(current)),
-        None => Err(DeployError::Refused(FaultKind::NotDeployed(
-            current.name.to_string(),
-        ))),
-    }
 }
 
 /// Checks that linked actors and providers of other apps allow this app.

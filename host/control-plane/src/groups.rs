@@ -88,7 +88,7 @@ impl OpenGroup {
         }
         let secrets = deployer.secrets_of(&group.provider, &progress.desired).await?;
         let expanded = Expanded::new(&group.provider, &secrets)?;
-        let broker = weft_providers::open_former_broker(expanded.record());
+        let broker = weft_providers::open_former_broker(expanded.record(), &deployer.lattice_context());
         Ok(Self::new(
             &group.subscription,
             broker.map_err(|reason| redacted(reason, &secrets))?,

@@ -56,6 +56,7 @@ use weft_lattice::membership::JOIN_WAIT;
 use weft_lattice::rpc::{Client, Locality, Targets};
 use weft_lattice::timer::Timer;
 use weft_lattice::transport::nats::{Exposure, NatsTransport};
+use weft_providers::lattice_store::LatticeServers;
 use weft_remote::LatticeMessaging;
 use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
 
@@ -157,6 +158,8 @@ pub struct Mesh {
     faults: Faults,
     /// When the certificates and the credentials of the lattice expire.
     pub expiries: Expiries,
+    /// The NATS servers, as the place of stores.
+    pub servers: Arc<LatticeServers>,
     /// The number of deployed components that have no known copy on a second host.
     single_copies: AtomicU64,
     /// Whether this host has been told to stop, and wants other hosts to take its actors.
@@ -224,6 +227,7 @@ impl Mesh {
     /// A mesh that this host has not joined yet.
     pub fn new(settings: LatticeSettings, name: HostName, started: Instant) -> Arc<Self> {
         Arc::new(Self {
+            servers: LatticeServers::new(settings.login()),
             settings,
             name,
             joined: ArcSwapOption::empty(),

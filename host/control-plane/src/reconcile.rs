@@ -62,7 +62,7 @@ use weft_observability::trace::step::{fail, follow, traced_as};
 use weft_observability::{HostMetrics, step};
 use weft_providers::custody::OpenFile;
 use weft_providers::quota::{Quota, Quotas};
-use weft_providers::{Backend, MEMORY, OlderHosts, Provider, ProviderError, SecretValues, data_path};
+use weft_providers::{Backend, LatticeContext, MEMORY, Provider, ProviderError, SecretValues, data_path};
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::admission::PoolSlots;
@@ -128,7 +128,7 @@ pub struct Reconciler {
     passes: BTreeMap<ProviderName, u64>,
     actors: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
     placing: PlacementTracker,
-    /// Whether the regions of all homes are known. Until then, rounds are repeated.
+    /// Whether the regions of all stores are known. Until then, rounds are repeated.
     knows_homes: bool,
     /// The types of the callers on this host, and of their callees.
     descriptions: Descriptions,
@@ -690,9 +690,9 @@ impl Reconciler {
                 let opened = if pinned {
                     self.open_store(desired, wanted.record()).await?
                 } else {
-                    let older_hosts = self.older_hosts();
+                    let lattice = self.lattice_context();
                     tokio::task::spawn_blocking(move || {
-                        Provider::open_beside(wanted.record(), &folder, older_hosts)
+                        Provider::open_beside(wanted.record(), &folder, &lattice)
                     })
                     .await?
                 };
@@ -704,9 +704,9 @@ impl Reconciler {
         }
     }
 
-    fn older_hosts(&self) -> OlderHosts {
+    fn lattice_context(&self) -> LatticeContext {
         let view = self.mesh.clone().map(|mesh| mesh as Arc<dyn LatticeView>);
-        view.map(|view| view.older_hosts()).unwrap_or_default()
+        view.map(|view| view.context()).unwrap_or_default()
     }
 
     /// Serves the open providers to other hosts.

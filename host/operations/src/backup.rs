@@ -7,9 +7,11 @@
 //!
 //! [`archive`] is the format of a backup, [`stored`] keeps scheduled backups in a blob store, [`moving`] fetches a file for
 //! `weft provider move`, and [`peers`] runs transfers on other hosts. The leader runs the [`schedule`].
+//! [`lattice_store`] turns a store on the lattice's NATS servers into such files and back.
 
 pub mod archive;
 mod blocks;
+mod lattice_store;
 mod moving;
 mod names;
 mod newest;
@@ -130,10 +132,14 @@ impl Backups {
         self.0.lattice.progress.borrow().desired.clone()
     }
 
+    fn deployed(&self, name: &ProviderName) -> io::Result<Arc<ProviderRecord>> {
+        let record = self.desired().providers.get(name).cloned();
+        record.ok_or_else(|| refused(format!("the provider {name} is not deployed")))
+    }
+
     /// The record of a provider that has files, and their path on this host.
     fn record(&self, name: &ProviderName) -> io::Result<(Arc<ProviderRecord>, PathBuf)> {
-        let record = self.desired().providers.get(name).cloned();
-        let record = record.ok_or_else(|| refused(format!("the provider {name} is not deployed")))?;
+        let record = self.deployed(name)?;
         let path = data_path(&record, &self.0.folder).ok_or_else(|| refused(no_files(&record)))?;
         Ok((record, path))
     }
@@ -148,7 +154,12 @@ impl Backups {
 
     /// The host that has the data of a provider, unless that is this host or unknown.
     pub fn other_home(&self, record: &ProviderRecord) -> Option<HostName> {
-        let mesh = self.0.lattice.mesh.as_ref()?;
+        let mesh = self
+            .0
+            .lattice
+            .mesh
+            .as_ref()
+            .filter(|_| !record.uses_lattice_servers())?;
         mesh.homes()
             .home_of(record.host.as_ref())
             .filter(|home| *home != mesh.name)
@@ -287,6 +298,10 @@ impl Backups {
     }
 
     async fn copy_and_write(&self, job: &Arc<Job>, at: Timestamp, mut pipe: PipeWriter) -> io::Result<()> {
+        let record = self.deployed(&job.provider)?;
+        if record.uses_lattice_servers() {
+            return self.back_up_lattice_store(job, &record, at, pipe).await;
+        }
         let stage = |path: &Path| staging::create(path, room::copy_len(path));
         let (record, staging) = self.copy(job, stage).await?;
         let (store, job) = (self.open_identity(&job.provider), job.clone());
@@ -323,7 +338,7 @@ impl Backups {
     /// # Errors
     /// If too many transfers are running, or the provider has no blob store for backups.
     pub fn back_up_to_store(&self, name: &ProviderName) -> io::Result<Transfer> {
-        let (this, (store, keep)) = (self.clone(), self.blob_store(&self.record(name)?.0)?);
+        let (this, (store, keep)) = (self.clone(), self.blob_store(&*self.deployed(name)?)?);
         self.0
             .transfers
             .start(name, TransferStep::Copying, |job| async move {
@@ -345,7 +360,8 @@ impl Backups {
     /// # Errors
     /// If too many transfers are running, or the provider cannot be restored.
     pub fn restore(&self, name: &ProviderName, backup: Option<String>, force: bool) -> io::Result<Transfer> {
-        let (this, (record, path)) = (self.clone(), self.record(name)?);
+        let (this, record) = (self.clone(), self.deployed(name)?);
+        let (as_file, path) = self.as_file(&record)?;
         weft_control_plane::reconcile::refuse_during_migration(&self.desired(), name).map_err(refused)?;
         let (was_home, is_stored) = (self.is_home(&record), backup.is_some());
         let stored = backup
@@ -367,16 +383,19 @@ impl Backups {
                         None => Ok(()),
                     }
                 };
-                let (unpacking, restored) = (job.clone(), record.clone());
+                let unpacking = job.clone();
                 let protected = if is_stored && !force {
                     this.protected_store(&record, &path).await
                 } else {
                     None
                 };
                 let fit = Fit { force, protected };
-                let unpack = spawn_blocking(move || unpack(&unpacking, &restored, &path, fit, pipe));
-                let ((), staging) = tokio::try_join!(download, async { unpack.await? })?;
-                let kept = this.install(&job, &record.backend, staging, None, was_home).await?;
+                let unpack = spawn_blocking(move || unpack(&unpacking, &as_file, &path, fit, pipe));
+                let ((), backup) = tokio::try_join!(download, async { unpack.await? })?;
+                if record.uses_lattice_servers() {
+                    return this.restore_lattice_store(job, record, backup).await;
+                }
+                let kept = this.install(&job, &record.backend, backup.folder, None, was_home).await?;
                 tracing::warn!(provider = %job.provider, kept = ?kept, "replaced the provider's data with a backup");
                 job.set_kept(kept);
                 if was_home {
@@ -418,6 +437,9 @@ impl Backups {
     /// The identity of the store at `path`, if a restore would replace data in it. A store that can't be searched counts as
     /// one with data.
     async fn protected_store(&self, record: &ProviderRecord, path: &Path) -> Option<StoreIdentity> {
+        if record.uses_lattice_servers() {
+            return self.protected_lattice_store(record).await;
+        }
         let (name, desired) = (&record.name, self.desired());
         let guard = self.0.lattice.progress.borrow().guards.get(name).cloned();
         let has_data = match guard
@@ -511,7 +533,8 @@ pub(crate) fn scopes(desired: &Desired, name: &ProviderName) -> Vec<Scope> {
 pub fn no_files(record: &ProviderRecord) -> String {
     debug_assert!(!has_files(&record.backend));
     format!(
-        "{} has the backend `{}`, and Weft backs up only `redb`, `sqlite` and `fs`: for a store on a server, use that server's \
+        "{} has the backend `{}`, and Weft backs up only `redb`, `sqlite` and `fs`, and keys and objects on the \
+         lattice's NATS servers: for a store on another server, use that server's \
          own backups",
         record.name, record.backend
     )
@@ -526,6 +549,12 @@ struct Fit {
     protected: Option<StoreIdentity>,
 }
 
+/// A backup whose data is [`STAGED`] in a staging folder.
+struct Unpacked {
+    header: Header,
+    folder: TempDir,
+}
+
 /// Unpacks a backup into a staging folder beside `path`, and verifies it. Blocks.
 fn unpack(
     job: &Job,
@@ -533,9 +562,9 @@ fn unpack(
     path: &Path,
     fit: Fit,
     input: impl Read,
-) -> io::Result<TempDir> {
+) -> io::Result<Unpacked> {
     let mut staging = None;
-    archive::read(input, |header| {
+    let header = archive::read(input, |header| {
         check_fit(header, record, fit)?;
         job.set_total(header.bytes);
         Ok(Some(
@@ -555,7 +584,10 @@ fn unpack(
         ))
     })?;
     staging::sync(staging.path())?;
-    Ok(staging)
+    Ok(Unpacked {
+        header,
+        folder: staging,
+    })
 }
 
 /// Checks that a backup belongs to the provider of `record`.

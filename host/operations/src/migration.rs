@@ -36,7 +36,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::sql::schema::Migration;
 use weft_capabilities::{Backoff, BlobError, Container, KeyValueError, SqlError, TablesError, error_chain};
-use weft_compose::capability::{has_files, is_single_host};
+use weft_compose::capability::{has_backups, has_files, is_single_host};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next, report_prefix};
 use weft_compose::record::{AppRecord, ProviderRecord};
@@ -498,8 +498,11 @@ impl Migrator {
                     config: put.to.config.clone(),
                     host: put.to.host.clone(),
                     has_files: has_files(&put.to.backend),
-                    region: None,
-                    backup: provider.backup.clone().filter(|_| has_files(&put.to.backend)),
+                    region: put.region.clone(),
+                    backup: provider
+                        .backup
+                        .clone()
+                        .filter(|_| has_backups(provider.capability, &put.to.backend, &put.to.config)),
                     ..provider
                 };
                 // Rewrite the app's record, like every change of an app, so that only one of two concurrent changes

@@ -1,4 +1,4 @@
-# Three NATS servers for the lattice, which stores no data in NATS. Providers that use JetStream need other servers.
+# Three NATS servers for the lattice, and for the stores of providers on NATS without a `url`.
 # Each secret is one of the server folders that `weft lattice init` writes.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -26,11 +26,14 @@ spec:
       containers:
         - name: nats
           image: nats:2.11-alpine
-          command: [sh, -c, 'cd "/etc/nats/$HOSTNAME" && exec nats-server -c nats.conf --http_port 8222 --pid /tmp/nats.pid']
+          # JetStream writes into the working folder, and a secret is read-only.
+          workingDir: /data
+          command: [sh, -c, 'ln -sf "/etc/nats/$HOSTNAME"/* . && exec nats-server -c nats.conf --http_port 8222 --pid /tmp/nats.pid']
           # In lame duck mode, the server lets hosts move to other servers before it stops.
           lifecycle: { preStop: { exec: { command: [nats-server, --signal, ldm=/tmp/nats.pid] } } }
-          livenessProbe: { httpGet: { path: /healthz, port: 8222 }, timeoutSeconds: 5 }
-          readinessProbe: { httpGet: { path: /healthz, port: 8222 }, periodSeconds: 3 }
+          livenessProbe: { httpGet: { path: "/healthz?js-enabled-only=true", port: 8222 }, timeoutSeconds: 5 }
+          # The lattice needs the server also while JetStream has no leader.
+          readinessProbe: { httpGet: { path: "/healthz?js-server-only=true", port: 8222 }, periodSeconds: 3 }
           resources: { requests: { cpu: 250m }, limits: { memory: 1Gi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts:
@@ -38,11 +41,15 @@ spec:
             - { name: nats-1, mountPath: /etc/nats/nats-1 }
             - { name: nats-2, mountPath: /etc/nats/nats-2 }
             - { name: tmp, mountPath: /tmp }
+            - { name: data, mountPath: /data }
       volumes:
         - { name: nats-0, secret: { secretName: nats-0, defaultMode: 0440 } }
         - { name: nats-1, secret: { secretName: nats-1, defaultMode: 0440 } }
         - { name: nats-2, secret: { secretName: nats-2, defaultMode: 0440 } }
         - { name: tmp, emptyDir: {} }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 20Gi } } }
 ---
 apiVersion: v1
 kind: Service

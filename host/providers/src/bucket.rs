@@ -4,10 +4,11 @@
 
 use weft_compose::Capability;
 use weft_compose::record::ProviderRecord;
-use weft_nats::{BucketOptions, OlderHosts, Storage, find_bucket};
+use weft_nats::{BucketOptions, Storage, find_bucket};
 
+use super::options::text;
 use super::reach::Reach;
-use super::{nats, text};
+use super::{LatticeContext, nats};
 
 /// How an existing bucket differs from the bucket that a provider asks for. Each entry is a clause about the bucket.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -18,16 +19,17 @@ pub struct Differences {
     pub harmless: Vec<String>,
 }
 
-/// Whether `record` is a key-value provider on NATS.
+/// Whether `record` is a key-value provider on NATS whose bucket other providers can use too.
 pub fn has_bucket(record: &ProviderRecord) -> bool {
     (record.capability, record.backend.as_str()) == (Capability::KeyValue, "nats")
+        && !record.uses_lattice_servers()
 }
 
 /// Compares the bucket of `record`, whose secrets are expanded, with its settings. `others` are the deployed providers. Returns
 /// `None` if the bucket does not exist, or if its server is unavailable.
 pub async fn compare(record: &ProviderRecord, others: &[&ProviderRecord]) -> Option<Differences> {
     let (options, wanted) = (
-        nats::options(record, OlderHosts::default()).ok()?,
+        nats::options(record, &LatticeContext::default()).ok()?,
         nats::bucket(record).ok()?,
     );
     Reach::of(record).check_files().ok()?;

@@ -7,7 +7,7 @@ use weft_blob::{FsBlobStore, FsOptions};
 use weft_capabilities::MemoryKeyValue;
 use weft_compose::record::ProviderRecord;
 
-use super::{object_bytes, ttl};
+use super::options::{object_bytes, ttl};
 
 /// The store of a provider, if its options can change. Clones share the store, which a restore replaces.
 #[derive(Clone, Default)]

@@ -16,7 +16,7 @@ use weft_compose::store::StoreIdentity;
 use weft_os::files::rename_with_log;
 
 use super::custody::{Custody, OpenFile, Trouble};
-use super::{Backend, Gate, OlderHosts, Provider, open};
+use super::{Backend, Gate, LatticeContext, Provider, open};
 
 /// How long writes wait while the mirror of a folder is completed. Together with the wait for running writes, this is
 /// shorter than the timeout of a paused write.
@@ -177,12 +177,7 @@ impl Provider {
         };
         // The renames below are no deletion.
         set_file(None);
-        match gate.store() {
-            Backend::KeyValue(store) => store.close().await,
-            Backend::Sql(database) => database.close().await,
-            Backend::BlobStore(store) => store.close().await,
-            Backend::Messaging(_) | Backend::Custom(_) => {}
-        }
+        gate.store().close().await;
         let (record, folder) = (record.clone(), folder.to_owned());
         let adjustable = self.adjustable.clone();
         let previous_identity = custody.as_ref().and_then(|custody| custody.file()?.identity);
@@ -195,7 +190,7 @@ impl Provider {
                     .unwrap_or_else(|| io::ErrorKind::NotFound.into())
                     .into());
             }
-            let backend = open(&record, &folder, OlderHosts::default(), &adjustable)?;
+            let backend = open(&record, &folder, &LatticeContext::default(), &adjustable)?;
             let identity = if swapped.is_ok() {
                 swap.identity
             } else {

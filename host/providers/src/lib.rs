@@ -14,6 +14,7 @@ pub(crate) mod gate;
 pub mod health;
 pub mod identity;
 pub mod key_value;
+pub mod lattice_store;
 pub mod quota;
 pub mod reach;
 pub mod room;
@@ -23,6 +24,7 @@ pub mod usage;
 mod embedded;
 mod messaging;
 mod nats;
+mod options;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,19 +35,19 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use weft_blob::{CloudBlobStore, CloudOptions, FsBlobStore, FsOptions, Service};
+use weft_blob::{CloudBlobStore, FsBlobStore, FsOptions};
 use weft_capabilities::sql::replication::Replication;
 use weft_capabilities::{
     BlobError, BlobStore, Bucket, Container, KeyValue, MemoryBlobStore, MemoryKeyValue, MemoryMessaging,
     Messaging, Sql, Usage,
 };
-use weft_compose::capability::{LATTICE, STANDBY_PREFIX, is_single_host, standbys};
+use weft_compose::capability::{LATTICE, STANDBY_PREFIX, is_single_host};
 use weft_compose::record::ProviderRecord;
 use weft_compose::secret::Template;
 use weft_compose::{Capability, ProviderName, SecretSource};
 pub use weft_nats::OlderHosts;
 use weft_nats::{JetStreamMessaging, NatsBlobStore, NatsKeyValue, NatsMessaging};
-use weft_postgres::{Isolation, PostgresOptions, PostgresSql};
+use weft_postgres::PostgresSql;
 use weft_redb::RedbKeyValue;
 use weft_redis::{Deployment, RedisKeyValue, RedisOptions};
 use weft_remote::{
@@ -57,7 +59,9 @@ use weft_sqlite::{SqliteSql, WithTables};
 use self::custom::Custom;
 use self::embedded::{Adjustable, Store};
 use self::health::Health;
+use self::lattice_store::LatticeServers;
 pub use self::nats::open_former_broker;
+use self::options::{cache_bytes, cloud_options, postgres_options, redis_options, text};
 
 /// The name of the in-memory backend.
 pub const MEMORY: &str = "memory";
@@ -76,6 +80,15 @@ const HEALTH_CHECK_BUCKET: &str = "weft-health";
 
 /// The values of the secrets that a configuration refers to, by source. Unchanged values need no new connection.
 pub type SecretValues = BTreeMap<SecretSource, Secret>;
+
+/// The facts about this host's lattice that backends depend on. The default stands for a host without a lattice.
+#[derive(Clone, Default)]
+pub struct LatticeContext {
+    /// Tells whether hosts of released versions may use the same servers.
+    pub older_hosts: OlderHosts,
+    /// The NATS servers of the lattice.
+    pub servers: Option<Arc<LatticeServers>>,
+}
 
 /// A token that every user of another host's provider holds.
 #[derive(Debug)]
@@ -305,6 +318,19 @@ pub enum Backend {
     Custom(Arc<Custom>),
 }
 
+impl Backend {
+    /// Closes the backend. Returns when all accepted writes are durable.
+    pub async fn close(&self) {
+        match self {
+            Self::KeyValue(store) => store.close().await,
+            Self::BlobStore(store) => store.close().await,
+            Self::Sql(database) => database.close().await,
+            Self::Messaging(broker) => broker.close().await,
+            Self::Custom(_) => {}
+        }
+    }
+}
+
 /// A provider cannot be opened. The message names the provider and the remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to open the provider {name} ({backend})")]
@@ -344,17 +370,17 @@ impl Provider {
     /// # Errors
     /// [`ProviderError`].
     pub fn open(record: &ProviderRecord, folder: &Path) -> Result<Self, ProviderError> {
-        Self::open_beside(record, folder, OlderHosts::default())
+        Self::open_beside(record, folder, &LatticeContext::default())
     }
 
-    /// Like [`Provider::open`], for a backend whose server hosts of released versions may use too.
+    /// Like [`Provider::open`], for a host that may be in a lattice.
     ///
     /// # Errors
     /// [`ProviderError`].
     pub fn open_beside(
         record: &ProviderRecord,
         folder: &Path,
-        older_hosts: OlderHosts,
+        lattice: &LatticeContext,
     ) -> Result<Self, ProviderError> {
         let failed = |source| ProviderError {
             name: record.name.clone(),
@@ -365,7 +391,7 @@ impl Provider {
             .check_files()
             .map_err(|reason| failed(reason.into()))?;
         let adjustable = Adjustable::default();
-        let backend = open(record, folder, older_hosts, &adjustable).map_err(failed)?;
+        let backend = open(record, folder, lattice, &adjustable).map_err(failed)?;
         Ok(Self {
             adjustable,
             ..Self::from_backend(record, backend)
@@ -575,13 +601,7 @@ impl Provider {
         if let Some(provided) = &self.provided {
             provided.release();
         }
-        match &self.backend {
-            Backend::KeyValue(store) => store.close().await,
-            Backend::BlobStore(store) => store.close().await,
-            Backend::Sql(database) => database.close().await,
-            Backend::Messaging(broker) => broker.close().await,
-            Backend::Custom(_) => {}
-        }
+        self.backend.close().await;
     }
 }
 
@@ -621,6 +641,7 @@ fn spawned(health_checks: BoxFuture<'static, ()>) -> Arc<AbortOnDropHandle<()>> 
 /// # Errors
 /// Why no host can open the provider.
 pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
+    lattice_store::check_options(record)?;
     let has_secret = |text: &str| {
         text.parse::<Template>()
             .is_ok_and(|text| text.sources().next().is_some())
@@ -644,7 +665,10 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
         true
     });
     let of_nats = |name: Option<&str>| {
-        let options = nats::options(&record, OlderHosts::default())?;
+        if record.uses_lattice_servers() {
+            return Ok(());
+        }
+        let options = nats::options(&record, &LatticeContext::default())?;
         options.check(name).map_err(|error| error.to_string())
     };
     match (record.capability, record.backend.as_str()) {
@@ -683,9 +707,10 @@ pub fn ineffective_parameters(record: &ProviderRecord) -> Vec<&'static str> {
 fn open(
     record: &ProviderRecord,
     folder: &Path,
-    older_hosts: OlderHosts,
+    lattice: &LatticeContext,
     adjustable: &Adjustable,
 ) -> Result<Backend, Box<dyn std::error::Error + Send + Sync>> {
+    let record = &*lattice_store::with_derived_names(record, lattice)?;
     match (record.capability, record.backend.as_str()) {
         (Capability::KeyValue, MEMORY) => {
             let store = Arc::new(MemoryKeyValue::default());
@@ -720,15 +745,12 @@ fn open(
         }
         (Capability::BlobStore, "nats") => {
             let folder = file(record, folder, "blobs")?;
-            let store = NatsBlobStore::open(
-                &nats::options(record, older_hosts)?,
-                nats::objects(record)?,
-                &folder,
-            )?;
+            let store =
+                NatsBlobStore::open(&nats::options(record, lattice)?, nats::objects(record)?, &folder)?;
             Ok(Backend::BlobStore(Arc::new(store)))
         }
         (Capability::KeyValue, "nats") => {
-            let store = NatsKeyValue::open(&nats::options(record, older_hosts)?, nats::bucket(record)?)?;
+            let store = NatsKeyValue::open(&nats::options(record, lattice)?, nats::bucket(record)?)?;
             Ok(Backend::KeyValue(Arc::new(store)))
         }
         (Capability::Sql, "postgres") => {
@@ -746,12 +768,11 @@ fn open(
         // For a host without a lattice.
         (Capability::Messaging, LATTICE) => Ok(Backend::Messaging(Arc::new(MemoryMessaging::new()))),
         (Capability::Messaging, "nats") => {
-            let broker = NatsMessaging::open(&nats::options(record, older_hosts)?)?;
+            let broker = NatsMessaging::open(&nats::options(record, lattice)?)?;
             Ok(Backend::Messaging(Arc::new(broker)))
         }
         (Capability::Messaging, "jetstream") => {
-            let broker =
-                JetStreamMessaging::open(&nats::options(record, older_hosts)?, nats::stream(record)?)?;
+            let broker = JetStreamMessaging::open(&nats::options(record, lattice)?, nats::stream(record)?)?;
             Ok(Backend::Messaging(Arc::new(broker)))
         }
         (capability, backend) => Err(format!("this host has no backend `{backend}` for {capability}").into()),
@@ -806,148 +827,4 @@ fn file(record: &ProviderRecord, folder: &Path, extension: &str) -> std::io::Res
         std::fs::create_dir_all(folder)?;
     }
     Ok(path)
-}
-
-fn redis_options(record: &ProviderRecord) -> Result<RedisOptions, String> {
-    let mut options = RedisOptions::new("");
-    options.urls = url(record)?.split_whitespace().map(str::to_owned).collect();
-    options.deployment = match text(record, "deployment") {
-        None | Some("server") => Deployment::Server,
-        Some("cluster") => Deployment::Cluster,
-        Some("sentinel") => Deployment::Sentinel {
-            service: text(record, "service")
-                .ok_or("service is missing: set it to the name that the sentinels use")?
-                .to_owned(),
-        },
-        Some(other) => {
-            return Err(format!(
-                "deployment is `{other}`, expected server, sentinel or cluster"
-            ));
-        }
-    };
-    let owned = |key| text(record, key).map(str::to_owned);
-    (options.sentinel_user, options.sentinel_password) = (owned("sentinelUser"), owned("sentinelPassword"));
-    options.ca_file = text(record, "caFile").map(PathBuf::from);
-    options.identity = match (text(record, "certFile"), text(record, "certKeyFile")) {
-        (None, Some(_)) => {
-            return Err(
-                "certFile is missing: set it to the certificate that belongs to the key in \
-                certKeyFile"
-                    .to_owned(),
-            );
-        }
-        (certificate, key) => certificate.map(|certificate| weft_redis::Identity {
-            certificate: certificate.into(),
-            key: key.unwrap_or(certificate).into(),
-        }),
-    };
-    if let Some(ms) = number(record, "timeoutMs")? {
-        options.timeout = Duration::from_millis(ms);
-    }
-    if let Some(len) = connections_len(record)? {
-        options.connections = len;
-    }
-    options.ttl = ttl(record)?;
-    Ok(options)
-}
-
-fn postgres_options(record: &ProviderRecord) -> Result<PostgresOptions, String> {
-    let mut options = PostgresOptions::new(url(record)?);
-    options.name = record.name.to_string();
-    options.standbys = standbys(&record.config)
-        .map(|(region, url)| (region.to_owned(), url.to_owned()))
-        .collect();
-    options.ca_file = text(record, "caFile").map(PathBuf::from);
-    if let Some(len) = connections_len(record)? {
-        options.connections = len;
-    }
-    options.isolation = match text(record, "isolation") {
-        None | Some("serializable") => Isolation::Serializable,
-        Some("repeatable-read") => Isolation::RepeatableRead,
-        Some("read-committed") => Isolation::ReadCommitted,
-        Some(other) => {
-            return Err(format!(
-                "isolation is `{other}`, expected serializable, repeatable-read or read-committed"
-            ));
-        }
-    };
-    Ok(options)
-}
-
-fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {
-    let owned = |key| text(record, key).map(str::to_owned);
-    let needed = |key| owned(key).ok_or_else(|| format!("{key} is missing: set it in the provider's config"));
-    let service = match record.backend.as_str() {
-        "gcs" => Service::Google {
-            key_file: owned("keyFile").map(PathBuf::from),
-        },
-        "azure" => Service::Azure {
-            account: needed("account")?,
-            access_key: owned("accessKey"),
-        },
-        _ => Service::S3 {
-            region: owned("region").unwrap_or_else(|| "us-east-1".to_owned()),
-            access: match owned("accessKeyId") {
-                Some(id) => Some((id, needed("secretAccessKey")?)),
-                None => None,
-            },
-            session_token: owned("sessionToken"),
-            is_virtual_hosted: is_other_choice(record, "addressing", ["path", "virtual-host"])?,
-        },
-    };
-    let mut options = CloudOptions::new(service, needed("bucket")?);
-    options.endpoint = owned("endpoint");
-    options.prefix = owned("prefix").unwrap_or_default();
-    options.is_plain = is_other_choice(record, "layout", ["weft", "plain"])?;
-    options.ca_file = owned("caFile").map(PathBuf::from);
-    if let Some(bytes) = object_bytes(record)? {
-        options.object_size_max = bytes;
-    }
-    Ok(options)
-}
-
-/// Whether an option with two allowed values is set to the second value. The first value is the default.
-fn is_other_choice(record: &ProviderRecord, key: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
-    match text(record, key).unwrap_or(first) {
-        value if value == first || value == second => Ok(value == second),
-        other => Err(format!("{key} is `{other}`, expected {first} or {second}")),
-    }
-}
-
-fn object_bytes(record: &ProviderRecord) -> Result<Option<u64>, String> {
-    let mib = number(record, "objectMiB")?;
-    Ok(mib.map(|mib| mib.saturating_mul(1 << 20)))
-}
-
-fn text<'a>(record: &'a ProviderRecord, key: &str) -> Option<&'a str> {
-    record.config.get(key).map(String::as_str)
-}
-
-fn url(record: &ProviderRecord) -> Result<&str, String> {
-    text(record, "url").ok_or_else(|| "url is missing: set it in the provider's config".to_owned())
-}
-
-fn number(record: &ProviderRecord, key: &str) -> Result<Option<u64>, String> {
-    let Some(text) = text(record, key) else {
-        return Ok(None);
-    };
-    let number = text.parse();
-    number
-        .map(Some)
-        .map_err(|_| format!("{key} is `{text}`, expected a whole number"))
-}
-
-/// How long a value is stored.
-fn ttl(record: &ProviderRecord) -> Result<Option<Duration>, String> {
-    Ok(number(record, "ttlSeconds")?.map(Duration::from_secs))
-}
-
-fn connections_len(record: &ProviderRecord) -> Result<Option<usize>, String> {
-    let len = number(record, "connections")?;
-    Ok(len.map(|len| usize::try_from(len).unwrap_or(usize::MAX)))
-}
-
-fn cache_bytes(record: &ProviderRecord) -> Result<Option<usize>, String> {
-    let mib = number(record, "cacheMiB")?;
-    Ok(mib.map(|mib| usize::try_from(mib).unwrap_or(usize::MAX).saturating_mul(1 << 20)))
 }

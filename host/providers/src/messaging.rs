@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use weft_capabilities::messaging::{Guarantee, Listen, Subscription};
+use weft_capabilities::messaging::{Guarantee, INBOX, Listen, Subscription};
 use weft_capabilities::{Message, Messaging, MessagingError, Scope};
 
 use super::health::{BACKEND_FAILED, BackendError, Health};
@@ -46,6 +46,10 @@ impl Messaging for Guarded {
     ) -> BoxFuture<'a, Result<(), MessagingError>> {
         async move {
             self.check_circuit()?;
+            // A reply is not stored.
+            if message.subject.split('.').next() != Some(INBOX) {
+                self.health.check_room().map_err(MessagingError::Unavailable)?;
+            }
             self.health.measure(self.broker.publish(scope, message)).await
         }
         .boxed()

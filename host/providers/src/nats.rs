@@ -8,16 +8,25 @@ use weft_capabilities::{Messaging, Scope, error_chain};
 use weft_compose::record::ProviderRecord;
 use weft_compose::units::parse_size;
 use weft_nats::{
-    Auth, BucketOptions, JetStreamMessaging, NatsOptions, ObjectOptions, OlderHosts, Storage, StreamOptions,
+    Auth, BucketOptions, JetStreamMessaging, NatsOptions, ObjectOptions, Storage, StreamOptions,
 };
 
+use super::LatticeContext;
+use super::lattice_store::{Admission, LatticeStore, with_derived_names};
+use super::options::{number, object_bytes, text, ttl, url};
 use super::reach::Reach;
-use super::{number, object_bytes, text, ttl, url};
 
 /// The server's addresses, and the credentials.
-pub(super) fn options(record: &ProviderRecord, older_hosts: OlderHosts) -> Result<NatsOptions, String> {
+pub(super) fn options(record: &ProviderRecord, lattice: &LatticeContext) -> Result<NatsOptions, String> {
+    if let Some(store) = LatticeStore::of(record, lattice.servers.as_ref()) {
+        return store.options(if record.capability.is_store() {
+            Admission::WhileOpen
+        } else {
+            Admission::Always
+        });
+    }
     let mut options = NatsOptions::new("");
-    options.older_hosts = older_hosts;
+    options.older_hosts = lattice.older_hosts.clone();
     options.urls = url(record)?.split_whitespace().map(str::to_owned).collect();
     options.auth = match ["creds", "nkey", "token"].map(|key| text(record, key)) {
         [None, None, None] => Auth::Address,
@@ -108,9 +117,13 @@ pub(super) fn stream(record: &ProviderRecord) -> Result<StreamOptions, String> {
 ///
 /// # Errors
 /// An option of `record`, whose secrets are expanded, cannot be used.
-pub fn open_former_broker(record: &ProviderRecord) -> Result<Arc<dyn Messaging>, String> {
+pub fn open_former_broker(
+    record: &ProviderRecord,
+    lattice: &LatticeContext,
+) -> Result<Arc<dyn Messaging>, String> {
     Reach::of(record).check_files()?;
-    let broker = JetStreamMessaging::open_former(&options(record, OlderHosts::default())?, stream(record)?);
+    let record = &*with_derived_names(record, lattice)?;
+    let broker = JetStreamMessaging::open_former(&options(record, lattice)?, stream(record)?);
     Ok(Arc::new(broker.map_err(|error| error_chain(&error))?))
 }
 

@@ -26,6 +26,7 @@ use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
 use weft_os::clock::{process_cpu_time, unix_seconds};
 use weft_providers::data_path;
+use weft_providers::lattice_store::{LatticeServers, LatticeStore};
 use weft_runtime::snapshot::Snapshot;
 
 use crate::status::HostStatus;
@@ -207,14 +208,26 @@ impl Monitoring {
             {
                 measured.clock_skew = mesh.monitor().clock_skew().await;
             }
-            disk_limits::enforce(&self.deployer.progress(), &self.providers).await;
+            disk_limits::enforce(&self.deployer.progress(), &self.providers, self.servers()).await;
             measured.marks.update(self.deployer.control()).await;
             self.measured.lock().clone_from(&measured);
         }
     }
 
+    fn servers(&self) -> Option<&Arc<LatticeServers>> {
+        self.status.mesh.as_ref().map(|mesh| &mesh.servers)
+    }
+
     async fn usage(&self, name: ProviderName) -> Option<Usage> {
         let desired = self.deployer.progress().desired;
+        if let Some(store) = LatticeStore::of(desired.providers.get(&name)?, self.servers())
+            && store.record.capability.is_store()
+        {
+            return store.bytes().map(|bytes| Usage {
+                bytes,
+                bytes_max: None,
+            });
+        }
         let Some(path) = data_path(desired.providers.get(&name)?, &self.providers) else {
             let guard = self.deployer.progress().guards.get(&name)?.clone();
             return guard.usage().await;

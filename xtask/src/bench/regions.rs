@@ -2,6 +2,7 @@
 //!
 //! The baseline of each duration is the round trip between two regions.
 
+mod data;
 mod world;
 
 use std::thread;
@@ -20,7 +21,11 @@ const OUTAGE: Duration = Duration::from_secs(5);
 const OUTAGES: usize = 3;
 const CALLS_PER_HOST: usize = 20;
 
-pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+pub(super) fn measure(
+    project: &crate::project::Project,
+    subjects: &Subjects,
+    rows: &mut Vec<Row>,
+) -> anyhow::Result<Value> {
     let mut world = World::start(subjects)?;
     let mut durations = deploys(subjects, &world)?;
     durations.extend(commits(subjects, &world)?);
@@ -46,6 +51,8 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
         weft,
         ..Row::default()
     }));
+    drop(world);
+    rows.extend(data::measure(project, subjects)?);
     Ok(raw.into())
 }
 

@@ -287,10 +287,9 @@ fn read_data(host: &Host, sent: &[Sent]) -> anyhow::Result<Found> {
         written: names("committed")?,
         ran: names("ran")?,
     };
-    for sent in sent
-        .iter()
-        .filter(|sent| sent.is_acknowledged && matches!(sent.request, Request::Key | Request::Object))
-    {
+    for sent in sent.iter().filter(|sent| {
+        sent.is_acknowledged && matches!(sent.request, Request::Key | Request::Replicated | Request::Object)
+    }) {
         if host.wait_until("the store answers", || {
             sent.request.is_readable(host.http, sent.number)
         })? {

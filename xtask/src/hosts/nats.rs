@@ -24,7 +24,7 @@ impl Nats {
         Self::start_with(program, folder, name, "")
     }
 
-    /// Starts a cluster whose servers do not advertise each other, so that a host uses only the addresses that it is
+    /// Starts a cluster with JetStream whose servers do not advertise each other, so that a host uses only the addresses that it is
     /// given.
     pub(crate) fn cluster(program: &Path, folder: &Path, count: usize) -> anyhow::Result<Vec<Self>> {
         let addresses: Vec<_> = (0..count).map(|_| free_address()).collect::<io::Result<_>>()?;
@@ -35,7 +35,9 @@ impl Nats {
         let routes = routes.join(", ");
         let servers = addresses.iter().enumerate().map(|(at, address)| {
             let cluster = format!(
-                "cluster {{ name: weft, listen: \"{address}\", no_advertise: true, routes: [{routes}] }}"
+                "cluster {{ name: weft, listen: \"{address}\", no_advertise: true, routes: [{routes}] }}\n\
+                 jetstream {{ store_dir: \"{}\", sync_interval: always }}",
+                folder.join(format!("nats{}", at + 1)).display()
             );
             Self::start_with(program, folder, &format!("nats{}", at + 1), &cluster)
         });

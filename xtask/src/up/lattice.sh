@@ -1,7 +1,8 @@
 #!/bin/sh
-# Starts a lattice on this machine: a nats-server and several hosts, with the shop's actors placed on them.
+# Starts a lattice on this machine: three NATS servers and several hosts, with the shop's actors placed on the hosts, and its
+# goods replicated on the servers. WEFT_ROUTE_PORTS has the three ports at which the servers reach each other.
 #   lattice.sh WEFT NATS_SERVER HOSTS APP FOLDER
-# Started by `cargo xtask up --hosts N`. Ctrl-C or SIGTERM drains the hosts, then stops the server.
+# Started by `cargo xtask up --hosts N`. Ctrl-C or SIGTERM drains the hosts, then stops the servers.
 set -eu
 weft=$1 server=$2 count=$3 app=$4 folder=$5
 first=${WEFT_HTTP_PORT:-8080}
@@ -17,7 +18,10 @@ stop() {
     [ -z "$pids" ] || kill -TERM $pids 2>/dev/null || true
     # shellcheck disable=SC2086
     [ -z "$pids" ] || wait $pids 2>/dev/null || true
-    [ -z "$nats" ] || kill "$nats" 2>/dev/null || true
+    # shellcheck disable=SC2086
+    [ -z "$nats" ] || kill $nats 2>/dev/null || true
+    # shellcheck disable=SC2086
+    [ -z "$nats" ] || wait $nats 2>/dev/null || true
 }
 trap 'stop; exit 0' INT TERM
 fail() {
@@ -26,15 +30,31 @@ fail() {
     exit 1
 }
 
-"$server" --addr 127.0.0.1 --port -1 --ports_file_dir "$folder" >"$folder/nats.log" 2>&1 &
-nats=$!
+ports=${WEFT_ROUTE_PORTS:-16222 16223 16224}
+routes=
+for port in $ports; do routes="$routes \"nats://127.0.0.1:$port\","; done
 url=
-for _ in $(seq 100); do
-    url=$(sed -n 's/.*"nats":\["\([^"]*\)".*/\1/p' "$folder/nats-server_$nats.ports" 2>/dev/null || true)
-    [ -z "$url" ] || break
-    sleep 0.1
+n=1
+for port in $ports; do
+    cat >"$folder/nats$n.conf" <<TEXT
+server_name: nats$n
+listen: "127.0.0.1:-1"
+jetstream { store_dir: "$folder/nats$n", sync_interval: always }
+cluster { name: default, listen: "127.0.0.1:$port", routes: [$routes] }
+TEXT
+    "$server" -c "$folder/nats$n.conf" --ports_file_dir "$folder" >"$folder/nats$n.log" 2>&1 &
+    last_server=$!
+    nats="$nats $last_server"
+    for _ in $(seq 100); do
+        own=$(sed -n 's/.*"nats":\["\([^"]*\)".*/\1/p' "$folder/nats-server_$last_server.ports" 2>/dev/null || true)
+        [ -z "$own" ] || break
+        sleep 0.1
+    done
+    [ -n "$own" ] || fail "nats-server did not start: see $folder/nats$n.log, and set WEFT_ROUTE_PORTS if port $port is in use"
+    # Clients learn the other servers from the first one.
+    url=${url:-$own}
+    n=$((n + 1))
 done
-[ -n "$url" ] || fail "nats-server did not start: see $folder/nats.log"
 echo "NATS at $url" >&2
 
 n=1
@@ -60,7 +80,7 @@ while [ "$n" -le "$count" ]; do
     n=$((n + 1))
 done
 
-"$weft" deploy "$app" --nats "$url" >&2 || fail "the shop could not be deployed"
+"$weft" deploy "$app" --set providers.goods.backend=nats --copy --nats "$url" >&2 || fail "the shop could not be deployed"
 # The storefront runs on every host, each of the other actors on one.
 n=2
 for actor in catalog pricing orders images; do
@@ -88,6 +108,13 @@ The shop is at http://127.0.0.1:$first/ and at each of the $((count - 1)) ports 
   $weft get hosts --nats $url
   $weft get actors --nats $url
   $weft actor place catalog --host h1 --nats $url
+
+The goods have a replica on each of three NATS servers. They stay available if you kill one:
+
+  $weft get providers --nats $url
+  kill -9 $last_server
+  curl http://127.0.0.1:$first/api/products
+  $weft get conditions --nats $url
 
 Logs are in $folder. Ctrl-C drains the hosts.
 TEXT

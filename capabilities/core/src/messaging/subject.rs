@@ -105,17 +105,45 @@ pub fn matches(pattern: &str, subject: &str) -> bool {
 /// app whose link sets `shared`, and to other clients of the backend. If an app's name is not a valid token, every
 /// operation in its scope fails with [`MessagingError::Denied`].
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Scope(Option<Arc<str>>);
+pub struct Scope {
+    /// `namespace.app`, or `None` for the shared scope.
+    app: Option<Arc<str>>,
+    /// A token that precedes all full subjects.
+    root: Option<Arc<str>>,
+}
 
 impl Scope {
     /// The subjects of one app.
     pub fn scoped(namespace: &str, app: &str) -> Self {
-        Self(Some(format!("{namespace}.{app}").into()))
+        Self {
+            app: Some(format!("{namespace}.{app}").into()),
+            root: None,
+        }
     }
 
     /// The shared scope: subjects stay unchanged.
     pub fn shared() -> Self {
-        Self(None)
+        Self {
+            app: None,
+            root: None,
+        }
+    }
+
+    /// The same scope with the token `root` before its full subjects, so that providers in one account of a broker do not meet.
+    #[must_use]
+    pub fn below(&self, root: Option<&Arc<str>>) -> Self {
+        Self {
+            app: self.app.clone(),
+            root: root.cloned(),
+        }
+    }
+
+    /// Puts the scope's root before `subject`.
+    pub fn with_root(&self, subject: String) -> String {
+        match &self.root {
+            Some(root) => format!("{root}.{subject}"),
+            None => subject,
+        }
     }
 
     /// Validates a subject and returns the full subject for the backend. This is the only place where subjects are
@@ -125,7 +153,7 @@ impl Scope {
     /// [`MessagingError::BadSubject`] or [`MessagingError::Denied`].
     pub fn subject(&self, subject: &str) -> Result<String, MessagingError> {
         check_subject(subject).map_err(|fault| bad(subject, fault))?;
-        self.full(subject)
+        self.full(subject).map(|full| self.with_root(full))
     }
 
     /// Checks a pattern and returns the full one for the backend.
@@ -136,15 +164,19 @@ impl Scope {
     pub fn pattern(&self, pattern: &str) -> Result<String, MessagingError> {
         check_pattern(pattern).map_err(|fault| bad(pattern, fault))?;
         let first = first_token(pattern);
-        if first == INBOX || self.0.is_none() && matches!(first, "*" | ">") {
+        if first == INBOX || self.app.is_none() && matches!(first, "*" | ">") {
             return Err(denied(pattern));
         }
-        self.full(pattern)
+        self.full(pattern).map(|full| self.with_root(full))
     }
 
     /// The guest's name for the backend's subject `full`; `None` if that is outside this scope.
     pub fn strip<'s>(&self, full: &'s str) -> Option<std::borrow::Cow<'s, str>> {
-        let Some(app) = &self.0 else {
+        let full = match &self.root {
+            Some(root) => full.strip_prefix(&**root)?.strip_prefix('.')?,
+            None => full,
+        };
+        let Some(app) = &self.app else {
             return Some(full.into());
         };
         let within = |root: &str| {
@@ -162,10 +194,10 @@ impl Scope {
     /// # Errors
     /// [`MessagingError::Denied`].
     pub fn inbox(&self) -> Result<String, MessagingError> {
-        match &self.0 {
-            None => Ok(INBOX.to_owned()),
-            Some(app) => app_tokens(app, INBOX).map(|app| format!("{SCOPED_INBOX}.{app}")),
-        }
+        Ok(self.with_root(match &self.app {
+            None => INBOX.to_owned(),
+            Some(app) => format!("{SCOPED_INBOX}.{}", app_tokens(app, INBOX)?),
+        }))
     }
 
     /// A pattern for the prefixes of replies in the scopes of all apps, without the dot at its end: for a backend that
@@ -175,7 +207,7 @@ impl Scope {
     }
 
     fn full(&self, subject: &str) -> Result<String, MessagingError> {
-        let Some(app) = &self.0 else {
+        let Some(app) = &self.app else {
             let first = first_token(subject);
             // Subjects that begin with `$` belong to the NATS server. Some of them delete whole streams.
             return if first.starts_with(RESERVED) || first.starts_with('$') {
@@ -221,7 +253,7 @@ fn denied(subject: &str) -> MessagingError {
 impl fmt::Display for Scope {
     /// `namespace.app`, or `shared`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.as_deref().unwrap_or("shared"))
+        f.write_str(self.app.as_deref().unwrap_or("shared"))
     }
 }
 

@@ -15,6 +15,7 @@ use super::ObjectOptions;
 use super::name::{Bucket, DESCRIPTION, is_nuid, read_nuid};
 use crate::error::RequestError;
 use crate::jetstream::{self, API, Done, EXPECTED, Failure, StreamInfo, code};
+use crate::lattice::catalog;
 use crate::link::Connection;
 use crate::replies::PendingReply;
 
@@ -100,7 +101,7 @@ impl Bucket {
     ) -> Result<bool, Failure> {
         // The settings of all NATS clients. A server may report an existing stream with the same settings as created,
         // so the metadata makes each unique.
-        let config = json!({
+        let mut config = json!({
             "name": self.stream(),
             "description": format!("{DESCRIPTION}{container}"),
             "subjects": self.subjects(),
@@ -116,6 +117,7 @@ impl Bucket {
             "allow_direct": true,
             "metadata": { "weft.made": format!("{:032x}", rand::random::<u128>()) },
         });
+        catalog::place(connection, &mut config).await?;
         let made = jetstream::ask(connection, &format!("STREAM.CREATE.{}", self.stream()), &config).await;
         match made.map(|_: StreamInfo| ()) {
             Ok(()) => Ok(true),

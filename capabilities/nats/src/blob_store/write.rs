@@ -112,14 +112,22 @@ impl Upload {
         let until = self.store.link.deadline();
         self.is_garbage = true;
         self.chunks += 1;
+        let is_first = self.chunks == 1;
         // Chunks are sent one after the other, so that the stream has them in order.
-        let sent = self
-            .store
-            .with(until, async move |connection: Connection| {
-                Ok(connection.ask(subject, Some(headers), chunk).await?)
-            })
-            .await?;
-        self.acknowledgements.push(Box::pin(sent.arrived()));
+        let sent = self.store.with(until, async move |connection: Connection| {
+            if is_first && connection.lattice().is_some() {
+                // This waits through an election. Later chunks cannot be repeated, because others are in flight behind them.
+                return jetstream::publish(&connection, subject, Some(headers), chunk)
+                    .await
+                    .map(|_| None);
+            }
+            Ok(Some(connection.ask(subject, Some(headers), chunk).await?))
+        });
+        match sent.await {
+            Ok(Some(sent)) => self.acknowledgements.push(Box::pin(sent.arrived())),
+            Ok(None) => {}
+            Err(failure) => return Err(self.store.why(&self.bucket, failure).await),
+        }
         Ok(())
     }
 

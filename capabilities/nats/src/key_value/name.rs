@@ -35,6 +35,15 @@ pub(super) fn is_tombstone(store: &str, subject: &str) -> bool {
         .is_some_and(|rest| rest.split('.').count() > 4)
 }
 
+/// The namespace and the app that the key of `subject` belongs to, unless it is shared. `store` is the prefix of all subjects.
+pub(super) fn app_of(store: &str, subject: &str) -> Option<(String, String)> {
+    let mut tokens = subject.strip_prefix(store)?.split('.').map_while(decode);
+    Some((
+        tokens.next().filter(|namespace| !namespace.is_empty())?,
+        tokens.next()?,
+    ))
+}
+
 /// The subjects of one bucket's keys.
 pub(crate) struct Names {
     /// `$KV.weft.NAMESPACE.APP.BUCKET.`

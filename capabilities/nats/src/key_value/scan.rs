@@ -1,16 +1,33 @@
 //! Finds the keys and buckets of an app among the subjects of the stream, for copies of a store.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use weft_capabilities::key_value::{Scan, Scanned, check_buckets};
 use weft_capabilities::{Bucket, KeyValueError};
 
 use super::NatsKeyValue;
-use super::name::ScopeNames;
+use super::name::{ScopeNames, app_of};
 use crate::subjects::Subjects;
 
 impl NatsKeyValue {
+    /// The namespace and the name of each app that has or had a key.
+    ///
+    /// # Errors
+    /// The server is unavailable.
+    pub async fn apps(&self) -> Result<BTreeSet<(String, String)>, KeyValueError> {
+        let ((connection, stream), mut apps) = (self.link.connection().await?, BTreeSet::new());
+        let mut subjects = Subjects::new(stream.name(), &format!("{}*.*.*.*", self.prefix));
+        while let Some(section) = self
+            .link
+            .within(self.link.deadline(), subjects.next(&connection))
+            .await?
+        {
+            apps.extend(section.iter().filter_map(|subject| app_of(&self.prefix, subject)));
+        }
+        Ok(apps)
+    }
+
     pub(super) async fn list_buckets(
         &self,
         scope: Option<(&str, &str)>,

@@ -26,6 +26,7 @@ use super::name::gone;
 use crate::connect::OlderHosts;
 use crate::error::{Reason, RequestError};
 use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Storage, StreamInfo, code, nanos};
+use crate::lattice::catalog;
 use crate::link::Connection;
 use crate::walk::is_unusable;
 
@@ -176,6 +177,9 @@ impl Stream {
                 if let Some(app) = bucket.app.as_ref().filter(|_| bucket.ttl.is_some()) {
                     config["metadata"] = json!({ TTL_OF: app });
                 }
+                catalog::place(connection, &mut config)
+                    .await
+                    .map_err(jetstream::reason)?;
                 tracing::info!(bucket = bucket.name, "creating a JetStream bucket");
                 jetstream::create_stream(connection, &name, &config).await
             }
@@ -345,7 +349,8 @@ impl Stream {
 
     /// The last message of `subject`.
     pub(super) async fn last(&self, connection: &Connection, subject: &str) -> Result<Last, Failure> {
-        if self.known.lock().is_alone {
+        // On the lattice's servers, a deploy can add replicas at any moment.
+        if self.known.lock().is_alone && connection.lattice().is_none() {
             match self.last_at_replica(connection, subject).await? {
                 Some((last, true)) => return Ok(last),
                 // A mirror of the bucket may answer, too. It still has deleted keys, and may lack new values.

@@ -28,7 +28,7 @@ use weft_capabilities::{Message, Messaging, MessagingError, Scope, Usage};
 use self::group::Group;
 use self::streams::Streams;
 use super::listen::SubscriptionTarget;
-use super::{Broker, wire};
+use super::{Broker, root_of, wire};
 use crate::connect::NatsOptions;
 use crate::error::{OpenError, RequestError};
 use crate::jetstream::{self, Failure, Storage, code};
@@ -115,8 +115,19 @@ impl JetStreamMessaging {
         Self::start(options, stream, false)
     }
 
-    fn start(options: &NatsOptions, stream: StreamOptions, creates_streams: bool) -> Result<Self, OpenError> {
+    fn start(
+        options: &NatsOptions,
+        mut stream: StreamOptions,
+        creates_streams: bool,
+    ) -> Result<Self, OpenError> {
         jetstream::check_name(&stream.name)?;
+        let root = root_of(options);
+        stream.app = stream.app.map(|app| app.below(root.as_ref()));
+        stream.subjects = stream
+            .subjects
+            .into_iter()
+            .map(|subject| Scope::shared().below(root.as_ref()).with_root(subject))
+            .collect();
         let streams = Arc::new(Streams::new(stream.clone(), options.older_hosts.clone()));
         let set_up = {
             let streams = streams.clone();
@@ -145,7 +156,7 @@ impl JetStreamMessaging {
     async fn connection_for(&self, scope: &Scope) -> Result<Connection, Failure> {
         let (connection, ()) = self.broker.link.connection().await?;
         self.streams
-            .claim(&connection, scope)
+            .claim(&connection, &self.broker.own(scope))
             .await
             .map_err(RequestError::Not)?;
         Ok(connection)
@@ -158,6 +169,7 @@ impl JetStreamMessaging {
         message: Message,
         own: &[(&'static str, String)],
     ) -> Result<(), MessagingError> {
+        let scope = &self.broker.own(scope);
         let subject = scope.subject(&message.subject)?;
         let mut headers = wire::headers(&message).unwrap_or_default();
         own.iter()
@@ -211,6 +223,7 @@ impl Messaging for JetStreamMessaging {
     ) -> BoxFuture<'a, Result<Message, MessagingError>> {
         async move {
             message.check()?;
+            let scope = &self.broker.own(scope);
             let subject = format!("{REQUEST_PREFIX}.{}", scope.subject(&message.subject)?);
             self.broker.ask(scope, subject, message, timeout).await
         }
@@ -224,6 +237,7 @@ impl Messaging for JetStreamMessaging {
     ) -> BoxFuture<'a, Result<Subscription, MessagingError>> {
         async move {
             listen.check_group()?;
+            let scope = &self.broker.own(scope);
             let pattern = scope.pattern(&listen.pattern)?;
             let (subscriber, subscription) = subscription(listen.queue_len);
             let stop = self.broker.closing.child_token();

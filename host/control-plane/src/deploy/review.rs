@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp};
-use weft_compose::encoding::{decode, encode};
+use weft_compose::encoding::decode;
 use weft_compose::journal::CALLERS;
 use weft_compose::release::Feature;
 use weft_compose::{
@@ -30,7 +30,7 @@ use weft_runtime::link::changes::export_changes;
 use weft_runtime::link::check::Misfit;
 use weft_runtime::snapshot::Snapshot;
 
-use self::deleted::FormerOrder;
+use self::deleted::DeletedApp;
 use super::{DeployError, DeployOptions, Deployed, Deployer, TRIES_MAX};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
@@ -157,6 +157,8 @@ pub(super) struct Review {
     unfit: BTreeSet<String>,
     /// The callers and jobs that would give wrong results.
     wrong: BTreeSet<String>,
+    /// The callers and jobs that might give wrong results, because the deletion of the app could not examine them.
+    doubtful: BTreeSet<String>,
     /// The callers and jobs that would fail.
     broken: BTreeSet<String>,
     needs_conversions: bool,
@@ -199,6 +201,13 @@ impl Review {
             "would pass arguments to the wrong parameters",
             "keep the order of the parameters, or give the function a new name or the interface a new major version",
         )?;
+        if !proposal.breaks_callers {
+            refuse(
+                &self.doubtful,
+                "might pass arguments to the wrong parameters",
+                "deploy the deleted revision first, so that the change can be checked; --break-callers makes the change anyway",
+            )?;
+        }
         let is_protected = desired.apps.get(app).is_some_and(|record| record.protect_callers);
         if is_protected && !proposal.breaks_callers {
             refuse(
@@ -237,12 +246,17 @@ pub(super) fn is_fence(key: &str, app: &AppName) -> bool {
     key.starts_with(CALLERS) || key.starts_with(key::APPS) && key != key::app(app)
 }
 
-/// Reviews the deletion of an app from a host that does not run, and returns the warnings.
-pub(super) fn of_stopped(proposal: &Proposal<'_>, desired: &Desired) -> Result<Vec<String>, DeployError> {
-    let mut review = Review::default();
-    Comparison::new(proposal, desired, &Revision::deployed(desired, proposal.app)).check_callers(&mut review);
+/// Reviews the deletion of an app from a host that does not run. Returns the warnings, and the records to add to the deletion.
+pub(super) fn of_stopped(proposal: &Proposal<'_>, desired: &Desired) -> Result<Change, DeployError> {
+    let (mut review, before) = (Review::default(), Revision::deployed(desired, proposal.app));
+    let comparison = Comparison::new(proposal, desired, &before);
+    comparison.check_callers(&mut review);
     review.decide(proposal, desired)?;
-    Ok(Vec::from_iter(review.warnings))
+    Ok(Change {
+        puts: Vec::from_iter(comparison.unexamined().entry(proposal.app)),
+        warnings: Vec::from_iter(review.warnings),
+        ..Change::default()
+    })
 }
 
 impl<'a> Comparison<'a> {
@@ -361,7 +375,7 @@ impl Deployer {
             desired = self.desired().await?;
         }
         let reviewed = async {
-            let (before, mut former) = (Revision::deployed(&desired, proposal.app), Vec::new());
+            let (before, mut former) = (Revision::deployed(&desired, proposal.app), DeletedApp::default());
             if !desired.apps.contains_key(proposal.app)
                 && let Some(entry) = self.control.get(&deleted::key_of(proposal.app)).await?
             {
@@ -371,12 +385,10 @@ impl Deployer {
             let mut review = self.effects(proposal, &desired, &before, &former).await;
             review.decide(proposal, &desired)?;
             if proposal.after.is_none() {
-                let orders = self
-                    .former_orders(Comparison::new(proposal, &desired, &before))
+                let deleted = self
+                    .record_of_deleted(Comparison::new(proposal, &desired, &before))
                     .await;
-                fence
-                    .puts
-                    .extend((!orders.is_empty()).then(|| (deleted::key_of(proposal.app), encode(&orders))));
+                fence.puts.extend(deleted.entry(proposal.app));
             }
             if review.needs_conversions {
                 self.require(Feature::Conversions)?;
@@ -400,7 +412,11 @@ impl Deployer {
         desired: &Desired,
         before: &Revision,
     ) -> Vec<String> {
-        let Ok(review) = tokio::time::timeout(WAIT_MAX, self.effects(proposal, desired, before, &[])).await
+        let Ok(review) = tokio::time::timeout(
+            WAIT_MAX,
+            self.effects(proposal, desired, before, &DeletedApp::default()),
+        )
+        .await
         else {
             return vec!["the effect on callers and stored jobs could not be checked in time: see `weft get conditions`".to_owned()];
         };
@@ -410,7 +426,7 @@ impl Deployer {
             .collect()
     }
 
-    async fn former_orders(&self, mut comparison: Comparison<'_>) -> Vec<FormerOrder> {
+    async fn record_of_deleted(&self, mut comparison: Comparison<'_>) -> DeletedApp {
         let state = self.invoker.state.load_full();
         if comparison.incoming.is_empty()
             && !state
@@ -418,13 +434,11 @@ impl Deployer {
                 .keys()
                 .any(|queue| comparison.before.actors.contains_key(&queue.actor))
         {
-            return Vec::new();
+            return comparison.unexamined();
         }
         comparison.descriptions = Descriptions::of(&self.components, comparison.involved(&state)).await;
-        match tokio::time::timeout(WAIT_MAX, comparison.former_orders(&state)).await {
-            Ok(orders) => orders,
-            Err(_) => comparison.former_orders(&Snapshot::default()).await,
-        }
+        let examined = tokio::time::timeout(WAIT_MAX, comparison.examined(&state)).await;
+        examined.ok().flatten().unwrap_or_else(|| comparison.unexamined())
     }
 
     async fn effects(
@@ -432,7 +446,7 @@ impl Deployer {
         proposal: &Proposal<'_>,
         desired: &Desired,
         before: &Revision,
-        former: &[FormerOrder],
+        former: &DeletedApp,
     ) -> Review {
         let (mut comparison, mut review) = (Comparison::new(proposal, desired, before), Review::default());
         // A deleted app keeps its jobs, and breaks its callers whatever their types are.
@@ -442,6 +456,9 @@ impl Deployer {
             comparison.descriptions.load_missing(&self.components).await;
             comparison.check_own_links(&mut review);
             comparison.check_former_orders(former, &mut review);
+            comparison
+                .check_unexamined(former, &self.components, &mut review)
+                .await;
             comparison.check_jobs(&state, &mut review).await;
         }
         comparison.check_callers(&mut review);

@@ -20,7 +20,7 @@ use weft_engine::digest::Digest;
 use weft_lattice::control::Transaction;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, traced_as};
-use weft_providers::{Backend, Provider, SecretValues, data_path};
+use weft_providers::{Backend, LatticeContext, Provider, SecretValues, data_path};
 
 use super::{DeployError, DeployOptions, Deployer};
 use crate::desired::Desired;
@@ -39,6 +39,8 @@ const IS_BEING_COPIED: &str =
 pub(super) struct Migrated {
     pub summary: Vec<String>,
     pub warnings: Vec<String>,
+    /// Whether a file has run in a database with standbys.
+    pub affects_standbys: bool,
 }
 
 impl Deployer {
@@ -95,6 +97,9 @@ impl Deployer {
                 .map(|file| format!("+ migration {file} of {short} (recorded, not run)"));
             migrated.summary.extend(recorded);
             if !options.dry_run && (!ran.is_empty() || error.is_some()) {
+                migrated.affects_standbys |= weft_compose::capability::standbys(&record.config)
+                    .next()
+                    .is_some();
                 // The event omits the error, because readers can see events and the error may contain values from rows.
                 let failed = error.as_ref().map(|_| "a migration that failed".to_owned());
                 let message = format!(
@@ -229,20 +234,19 @@ impl Deployer {
     ) -> Result<Provider, String> {
         let used = self.secrets_of(record, desired).await?;
         let (expanded, folder) = (Expanded::new(record, &used)?, folder.to_owned());
-        let older_hosts = self
-            .mesh
-            .clone()
-            .map(|mesh| mesh.older_hosts())
-            .unwrap_or_default();
-        let opened = tokio::task::spawn_blocking(move || {
-            Provider::open_beside(expanded.record(), &folder, older_hosts)
-        })
-        .await;
+        let lattice = self.lattice_context();
+        let opened =
+            tokio::task::spawn_blocking(move || Provider::open_beside(expanded.record(), &folder, &lattice))
+                .await;
         let mut provider = opened
             .map_err(|error| error_chain(&error))?
             .map_err(|error| redacted(error_chain(&error), &used))?;
         provider.secrets = used;
         Ok(provider)
+    }
+
+    pub(crate) fn lattice_context(&self) -> LatticeContext {
+        self.mesh.clone().map(|mesh| mesh.context()).unwrap_or_default()
     }
 
     /// The values of the secrets to which the configuration of `record` refers.

@@ -26,6 +26,7 @@ impl Deployer {
             }
             Ok(change)
         };
+        self.check_secret_of_standbys(record).await?;
         self.write_secret(&record.name, &record.by, plan).await
     }
 

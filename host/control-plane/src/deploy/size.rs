@@ -33,7 +33,7 @@ pub(super) async fn shrink_for_delete(
     by: &str,
 ) -> Result<(), DeployError> {
     loop {
-        let (mut whole, _) = current::planned(control, app, delete).await?;
+        let (mut whole, _) = current::planned(control, app, delete::delete).await?;
         // The last transaction also checks that the app has no new caller.
         whole.expects.push((super::review::callers_key(app), None));
         if whole.deletes.len() <= STEP_LEN || check(&whole, by).is_ok() {

@@ -1,12 +1,13 @@
 //! Refuses changes of a database's standbys that would send writes to the wrong server.
 
 use weft_capabilities::sql::HEALTH_CHECK;
-use weft_compose::capability::standbys;
-use weft_compose::{Manifest, ProviderRecord};
+use weft_compose::capability::{STANDBY_PREFIX, standbys};
+use weft_compose::{Manifest, ProviderRecord, SecretRecord};
 use weft_providers::Backend;
 
 use super::{DeployError, Deployer};
 use crate::desired::Desired;
+use crate::secret::opened::{name_of, sources_in};
 
 impl Deployer {
     pub(super) async fn check_standbys(
@@ -25,6 +26,34 @@ impl Deployer {
                 fault = self.unrelated_standby(&record, desired).await;
             }
             if let Some(fault) = fault {
+                return Err(DeployError::refused(fault));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the standbys whose addresses get a new `secret`.
+    pub(super) async fn check_secret_of_standbys(&self, secret: &SecretRecord) -> Result<(), DeployError> {
+        let (desired, app) = (self.desired().await?, secret.name.app_name());
+        let uses_it = |record: &ProviderRecord| {
+            let addresses = record
+                .config
+                .iter()
+                .filter(|(key, _)| key.starts_with(STANDBY_PREFIX))
+                .map(|(_, address)| address);
+            sources_in(addresses).any(|source| name_of(&app, &source).as_ref() == Some(&secret.name))
+        };
+        for record in desired
+            .providers
+            .values()
+            .filter(|record| record.name.app_name() == app && uses_it(record))
+        {
+            let mut changed = Desired {
+                secrets: desired.secrets.clone(),
+                ..Desired::default()
+            };
+            changed.secrets.insert(secret.name.clone(), secret.clone().into());
+            if let Some(fault) = self.unrelated_standby(record, &changed).await {
                 return Err(DeployError::refused(fault));
             }
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weft_compose::capability::{is_single_host, standbys};
 use weft_compose::placement::{Placement, has_labels, region_of};
 use weft_compose::{LinkTarget, ProviderName, ProviderRecord};
+use weft_providers::lattice_store::LatticeStore;
 
 use super::homes::Homes;
 use crate::desired::Desired;
@@ -37,12 +38,25 @@ impl Homes<'_> {
             );
         }
         let Some(own) = record.region.as_deref() else {
-            return Vec::new();
+            return Vec::from_iter(self.region_of_streams(record));
         };
         let others = standbys(&record.config)
             .map(|(region, _)| region)
             .filter(|region| *region != own);
         std::iter::once(own).chain(others).map(str::to_owned).collect()
+    }
+
+    /// The region of a store on the lattice's servers. Their cluster has the name of its region, unless it was set up by hand.
+    fn region_of_streams(self, record: &ProviderRecord) -> Option<String> {
+        let survey = LatticeStore::of(record, self.mesh.servers())
+            .filter(LatticeStore::stores_data)?
+            .servers
+            .survey()?;
+        let mut regions = self.regions_for(None, &[]);
+        match &survey.cluster {
+            Some(cluster) => regions.take(cluster),
+            None => regions.pop_first().filter(|_| regions.is_empty()),
+        }
     }
 
     /// The regions whose hosts match `placement`. `near` has the regions of the provider that it names.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use weft_lattice::subject::Subjects;
 use weft_lattice::transport::nats::{Auth, NatsSettings, Role, Tls, User};
+use weft_providers::lattice_store::LatticeLogin;
 
 /// The longest proof that is sent. Only the credentials of a provider are longer, and it may not use the admin API.
 const PROOF_LEN_MAX: usize = 16 << 10;
@@ -56,6 +57,16 @@ impl LatticeSettings {
     /// The member that has made `proof`. Its credentials must have the same issuer as the credentials of these settings.
     pub fn member_of(&self, proof: &http::HeaderValue) -> Option<User> {
         User::verify(proof.to_str().ok()?, &self.lattice, &self.user()?.issuer)
+    }
+
+    /// The settings for the connections of stores.
+    pub(super) fn login(&self) -> LatticeLogin {
+        LatticeLogin {
+            lattice: self.lattice.clone(),
+            urls: self.servers.clone(),
+            auth: self.auth.clone(),
+            tls: self.tls.clone(),
+        }
     }
 
     /// The connection of `host` for `role`.

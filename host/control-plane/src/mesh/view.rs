@@ -16,7 +16,8 @@ use weft_api::{Diagnostics, HostFacts};
 use weft_compose::HostName;
 use weft_compose::record::CommandRecord;
 use weft_compose::release::{Feature, Requirement};
-use weft_providers::OlderHosts;
+use weft_providers::lattice_store::LatticeServers;
+use weft_providers::{LatticeContext, OlderHosts};
 
 use super::homes::Homes;
 use super::{Member, Mesh};
@@ -38,6 +39,9 @@ pub trait LatticeView: Send + Sync {
 
     /// The lowest level of the hosts that have gone in the last minutes, and may only be restarting.
     fn lowest_departed_level(&self) -> Option<u32>;
+
+    /// The NATS servers, as the place of stores.
+    fn servers(&self) -> Option<&Arc<LatticeServers>>;
 
     /// Whether this host is the leader.
     fn leads(&self) -> bool;
@@ -95,6 +99,14 @@ impl dyn LatticeView {
                 && !member.details.http.is_empty()
         });
         old.map(|member| member.host.name.clone())
+    }
+
+    /// The facts about the lattice that backends depend on.
+    pub(crate) fn context(self: Arc<Self>) -> LatticeContext {
+        LatticeContext {
+            servers: self.servers().cloned(),
+            older_hosts: self.older_hosts(),
+        }
     }
 
     /// Tells whether a host is present that stores data on NATS, and numbers the pages of listings, in the earlier way.
@@ -165,6 +177,10 @@ impl Mesh {
 }
 
 impl LatticeView for Mesh {
+    fn servers(&self) -> Option<&Arc<LatticeServers>> {
+        Some(&self.servers)
+    }
+
     fn name(&self) -> &HostName {
         &self.name
     }

@@ -15,6 +15,7 @@ use weft_os::clock::unix_seconds;
 use weft_providers::custody::Trouble;
 use weft_providers::has_data;
 use weft_providers::health::HealthState;
+use weft_providers::lattice_store::LatticeStore;
 use weft_runtime::artifact::Components;
 use weft_runtime::snapshot::Snapshot;
 
@@ -110,6 +111,7 @@ impl LiveConditions {
                     .push(of_provider(ConditionKind::Replication, &record.name, reason).since(self.started));
             }
         }
+        conditions.extend(faults_of_replicas(mesh, desired));
         if let Some(components) = self.components.upgrade() {
             let found = super::link_types::on_older_hosts(mesh, &components, desired);
             conditions.extend(found.into_iter().map(|condition| condition.since(self.started)));
@@ -139,7 +141,7 @@ impl LiveConditions {
                 guard
                     .health
                     .full_since()
-                    .map(|since| disk_limit(name).since(since)),
+                    .map(|since| disk_limit(name, desired).since(since)),
             );
             let faults = guard
                 .replication()
@@ -279,11 +281,39 @@ fn listed(hosts: &BTreeSet<HostName>) -> String {
     Vec::from_iter(hosts.iter().map(HostName::as_str)).join(", ")
 }
 
-fn disk_limit(name: &ProviderName) -> Condition {
+/// The missing and lagging replicas of the stores on the lattice's servers.
+fn faults_of_replicas(mesh: &Mesh, desired: &Desired) -> Vec<Condition> {
+    let Some(survey) = mesh.servers.survey() else {
+        return Vec::new();
+    };
+    let stores = desired
+        .providers
+        .values()
+        .filter_map(|record| LatticeStore::of(record, Some(&mesh.servers)));
+    let conditions = stores.filter(LatticeStore::stores_data).filter_map(|store| {
+let faults = survey.faults(&store.name);
+let reason = format!("{}, so the loss of another server would stop the store: start that server, or replace it as the runbook \
+             WeftReplicationFault says", Vec::from_iter(faults.keys().cloned()).join(", and "));
+Some(of_provider(ConditionKind::Replication, &store.record.name, reason).since(faults.into_values().min()?)) });
+    conditions.collect()
+}
+
+fn disk_limit(name: &ProviderName, desired: &Desired) -> Condition {
+    let (place, deleting) = if desired
+        .providers
+        .get(name)
+        .is_some_and(|record| record.uses_lattice_servers())
+    {
+        ("the NATS servers", "deleting keys or objects frees space")
+    } else {
+        (
+            "this host",
+            "deleting objects frees space, but deleting keys or rows does not",
+        )
+    };
     let reason = format!(
-        "the stores of the namespace have reached their disk limit on this host, so writes that add data are \
-         rejected: an admin can raise the limit with `weft policy limit {} disk SIZE`; deleting objects frees space, \
-         but deleting keys or rows does not",
+        "the stores of the namespace have reached their disk limit on {place}, so writes that add data are \
+         rejected: an admin can raise the limit with `weft policy limit {} disk SIZE`; {deleting}",
         name.namespace()
     );
     of_provider(ConditionKind::DiskLimit, name, reason)

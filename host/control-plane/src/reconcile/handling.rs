@@ -101,7 +101,7 @@ impl Reconciler {
         }
         state.link_states = link_states.into_values().collect();
         (state.faults, state.queues) = (faults, queues);
-        state.older_hosts = self.older_hosts();
+        state.older_hosts = self.lattice_context().older_hosts;
         state.actor_http = Some(Arc::new(ActorRequests {
             tasks: self.invoker.tasks.clone(),
             limits: self.invoker.limits.clone(),

@@ -14,12 +14,17 @@ use super::Reconciler;
 use crate::desired::Desired;
 
 impl Reconciler {
-    /// Sets the distance of each provider. Returns whether the regions of all homes are known.
+    /// Sets the distance of each provider. Returns whether the regions of all stores are known.
     pub(super) fn locate_providers(&self, desired: &Desired) -> bool {
         let (applied, mut are_known) = (self.progress.borrow().desired.clone(), true);
         for (record, provider) in self.providers.values() {
             let distance = self.distance(record, desired);
             are_known &= distance.is_some() || !is_single_host(&record.backend) || self.mesh.is_none();
+            are_known &= !record.uses_lattice_servers()
+                || self
+                    .mesh
+                    .as_ref()
+                    .is_none_or(|mesh| mesh.servers.survey().is_some());
             provider.guard.health.set_peer(peer_of(record, distance));
             let (Some(replication), Some(mesh)) = (provider.guard.replication(), &self.mesh) else {
                 continue;
@@ -38,11 +43,13 @@ impl Reconciler {
         let mesh = self.mesh.as_ref()?;
         let own = mesh.place();
         if !is_single_host(&record.backend) {
-            return Some(if *record.region.as_ref()? == own.region {
-                CallPath::Region
-            } else {
-                CallPath::Far
-            });
+            return Some(
+                if *mesh.homes().regions_of(record, desired).first()? == own.region {
+                    CallPath::Region
+                } else {
+                    CallPath::Far
+                },
+            );
         }
         if mesh.homes().is_home(record)? {
             return Some(CallPath::Local);

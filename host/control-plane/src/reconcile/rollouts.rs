@@ -265,7 +265,7 @@ impl Reconciler {
     pub(super) async fn open_new_servers(&mut self, desired: &Desired) {
         // Backends for objects clean their folder when they are opened, so they must not share the current one.
         let folder = self.provider_folder.join("_rollouts");
-        let older_hosts = self.older_hosts();
+        let lattice = self.lattice_context();
         for (app, running) in &mut self.rollouts.canaries {
             let is_new = |new: &&ProviderRecord| {
                 let rollout = desired.rollouts.get(app);
@@ -290,7 +290,7 @@ impl Reconciler {
                 Ok(new) => NewServers::open(
                     new,
                     &folder,
-                    older_hosts.clone(),
+                    lattice.clone(),
                     running.status.clone(),
                     &self.invoker.tasks.shared,
                 )

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::error_chain;
 use weft_compose::{ProviderName, ProviderRecord};
 use weft_providers::health::HealthState;
-use weft_providers::{OlderHosts, Provider, SecretValues};
+use weft_providers::{LatticeContext, Provider, SecretValues};
 
 use crate::progress::CanaryStatus;
 use crate::secret::opened::{Expanded, redacted};
@@ -34,13 +34,13 @@ impl NewServers {
     pub(super) async fn open(
         servers: Vec<(ProviderRecord, SecretValues)>,
         folder: &Path,
-        older_hosts: OlderHosts,
+        lattice: LatticeContext,
         status: Arc<CanaryStatus>,
         runtime: &Handle,
     ) -> Result<Self, String> {
         let mut open = Vec::new();
         for (record, secrets) in &servers {
-            let provider = connect(record, secrets, folder, older_hosts.clone()).await;
+            let provider = connect(record, secrets, folder, lattice.clone()).await;
             let provider = provider.map_err(|reason| redacted(reason, secrets))?;
             open.push((record.clone(), Arc::new(provider)));
         }
@@ -87,12 +87,11 @@ async fn connect(
     record: &ProviderRecord,
     secrets: &SecretValues,
     folder: &Path,
-    older_hosts: OlderHosts,
+    lattice: LatticeContext,
 ) -> Result<Provider, String> {
     let (wanted, folder) = (Expanded::new(record, secrets)?, folder.to_owned());
     let opened =
-        tokio::task::spawn_blocking(move || Provider::open_beside(wanted.record(), &folder, older_hosts))
-            .await;
+        tokio::task::spawn_blocking(move || Provider::open_beside(wanted.record(), &folder, &lattice)).await;
     let mut provider = opened
         .map_err(|error| error_chain(&error))?
         .map_err(|error| error_chain(&error))?;

@@ -244,7 +244,8 @@ impl Reconciler {
             {
                 // Providers with the same server and login share their subjects, so a message would arrive twice.
                 let server = ["url", "creds", "nkey", "token"].map(|option| record.config.get(option));
-                if servers.insert((app, (record.backend == LATTICE).then_some(name), server)) {
+                let has_own_subjects = record.backend == LATTICE || record.uses_lattice_servers();
+                if servers.insert((app, has_own_subjects.then_some(name), server)) {
                     wanted.brokers.push(broker.clone());
                 }
             }

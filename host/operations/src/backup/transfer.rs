@@ -37,7 +37,7 @@ const WRITE_WAIT: Duration = Duration::from_secs(60);
 /// The transfers of a host, by their ids.
 pub(super) struct Transfers {
     host: String,
-    shutdown: Shutdown,
+    pub(super) shutdown: Shutdown,
     jobs: Mutex<HashMap<String, Arc<Job>>>,
 }
 

@@ -127,6 +127,7 @@ struct Start<'a> {
     /// The entry of that record.
     stored: &'a Entry,
     to: BackendConfig,
+    region: Option<String>,
     options: MigrationOptions,
     keeps_history: bool,
 }
@@ -212,7 +213,10 @@ impl Migrator {
         if record.capability != provider.capability || self.here(&record) == to {
             return Ok(None);
         }
-        Ok(Some(self.wanted(record, stored, to, desired).await))
+        Ok(Some(Wanted {
+            region: provider.region.clone(),
+            ..self.wanted(record, stored, to, desired).await
+        }))
     }
 
     async fn begin_all(
@@ -236,6 +240,10 @@ impl Migrator {
             self.check_not_shared(wanted, &changed[..at], desired, options.replace)
                 .await?;
         }
+        // The deploy that follows repeats the warnings.
+        self.deployer
+            .prepare_lattice_stores(&Vec::from_iter(changed.iter().map(Wanted::after)), desired, false)
+            .await?;
         let mut starts = Vec::new();
         for wanted in changed {
             let (name, mut options, mut keeps_history) = (&wanted.record.name, options, false);
@@ -262,6 +270,7 @@ impl Migrator {
                 record: &wanted.record,
                 stored: &wanted.stored,
                 to: wanted.to.clone(),
+                region: wanted.region.clone(),
                 options,
                 keeps_history,
             });
@@ -308,6 +317,7 @@ impl Migrator {
         let starts = [Start {
             record: &record,
             stored: &stored,
+            region: None,
             to,
             options,
             keeps_history: false,
@@ -540,6 +550,7 @@ impl Migrator {
                 provider: name.clone(),
                 from,
                 to,
+                region: start.region.clone(),
                 step: Step::Checking,
                 pass: 0,
                 hosts: BTreeSet::new(),
@@ -670,7 +681,7 @@ fn check_not_in_manifest(wanted: &Wanted, manifest: &Manifest) -> Result<(), Beg
             && other.capability == wanted.record.capability
             && place.has_same_data(&wanted.to)
     });
-    match twin.filter(|_| !is_single_host(&wanted.to.backend)) {
+    match twin.filter(|_| !is_single_host(&wanted.to.backend) && !wanted.to.uses_lattice_servers()) {
         Some(other) => Err(BeginError::SharedDatabase(
             name.clone(),
             other.name.value.to_string(),

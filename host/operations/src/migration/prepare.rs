@@ -27,6 +27,8 @@ pub(super) struct Wanted {
     pub stored: Entry,
     /// Its new backend.
     pub to: BackendConfig,
+    /// The region that the manifest declares for that backend.
+    pub region: Option<String>,
     /// The new store, or why it could not be opened. A store that is kept in files is opened in a temporary folder.
     pub opened: Result<(Provider, TempDir), String>,
 }
@@ -49,9 +51,10 @@ impl Wanted {
         Some(provider.guard.gate.as_ref()?.store())
     }
 
-    /// The new store, if it is open and all hosts reach it.
+    /// The new store, if it is open and other providers can reach it.
     fn shared_store(&self) -> Option<Backend> {
-        self.store().filter(|_| !is_single_host(&self.to.backend))
+        self.store()
+            .filter(|_| !is_single_host(&self.to.backend) && !self.to.uses_lattice_servers())
     }
 
     /// Closes the new store.
@@ -75,6 +78,7 @@ impl Migrator {
             record,
             stored,
             to,
+            region: None,
             opened: Err("the backend can be opened only by the hosts that use it".to_owned()),
         };
         let has_no_data = !wanted.record.capability.is_store();
@@ -107,6 +111,9 @@ impl Migrator {
         if is_single_host(&from.backend) || is_single_host(&wanted.to.backend) {
             // The provider's name alone decides which file a host opens.
             return (&from.backend, &from.host) == (&wanted.to.backend, &wanted.to.host);
+        }
+        if from.uses_lattice_servers() && wanted.to.uses_lattice_servers() {
+            return true;
         }
         if from.is_plain() != wanted.to.is_plain() {
             return false;

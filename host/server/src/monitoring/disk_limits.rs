@@ -1,15 +1,17 @@
-//! Enforces the disk limits of namespaces on this host.
+//! Enforces the disk limits of namespaces on this host, and on the NATS servers of the lattice.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use walkdir::WalkDir;
 use weft_compose::policy::Limit;
 use weft_control_plane::mesh::seconds_now;
 use weft_control_plane::progress::Progress;
 use weft_providers::data_path;
+use weft_providers::lattice_store::{LatticeServers, LatticeStore};
 
 /// Measures the stores of each namespace that has a limit, and marks them as full or not. `folder` contains the stores.
-pub(super) async fn enforce(progress: &Progress, folder: &Path) {
+pub(super) async fn enforce(progress: &Progress, folder: &Path, servers: Option<&Arc<LatticeServers>>) {
     let desired = &progress.desired;
     let mut full = Vec::new();
     for (namespace, policy) in &desired.policies {
@@ -31,7 +33,14 @@ pub(super) async fn enforce(progress: &Progress, folder: &Path) {
             .get(name)
             .and_then(|record| data_path(record, folder))
             .is_some_and(|path| path.exists());
-        let is_full = has_files && full.contains(&name.namespace());
+        let is_full_on_servers = || {
+            let limit = desired.policies.get(name.namespace())?.limits.get(&Limit::Disk)?;
+            let servers = LatticeStore::of(desired.providers.get(name)?, servers)
+                .filter(LatticeStore::stores_data)?
+                .servers;
+            Some(servers.survey()?.bytes(&servers.prefix_of(name.namespace())) >= *limit)
+        };
+        let is_full = has_files && full.contains(&name.namespace()) || is_full_on_servers() == Some(true);
         guard
             .health
             .set_full_since(is_full.then(|| guard.health.full_since().unwrap_or_else(seconds_now)));

@@ -122,18 +122,25 @@ fn report_process(system: &SystemFacts, disk: Option<Disk>, out: &mut Readings) 
 
 fn report_conditions(progress: &Progress, out: &mut Readings) {
     let series = |condition: Condition| (condition.kind.label(), condition.subject, condition.app);
-    // The alert for backups uses these series, so they exist before a backup fails.
-    let backups = progress.desired.scheduled_backups();
-    let backups = backups.map(|(_, record)| {
-        let name = &record.provider;
-        series(Condition::in_app(
-            ConditionKind::Backup,
-            name.app_name(),
-            name,
-            String::new(),
-        ))
-    });
-    let mut counts: BTreeMap<_, u64> = backups.map(|key| (key, 0)).collect();
+    // Alerts use these series, so they exist before a backup or a replica fails.
+    let backups = progress
+        .desired
+        .scheduled_backups()
+        .map(|(_, record)| (ConditionKind::Backup, &record.provider));
+    let stores = progress
+        .desired
+        .providers
+        .values()
+        .filter(|record| record.capability.is_store());
+    let watched = backups.chain(stores.map(|record| (ConditionKind::Replication, &record.name)));
+    let mut counts: BTreeMap<_, u64> = watched
+        .map(|(kind, name)| {
+            (
+                series(Condition::in_app(kind, name.app_name(), name, String::new())),
+                0,
+            )
+        })
+        .collect();
     for condition in progress.all_conditions() {
         *counts.entry(series(condition)).or_default() += 1;
     }

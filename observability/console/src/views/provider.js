@@ -29,6 +29,8 @@ export async function provider(reader, params) {
       ["Program", Array.isArray(own.command?.args) ? String(own.command.args[0]) : undefined],
       ["Healthy processes on", own.served_on?.join(", ")],
       ["Data on host", own.host && named("host", own.host)],
+      ["Region", own.region],
+      ["Data survives", own.survives],
     ]),
     charts(history, changes?.events ?? [], "Operations"),
     section(

@@ -27,6 +27,8 @@ const CLIENT_PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Request {
     Key,
+    /// Writes a key of the second app, whose store is on the lattice's NATS servers. No loss of it is ever announced.
+    Replicated,
     Object,
     /// Commits a row and a job with a key.
     Commit,
@@ -42,7 +44,7 @@ impl Request {
             Self::Key => Some(Store::Values),
             Self::Object => Some(Store::Blobs),
             Self::Commit | Self::Rollback => Some(Store::Tables),
-            Self::Call => None,
+            Self::Call | Self::Replicated => None,
         }
     }
 
@@ -55,6 +57,7 @@ impl Request {
         let token = self.token(number);
         let (method, path, body) = match self {
             Self::Key => ("PUT", format!("/default/{token}"), &*token),
+            Self::Replicated => ("PUT", format!("/replicated/{token}"), &*token),
             Self::Object => ("PUT", format!("/object?container=all&name={token}"), &*token),
             Self::Commit => (
                 "GET",
@@ -72,6 +75,7 @@ impl Request {
         let token = self.token(number);
         let path = match self {
             Self::Object => format!("/object?container=all&name={token}"),
+            Self::Replicated => format!("/replicated/{token}"),
             _ => format!("/default/{token}"),
         };
         match request(host, "GET", &path, "") {
@@ -133,8 +137,14 @@ impl Manifests {
         })
     }
 
-    /// Writes the manifest of the app that the first app calls, and returns its path. Its stores are never used.
-    pub(super) fn second_app(&self, home: &str) -> anyhow::Result<String> {
+    /// Writes the manifest of the app that the first app calls, and returns its path. A released version has no
+    /// replicated store, and keeps those keys on `home`.
+    pub(super) fn second_app(&self, home: &str, is_released: bool) -> anyhow::Result<String> {
+        let replicated = if is_released {
+            format!("redb, host: {home}")
+        } else {
+            "nats".to_owned()
+        };
         let guests = self.guests.display();
         let text = format!(
             "\
@@ -143,7 +153,10 @@ name: other
 providers:
   unused-values: {{ capability: key-value, backend: memory, host: {home} }}
   unused-db: {{ capability: sql, backend: sqlite, host: {home} }}
+  replicated: {{ capability: key-value, backend: {replicated} }}
+routes: [{{ actor: keys, path: /replicated }}]
 actors:
+  keys: {{ component: {guests}/kv.wasm, links: {{ 'wasi:keyvalue': {{ provider: replicated }} }} }}
   service:
     component: {guests}/resilient.wasm
     allowFrom: [default/chaos]

@@ -12,7 +12,8 @@ use super::app::Request;
 use super::model::Sent;
 
 /// Each kind of request, with the pause between two requests of one client.
-const PAUSES: [(Request, Duration); 5] = [
+const PAUSES: [(Request, Duration); 6] = [
+    (Request::Replicated, Duration::from_millis(400)),
     (Request::Key, Duration::from_millis(400)),
     (Request::Object, Duration::from_millis(800)),
     (Request::Commit, Duration::from_millis(400)),

@@ -62,9 +62,12 @@ impl Announced {
 /// Describes each rule that the run has broken.
 pub(super) fn violations(sent: &[Sent], announced: &Announced, found: &Found) -> Vec<String> {
     let token = |sent: &Sent| sent.request.token(sent.number);
-    let writes = sent
-        .iter()
-        .filter(|sent| matches!(sent.request, Request::Key | Request::Object | Request::Commit));
+    let writes = sent.iter().filter(|sent| {
+        matches!(
+            sent.request,
+            Request::Key | Request::Replicated | Request::Object | Request::Commit
+        )
+    });
     let lost = writes.clone().filter(|sent| {
         sent.is_acknowledged
             && !found.written.contains(&token(sent))
@@ -131,9 +134,15 @@ pub(super) fn violations(sent: &[Sent], announced: &Announced, found: &Found) ->
             .iter()
             .any(|sent| sent.request == *request && sent.is_acknowledged)
     };
-    let unused = [Request::Key, Request::Object, Request::Commit, Request::Call]
-        .into_iter()
-        .filter(is_unused);
+    let unused = [
+        Request::Key,
+        Request::Object,
+        Request::Commit,
+        Request::Replicated,
+        Request::Call,
+    ]
+    .into_iter()
+    .filter(is_unused);
     broken.extend(unused.map(|request| format!("no request of the kind {request:?} was acknowledged")));
     broken
 }
@@ -150,6 +159,7 @@ mod tests {
             Request::Commit,
             Request::Rollback,
             Request::Call,
+            Request::Replicated,
         ];
         let requests = kinds
             .map(|request| (request, 0))
@@ -166,7 +176,14 @@ mod tests {
             [Request::Key, Request::Object, Request::Commit].map(|request| request.token(0));
         let found = Found {
             ran: [TICK.to_owned(), first.clone()].into(),
-            written: [key, object, first, Request::Commit.token(1)].into(),
+            written: [
+                key,
+                object,
+                first,
+                Request::Commit.token(1),
+                Request::Replicated.token(0),
+            ]
+            .into(),
         };
         (sent.collect(), found)
     }

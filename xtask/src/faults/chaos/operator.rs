@@ -111,8 +111,9 @@ impl Operator {
             uses_postgres: false,
             is_rollout: false,
         };
+        let version = sh::read(COMMAND_LIMIT, Command::new(&self.weft).arg("--version"))?;
         for manifest in [
-            self.manifests.second_app(OBSERVER)?,
+            self.manifests.second_app(OBSERVER, version.contains(" 0.3."))?,
             self.manifests.first_app(first, OBSERVER)?,
         ] {
             self.run(&["deploy", &manifest])?.map_err(anyhow::Error::msg)?;

@@ -68,7 +68,7 @@ impl JetStreamMessaging {
         mut from: u64,
         to: u64,
     ) -> Result<Option<Stored>, MessagingError> {
-        let pattern = scope.pattern(&listen.pattern)?;
+        let pattern = self.broker.own(scope).pattern(&listen.pattern)?;
         let own = consumer(listen.group.as_deref().unwrap_or_default(), &pattern);
         loop {
             let next = async {
@@ -100,6 +100,7 @@ impl DeadLetters for JetStreamMessaging {
         from: u64,
     ) -> BoxFuture<'a, Result<Option<DeadLetter>, MessagingError>> {
         let letter = |stored: Stored| {
+            let scope = self.broker.own(scope);
             let own = headers(&stored).filter(|(name, _)| !wire::is_reserved(name));
             DeadLetter {
                 id: stored.sequence,

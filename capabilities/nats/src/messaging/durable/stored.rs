@@ -57,6 +57,7 @@ impl JetStreamMessaging {
             deliveries_max: 0,
             ..(*self.options).clone()
         });
+        let scope = &self.broker.own(scope);
         let pattern = scope.pattern(&listen.pattern)?;
         Ok(Group::new(
             self.broker.clone(),

@@ -16,6 +16,7 @@ use super::{DEAD, StreamOptions};
 use crate::connect::OlderHosts;
 use crate::error::Reason;
 use crate::jetstream::{self, Failure, StreamConfig, StreamInfo, code, nanos};
+use crate::lattice::catalog;
 use crate::link::Connection;
 
 /// Matches the subjects of all apps.
@@ -131,6 +132,7 @@ impl Streams {
                 config["num_replicas"] = self.options.replicas.into();
                 config["max_bytes"] = self.options.bytes_max.into();
                 config["max_age"] = nanos(self.options.age_max).into();
+                catalog::place(connection, &mut config).await.map_err(failed)?;
                 tracing::info!(stream = name, "creating a JetStream stream");
                 jetstream::create_stream(connection, name, &config).await
             }

@@ -446,6 +446,7 @@ const PROVIDERS: &[Column<Provider>] = &[
         or_dash(provider.backup.as_ref().map(last_backup))
     }),
     ("REGION", |provider| or_dash(provider.region.as_ref())),
+    ("SURVIVES", |provider| or_dash(provider.survives.as_ref())),
 ];
 
 const LINKS: &[Column<Link>] = &[

@@ -6,6 +6,7 @@
 
 mod certificates;
 mod folder;
+mod jetstream;
 mod jwt;
 mod nats_conf;
 mod running;
@@ -58,6 +59,9 @@ pub(crate) enum Command {
             value_delimiter = ','
         )]
         hosts: Vec<String>,
+        /// Region whose NATS servers run JetStream, for the providers on NATS without a `url`. By default, the region of the first server.
+        #[arg(long, value_name = "REGION", value_parser = label)]
+        jetstream: Option<String>,
         /// Use the root key in this file instead of a new one, so that an existing lattice can still read its secrets.
         #[arg(long, value_name = "FILE")]
         root_key: Option<PathBuf>,
@@ -114,6 +118,18 @@ pub(crate) enum Command {
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
+    /// Turn JetStream on in a folder that does not have it, such as a folder of Weft 0.3.
+    #[command(after_help = "Example:\n  weft lattice jetstream prod --region eu\n\n\
+                      Providers on NATS without a `url` store their data there. The NATS servers must be restarted\n\
+                      afterwards, because they reject a reload of this change.")]
+    Jetstream {
+        /// Folder of the lattice.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        /// Region whose NATS servers run JetStream. By default, the region of the first server.
+        #[arg(long, value_name = "NAME", value_parser = label)]
+        region: Option<String>,
+    },
     /// Issue new certificates for all NATS servers and hosts. Each certificate is valid for two years.
     Renew {
         /// Folder of the lattice.
@@ -154,6 +170,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Add { folder, .. }
         | Command::Revoke { folder, .. }
         | Command::Remove { folder, .. }
+        | Command::Jetstream { folder, .. }
         | Command::Renew { folder } => Some(folder.clone()),
     };
     let written = match command {
@@ -163,6 +180,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             name,
             servers,
             hosts,
+            jetstream,
             root_key,
         } => {
             let controllers = controllers(&hosts);
@@ -189,6 +207,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 &folder,
                 name,
                 servers,
+                jetstream.as_deref(),
                 root_key.as_deref(),
                 hosts.chain([operator]).collect::<Result<_, _>>()?,
             )?
@@ -202,7 +221,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             let server = name
                 .parse()
                 .map_err(|reason: String| Failure::text(Exit::Usage, reason))?;
-            LatticeFolder::open(&folder)?.add_server(server)?
+            LatticeFolder::open(&folder)?.add_server(server, running_stores)?
         }
         Command::Add {
             folder,
@@ -228,7 +247,12 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             );
             written
         }
-        Command::Remove { folder, name, .. } => LatticeFolder::open(&folder)?.remove_server(&name)?,
+        Command::Remove { folder, name, .. } => {
+            LatticeFolder::open(&folder)?.remove_server(&name, running_stores)?
+        }
+        Command::Jetstream { folder, region } => {
+            LatticeFolder::open(&folder)?.enable_jetstream(region.as_deref())?
+        }
         Command::Renew { folder } => LatticeFolder::open(&folder)?.renew()?,
     };
     if let Some(folder) = changed_folder {
@@ -262,6 +286,10 @@ fn revoke_tokens(folder: &LatticeFolder, output: Output) -> serde_json::Value {
         )),
     }
     json!(tokens.ok())
+}
+
+fn running_stores(folder: &LatticeFolder) -> Result<Vec<String>, Failure> {
+    RunningLattice::new(folder)?.stores()
 }
 
 fn print_list(title: &str, names: &[String]) {

@@ -161,6 +161,10 @@ impl ScriptedLattice {
 }
 
 impl LatticeView for ScriptedLattice {
+    fn servers(&self) -> Option<&Arc<weft_providers::lattice_store::LatticeServers>> {
+        None
+    }
+
     fn name(&self) -> &HostName {
         &self.name
     }

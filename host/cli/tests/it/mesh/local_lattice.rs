@@ -1,6 +1,6 @@
 //! The lattice on one machine that `cargo xtask up --hosts 3` starts.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,12 +10,11 @@ use weft_servers::Nats;
 
 use crate::support::{get, request, send};
 
-/// The first of three adjacent ports that were free a moment ago.
+/// The first of three adjacent ports that no other test gets.
 fn three_ports() -> u16 {
     loop {
-        let first = weft_servers::free_port();
-        let free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-        if first < u16::MAX - 2 && free(first + 1) && free(first + 2) {
+        let [first, second, third] = [(); 3].map(|()| weft_servers::free_port());
+        if [second, third] == [first + 1, first + 2] {
             return first;
         }
     }
@@ -52,6 +51,10 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
         .arg(root.join("actors/examples/shop/app.yaml"))
         .arg(folder.path());
     script.env("WEFT_HTTP_PORT", first.to_string());
+    script.env(
+        "WEFT_ROUTE_PORTS",
+        [(); 3].map(|()| weft_servers::free_port().to_string()).join(" "),
+    );
     script
         .stdin(Stdio::null())
         .stderr(std::fs::File::create(&log).unwrap());
@@ -69,6 +72,23 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
         .body(crate::support::empty())
         .unwrap();
     assert_eq!(send(at(first), seed).await.status, 200, "{}", said());
+    assert!(!said().contains("not replicated"), "{}", said());
+    let server = said()
+        .split_once("kill -9 ")
+        .unwrap()
+        .1
+        .lines()
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
+    kill_process(Pid::from_raw(server).unwrap(), Signal::KILL).unwrap();
+    for port in first..first + 3 {
+        weft_servers::eventually("the goods are served", async || {
+            get(at(port), "/api/products").await.status == 200
+        })
+        .await;
+    }
     for port in first..first + 3 {
         let page = get(at(port), "/").await;
         assert_eq!(page.status, 200, "{}", said());

@@ -166,14 +166,18 @@ struct Testbed {
 
 impl Testbed {
     async fn start(backend: Backend) -> Self {
-        let (server, lattice) = (Server::start(backend).await, Lattice::of(2).await);
+        let server = Server::start(backend).await;
+        let lattice = server.lattice(backend).await;
         let testbed = Self {
             lattice,
             server,
             backend,
         };
         for app in APPS {
-            testbed.lattice.deploy(&testbed.manifest(app, 0)).await;
+            testbed.lattice.hosts[0]
+                .cli(&["deploy", &testbed.manifest(app, 0).arg()])
+                .await;
+            testbed.lattice.settle().await;
         }
         testbed
     }
@@ -304,11 +308,12 @@ routes:
                     Workload::Objects => client.until_ok("GET", "/list?container=c", "").await,
                     Workload::Messages => String::new(),
                 };
-                let may_revive_expired = self.backend == Backend::KeysOnNatsCluster
-                    && is_excepted(
-                        "nats",
-                        "A server of a replicated bucket crashes after a key has expired.",
-                    );
+                let may_revive_expired =
+                    matches!(self.backend, Backend::KeysOnNatsCluster | Backend::ReplicatedKeys)
+                        && is_excepted(
+                            "nats",
+                            "A server of a replicated bucket crashes after a key has expired.",
+                        );
                 if listed
                     .lines()
                     .any(|name| !(name.is_empty() || may_revive_expired && name.starts_with("expiring")))
@@ -432,4 +437,7 @@ long_runs! {
     messages_on_the_lattice: MessagesOnLattice,
     messages_on_nats: MessagesOnNats,
     messages_on_jetstream: MessagesOnJetStream,
+    keys_in_a_replicated_store: ReplicatedKeys,
+    objects_in_a_replicated_store: ReplicatedObjects,
+    messages_in_a_replicated_store: ReplicatedMessages,
 }

@@ -1,8 +1,11 @@
 //! Actors and their data in two regions that are 80 ms apart. NATS and the controller `eu-1` are in `eu`.
 
 mod conduit;
+mod lattice_stores;
+mod machines;
 mod standbys;
 
+use std::io::Write as _;
 use std::time::Duration;
 
 use serde_json::json;
@@ -14,6 +17,23 @@ use crate::support::guests::SQL;
 use crate::support::{AppFile, Reply, Weft, assert_has, full, get, request, send};
 
 const ROUND_TRIP: Duration = Duration::from_millis(80);
+
+/// Prints a figure, and adds it to the file from which `cargo xtask bench` reads it. `baseline` has the same unit.
+fn report(what: &str, (value, unit): (f64, &str), baseline: Option<(&str, f64)>, target: Option<f64>) {
+    eprintln!("{what}: {value:.1} {unit}");
+    if let Some(path) = std::env::var_os("WEFT_FIGURES") {
+        let line =
+            json!({ "what": what, "value": value, "unit": unit, "baseline": baseline, "target": target })
+                .to_string()
+                + "\n";
+        std::fs::File::options()
+            .append(true)
+            .open(path)
+            .unwrap()
+            .write_all(line.as_bytes())
+            .unwrap();
+    }
+}
 
 async fn distant(port: u16) -> Proxy {
     Proxy::with_delay(port, ROUND_TRIP / 2).await

@@ -4,7 +4,7 @@
 //! that concern hosts, disks and stores.
 
 mod alerts;
-mod page;
+pub(super) mod page;
 mod resources;
 
 use std::fs;
@@ -363,6 +363,7 @@ fn each_section_with_a_command_has_a_test() {
     let tests = concat!(
         include_str!("runbooks.rs"),
         include_str!("runbooks/alerts.rs"),
+        include_str!("regions/machines.rs"),
         include_str!("runbooks/resources.rs")
     );
     // These sections only mention commands that other sections run.
@@ -386,8 +387,10 @@ fn each_section_with_a_command_has_a_test() {
 async fn the_stores_of_a_region_are_listed() {
     let lattice = production().await;
     let names_the_region = |listed: &str| {
-        let last_cells = listed.lines().filter_map(|line| line.split_whitespace().last());
-        last_cells.eq(["REGION", "eu", "eu"])
+        let regions = listed
+            .lines()
+            .filter_map(|line| line.split_whitespace().nth_back(1));
+        regions.eq(["REGION", "eu", "eu"])
     };
     Runbook::of("A region is lost")
         .until(&lattice, "weft get providers", names_the_region)

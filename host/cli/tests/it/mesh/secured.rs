@@ -13,7 +13,7 @@ use super::{calls_with, component};
 use crate::support::guests::HELLO;
 use crate::support::{AppFile, Weft, assert_has, command, weft};
 
-const PORT: u16 = 14_222;
+pub(super) const PORT: u16 = 14_222;
 
 pub(super) struct Secured {
     pub(super) hosts: Vec<Weft>,
@@ -24,6 +24,15 @@ pub(super) struct Secured {
 impl Secured {
     /// Starts one server for each entry of `regions`, and the hosts. Each server gets its own loopback address.
     pub(super) fn start(regions: &[&str], hosts: &str) -> Self {
+        Self::start_with(regions, hosts, |_, _| ())
+    }
+
+    /// Like [`Self::start`], but `edit` can change the folder first. It gets the addresses of the servers.
+    pub(super) fn start_with(
+        regions: &[&str],
+        hosts: &str,
+        edit: impl FnOnce(&Self, &[SocketAddrV4]),
+    ) -> Self {
         let [high, low] = free_port().to_be_bytes();
         let addresses: Vec<_> = (1..)
             .take(regions.len())
@@ -43,6 +52,7 @@ impl Secured {
             "init",
             &["--name", "prod", "--server", &servers.join(","), "--host", hosts],
         );
+        edit(&lattice, &addresses);
         for address in addresses {
             lattice.servers.push(Nats::start_from(
                 lattice.path(&format!("nats/{}-{PORT}", address.ip())),
@@ -261,7 +271,14 @@ fn init_keeps_a_given_root_key_and_never_overwrites_a_folder() {
     };
     let key = |name: &str| std::fs::read(folder.path().join(name).join("hosts/host-1/root.key")).unwrap();
     init(&["old"]).unwrap();
-    init(&["new", "--root-key", "old/authority/root.key"]).unwrap();
+    init(&[
+        "new",
+        "--server",
+        &format!("127.0.0.1:{}", free_port()),
+        "--root-key",
+        "old/authority/root.key",
+    ])
+    .unwrap();
     assert_has(&init(&["old"]).unwrap_err(), "is not empty");
     assert_eq!(key("new"), key("old"));
     result_of(

@@ -18,6 +18,7 @@ use weft_control_plane::progress::Progress;
 use weft_lattice::envelope::Standing;
 use weft_operations::migration::Report;
 use weft_providers::health::HealthState;
+use weft_providers::lattice_store::{LatticeStore, REPLICAS};
 use weft_runtime::snapshot::{ActorState, Snapshot};
 
 use crate::admin::Admin;
@@ -305,6 +306,7 @@ pub(crate) async fn providers(
                         .regions_of(record, desired)
                         .pop()
                 }),
+            survives: survives(record, admin.status.mesh.as_deref()).map(str::to_owned),
             host_labels: desired
                 .home_labels
                 .get(name)
@@ -547,4 +549,18 @@ fn shown(all: &[&RouteRecord]) -> Vec<api::Route> {
 
 pub(super) fn running<'a>(state: &'a Snapshot, name: &weft_compose::ActorName) -> Option<&'a ActorState> {
     state.find(name).map(|index| state.actor(index))
+}
+
+/// The worst failure that the data of a provider survives.
+fn survives(
+    record: &weft_compose::ProviderRecord,
+    mesh: Option<&weft_control_plane::mesh::Mesh>,
+) -> Option<&'static str> {
+    match LatticeStore::of(record, mesh.map(|mesh| &mesh.servers)) {
+        _ if !record.capability.is_store() && record.backend != "jetstream" => None,
+        Some(store) if store.servers.survey()?.healthy_replicas(&store.name)? >= REPLICAS => Some("machine"),
+        None if record.backend == weft_providers::MEMORY => Some("nothing"),
+        None if !is_single_host(&record.backend) => Some("external"),
+        _ => Some("restart"),
+    }
 }

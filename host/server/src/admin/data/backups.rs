@@ -19,7 +19,7 @@ use weft_api::{
 };
 use weft_capabilities::error_chain;
 use weft_compose::HostName;
-use weft_compose::capability::has_files;
+use weft_compose::capability::has_backups;
 use weft_compose::record::ProviderRecord;
 use weft_compose::release::Feature;
 use weft_control_plane::mesh::reach_soon;
@@ -50,12 +50,12 @@ fn host_name(text: &str) -> Result<HostName, Problem> {
     name.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))
 }
 
-/// The provider that `text` names, which must have files.
+/// The provider that `text` names, if Weft makes backups of it.
 fn provider(admin: &Admin, text: &str) -> Result<Arc<ProviderRecord>, Problem> {
     let desired = admin.services.deployer.progress().desired;
     let name = names::complete("provider", text, desired.providers.keys())?;
     match desired.providers.get(&name) {
-        Some(record) if has_files(&record.backend) => Ok(record.clone()),
+        Some(record) if has_backups(record.capability, &record.backend, &record.config) => Ok(record.clone()),
         Some(record) => Err(refused(no_files(record))),
         None => Err(refused(format!("the provider {name} is not deployed"))),
     }
@@ -161,7 +161,17 @@ pub(crate) async fn restore(
     let record = provider(&admin, &request.provider)?;
     let (name, wanted) = (&record.name, request.host.as_deref().map(host_name).transpose()?);
     let mut host = wanted.clone();
-    if let Some(mesh) = &admin.status.mesh {
+    if record.uses_lattice_servers() && wanted.is_some() {
+        return Err(refused(format!(
+            "{name} is on the lattice's NATS servers, and not on a host: leave out --to"
+        )));
+    }
+    if let Some(mesh) = admin
+        .status
+        .mesh
+        .as_ref()
+        .filter(|_| !record.uses_lattice_servers())
+    {
         let home = mesh.homes().home_of(record.host.as_ref());
         let home = home.ok_or_else(|| {
             unavailable(format!(

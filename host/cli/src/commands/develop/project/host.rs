@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use heck::ToShoutySnakeCase as _;
 use http::Method;
 use weft_api::{Apps, Changed, Conditions, DeleteSecret, Deploy, Providers, Secrets};
+use weft_compose::manifest::Provider;
 use weft_compose::recording::RecordPolicy;
 use weft_compose::rollout::Percent;
 use weft_compose::secret::Template;
@@ -22,6 +23,7 @@ use super::lattice::{self, LocalLattice};
 use super::process::{Process, is_stopping};
 use super::{Project, log};
 use crate::app::files;
+use crate::app::generate::embedded_provider;
 use crate::app::manifest_text::ManifestText;
 use crate::client::admin::AdminClient;
 use crate::commands::deploy::{apply, rollout, secret};
@@ -165,6 +167,19 @@ impl LocalHost {
             let text = "the app now has an external provider, which needs a NATS server: stop `weft dev` and start it again";
             return Err(Failure::text(Exit::Input, text));
         }
+        for (name, provider) in manifest
+            .providers
+            .iter_mut()
+            .filter(|(_, provider)| provider.record().uses_lattice_servers())
+        {
+            use_local_store(provider);
+            if self.last_good.is_none() {
+                print_stderr(&format!(
+                    "weft: {name} uses {} instead of the NATS servers of a lattice",
+                    provider.backend.value
+                ));
+            }
+        }
         for actor in manifest.actors.values_mut() {
             actor.placement = None;
         }
@@ -287,6 +302,21 @@ impl LocalHost {
         }
         Ok(())
     }
+}
+
+/// Gives a provider the embedded backend that has the most of its options.
+fn use_local_store(provider: &mut Provider) {
+    provider
+        .config
+        .retain(|key, _| ["ttlSeconds", "objectMiB"].contains(&key.as_str()));
+    provider.backend.value = if provider.config.contains_key("ttlSeconds") {
+        "memory".to_owned()
+    } else {
+        embedded_provider(provider.name.value.clone(), provider.capability)
+            .backend
+            .value
+    };
+    (provider.region, provider.backup) = (None, None);
 }
 
 fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {

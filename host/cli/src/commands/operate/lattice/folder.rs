@@ -1,5 +1,7 @@
 //! The folder of a lattice: its authority, and the subfolders that are generated from it.
 
+mod stores;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::{self, DirBuilder, File};
@@ -13,15 +15,19 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weft_secrets::Keyring;
 
+use self::stores::RunningStores;
 use super::certificates::{self, Purpose};
+use super::jetstream::JetStream;
 use super::jwt::Validity;
 use super::nats_conf::{DEFAULT_LOGIN_LEN_MAX, LOGIN_LEN_MAX, Server};
 use super::users::{HostOptions, User};
 use super::{Kind, Written, jwt};
 use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
 
 const STATE: &str = "authority/lattice.json";
 const RETIRED: &str = "authority/retired.json";
+const JETSTREAM: &str = "authority/jetstream.json";
 /// Begins the line of `nats.conf` with a key that only this version of the file revokes. A server that refuses the key has loaded the file.
 pub(super) const GENERATION: &str = "# generation: ";
 pub(super) const CA: &str = "authority/ca.pem";
@@ -74,6 +80,7 @@ pub(super) struct LatticeFolder {
     pub(super) root: PathBuf,
     pub(super) state: State,
     pub(super) retired: Retired,
+    pub(super) jetstream: JetStream,
     /// Keeps two commands from overwriting each other's changes.
     _lock: File,
 }
@@ -109,12 +116,22 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
     })
 }
 
+/// Reads a file that a folder of Weft 0.3 lacks.
+fn read_or_default<T: DeserializeOwned + Default>(path: &Path) -> Result<T, Failure> {
+    if path.exists() {
+        read_json(path)
+    } else {
+        Ok(T::default())
+    }
+}
+
 impl LatticeFolder {
     /// Writes a new lattice. The folder appears only when it is complete.
     pub(super) fn create(
         root: &Path,
         lattice: String,
         servers: Vec<Server>,
+        jetstream: Option<&str>,
         root_key: Option<&Path>,
         users: Vec<User>,
     ) -> Result<Vec<Written>, Failure> {
@@ -149,6 +166,7 @@ impl LatticeFolder {
         let mut folder = Self {
             root: draft.path().to_owned(),
             retired: Retired::default(),
+            jetstream: JetStream::default(),
             state,
             _lock: lock,
         };
@@ -163,6 +181,13 @@ impl LatticeFolder {
         servers
             .into_iter()
             .try_for_each(|server| folder.note_server(server))?;
+        match folder.turn_jetstream_on(jetstream) {
+            Err(failure) if jetstream.is_none() => print_stderr(&format!(
+                "weft: JetStream is off, so providers on NATS need a `url`: {}",
+                failure.message
+            )),
+            result => result?,
+        }
         let mut written = folder.write_servers(START_SERVER)?;
         let controllers = users.iter().filter(|user| user.host.controller).count();
         for user in &users {
@@ -199,15 +224,12 @@ impl LatticeFolder {
         }
         let lock = File::open(root.join("authority")).and_then(|lock| lock.lock().map(|()| lock));
         let lock = lock.map_err(file_failure(root))?;
-        let retired = root.join(RETIRED);
+
         Ok(Self {
             root: root.to_owned(),
             state: read_json(&path)?,
-            retired: if retired.exists() {
-                read_json(&retired)?
-            } else {
-                Retired::default()
-            },
+            retired: read_or_default(&root.join(RETIRED))?,
+            jetstream: read_or_default(&root.join(JETSTREAM))?,
             _lock: lock,
         })
     }
@@ -228,13 +250,25 @@ impl LatticeFolder {
         Ok(written)
     }
 
-    pub(super) fn add_server(mut self, server: Server) -> Result<Vec<Written>, Failure> {
+    pub(super) fn add_server(
+        mut self,
+        server: Server,
+        stores: RunningStores,
+    ) -> Result<Vec<Written>, Failure> {
+        self.move_jetstream(
+            &[&self.state.servers[..], std::slice::from_ref(&server)].concat(),
+            stores,
+        )?;
         self.note_server(server)?;
         self.write_changed_servers()
     }
 
-    pub(super) fn remove_server(mut self, server: &Server) -> Result<Vec<Written>, Failure> {
-        let servers = &mut self.state.servers;
+    pub(super) fn remove_server(
+        mut self,
+        server: &Server,
+        stores: RunningStores,
+    ) -> Result<Vec<Written>, Failure> {
+        let mut servers = self.state.servers.clone();
         let Some(at) = servers.iter().position(|known| known.url() == server.url()) else {
             let known = Vec::from_iter(servers.iter().map(Server::url));
             return Err(refused(format!(
@@ -249,12 +283,23 @@ impl LatticeFolder {
                 server.url()
             )));
         }
-        self.retired.servers.push(servers.remove(at));
+        let removed = servers.remove(at);
+        let next = match self.jetstream.role_of(&removed).folder {
+            Some(_) => {
+                "Stop this server before its successor starts. Keep its folder on its machine until the stores have their replicas again."
+            }
+            None => {
+                "Stop this server once no host depends on it alone, and delete the folder. Revoke the hosts that retire with it."
+            }
+        };
+        self.move_jetstream(&servers, stores)?;
+        self.state.servers = servers;
+        self.retired.servers.push(removed);
         self.retired.pins_servers = true;
         let mut written = self.write_changed_servers()?;
         written.push(Written {
             path: self.root.join("nats").join(server.name()),
-            next: "Stop this server once no host depends on it alone, and delete the folder. Revoke the hosts that retire with it.",
+            next,
         });
         Ok(written)
     }
@@ -369,10 +414,11 @@ impl LatticeFolder {
             Ok::<_, nkeys::error::Error>(format!(
                 "{GENERATION}{generation}\n# The server accepts every user whom the lattice's account has signed and not revoked.\n\
                  operator: {:?}\nsystem_account: {system_account:?}\nresolver: MEMORY\n\
-                 resolver_preload {{\n  {system_account}: {:?}\n  {account}: {:?}\n}}\n",
+                 resolver_preload {{\n  {system_account}: {:?}\n  {account}: {:?}\n{}}}\n",
                 self.state.operator_jwt,
-                jwt::account(&operator, system_account, "system", &BTreeMap::new())?,
-                jwt::account(&operator, &account, lattice, &revoked)?,
+                jwt::account(&operator, system_account, "system", &BTreeMap::new(), false)?,
+                jwt::account(&operator, &account, lattice, &revoked, false)?,
+                self.account_of_stores(&operator)?,
             ))
         };
         let accounts = accounts().map_err(failed)?;
@@ -408,7 +454,7 @@ impl LatticeFolder {
             self.copy(CA, &format!("{path}/ca.pem"))?;
             self.write(
                 &format!("{path}/nats.conf"),
-                &server.configuration(servers, &accounts, &pins),
+                &server.configuration(servers, &self.jetstream.role_of(server), &accounts, &pins),
             )?;
             Ok(Written {
                 path: self.root.join(path),
@@ -450,6 +496,9 @@ impl LatticeFolder {
         let (file, settings) = user.settings(lattice, &self.state.servers, controllers);
         self.write(&format!("{path}/{file}"), &settings)?;
         self.write(&format!("{path}/nats.creds"), &credentials)?;
+        if user.is_host() {
+            self.write_credentials_for_stores(&path, key.public_key())?;
+        }
         let written = Written {
             path: self.root.join(&path),
             next: user.next_step(),
@@ -497,6 +546,12 @@ impl LatticeFolder {
     }
 
     fn save(&self) -> Result<(), Failure> {
+        if self.jetstream.account_seed.is_some() {
+            self.write(
+                JETSTREAM,
+                &serde_json::to_string_pretty(&self.jetstream).map_err(failed)?,
+            )?;
+        }
         self.write(
             RETIRED,
             &serde_json::to_string_pretty(&self.retired).map_err(failed)?,

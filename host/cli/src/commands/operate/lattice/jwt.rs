@@ -66,10 +66,17 @@ pub(super) fn account(
     id: &str,
     name: &str,
     revoked: &BTreeMap<String, i64>,
+    has_jetstream: bool,
 ) -> Result<String, Error> {
-    let limits = json!({
+    let mut limits = json!({
         "subs": -1, "data": -1, "payload": -1, "conn": -1, "leaf": -1, "imports": -1, "exports": -1, "wildcards": true,
     });
+    for limit in ["mem_storage", "disk_storage", "streams", "consumer"]
+        .into_iter()
+        .filter(|_| has_jetstream)
+    {
+        limits[limit] = (-1).into();
+    }
     signed(
         operator,
         id,

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
+use super::jetstream::Role;
 use super::users::label;
 
 const CLIENT_PORT: u16 = 4222;
@@ -109,7 +110,13 @@ impl Server {
 
     /// The configuration of this server, which is one of `all`. `accounts` is the part that is equal on all servers. If there
     /// are `pins`, only the servers with these keys may join.
-    pub(super) fn configuration(&self, all: &[Self], accounts: &str, pins: &[String]) -> String {
+    pub(super) fn configuration(
+        &self,
+        all: &[Self],
+        role: &Role<'_>,
+        accounts: &str,
+        pins: &[String],
+    ) -> String {
         let pins = if pins.is_empty() {
             String::new()
         } else {
@@ -132,10 +139,16 @@ impl Server {
              ping_interval: \"3s\"\nping_max: 2\n\
              # After SIGUSR2, hosts move to other servers without losing a call.\n\
              lame_duck_duration: \"45s\"\nlame_duck_grace_period: \"35s\"\n",
-            self.name(),
+            role.name,
             self.listen(0),
             self.address(0),
         );
+        if let Some(folder) = role.folder {
+            text += &format!(
+                "\n# The stores of apps are in this folder. A write is on the disk before it is acknowledged.\n\
+                 jetstream {{ store_dir: {folder:?}, sync_interval: always }}\n"
+            );
+        }
         let section = |kind: &str, offset, rest: String| {
             format!(
                 "\n# Servers accept each other by their certificates.\n\

@@ -11,7 +11,8 @@ use http::Method;
 use nkeys::KeyPairType;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Token, Tokens};
+use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Providers, Token, Tokens};
+use weft_compose::capability::uses_lattice_servers;
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::digest::Digest;
 use weft_lattice::subject::Subjects;
@@ -118,6 +119,17 @@ impl<'a> RunningLattice<'a> {
         Ok(done)
     }
 
+    /// The providers that use the lattice's NATS servers, and are not down.
+    pub(super) fn stores(&self) -> Result<Vec<String>, Failure> {
+        let Providers { mut providers, .. } = self.client.get("/v1/providers")?;
+        providers.retain(|provider| {
+            uses_lattice_servers(&provider.backend, &provider.config)
+                && (provider.capability.is_store() || provider.backend == "jetstream")
+                && provider.state.as_deref() != Some("down")
+        });
+        Ok(providers.into_iter().map(|provider| provider.name).collect())
+    }
+
     /// The current tokens with their members.
     fn tokens(&self) -> Result<Vec<Token>, Failure> {
         // Each request may reach another controller.
@@ -220,6 +232,9 @@ impl<'a> RunningLattice<'a> {
             let configuration = configuration.map_err(|error| error.to_string())?;
             let problem = match configuration.lines().find_map(|line| line.strip_prefix(GENERATION)) {
                 Some(key) if self.accepts(server, key.trim()).await? => Some(format!("the server has not loaded its current nats.conf: {LOAD_FILES}")),
+                None if self.folder.jetstream.group.is_some() => {
+                    Some("Weft 0.3 has written nats.conf, which therefore lacks JetStream: run `weft lattice jetstream`".to_owned())
+                }
                 None if self.folder.retired.pins_servers => {
                     Some("Weft 0.3 has written nats.conf, which therefore admits removed servers: run `weft lattice renew`".to_owned())
                 }

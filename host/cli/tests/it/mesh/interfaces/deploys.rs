@@ -308,3 +308,36 @@ async fn link_that_a_rollout_breaks_is_shown_and_leaves_its_caller_deployable() 
         .await;
     assert_eq!(host.api("/v1/apps")["apps"][0]["version"], "next");
 }
+
+#[tokio::test]
+async fn order_of_parameters_outlasts_a_deletion_that_could_not_look_it_up() {
+    // So many functions do not fit into the record of a deleted app.
+    let many = String::from_iter(
+        (0..300).map(|n| format!("a-function-with-a-long-name{n}: func(one: string, two: string);")),
+    );
+    for (is_stopped, more) in [(true, ""), (false, &*many)] {
+        let callee = |body: &str| pay(&format!("{body} {more}"), "");
+        let mut host = Weft::app(&callee(BASE), &[]);
+        let own_names = with([SWAPPED[0], "a: string, b: string"]) + &more.replace("one:", "uno:");
+        deploy(&host, &book("1.0.0", &own_names)).await;
+        if is_stopped {
+            let data = host.stop();
+            assert!(
+                weft(&["delete", "app", "pay", "--data", data.path().to_str().unwrap()])
+                    .status
+                    .success()
+            );
+            host = Weft::up(&[], &[], &[], data);
+        } else {
+            host.cli(&["delete", "app", "pay"]).await;
+        }
+        let refusal = host
+            .cli_fails(3, &["deploy", &callee(&with(SWAPPED)).arg(), "--break-callers"])
+            .await;
+        assert_has(
+            &refusal,
+            "another app calls `transfer` of default/pay/charges, which took (payer, payee)",
+        );
+        deploy(&host, &callee(&with(NEW_FIELD))).await;
+    }
+}

@@ -130,3 +130,21 @@ async fn job_without_names_keeps_its_order_of_parameters_while_its_app_is_delete
     deploy(host, &app([""; 2])).await;
     until_counts(host, [0; 4]).await;
 }
+
+#[tokio::test]
+async fn jobs_that_a_deletion_could_not_read_keep_their_order_of_parameters() {
+    let lattice = with_waiting_job(&app([""; 2])).await;
+    let host = &lattice.hosts[0];
+    host.cli(&[
+        "sql",
+        "shop",
+        "ALTER TABLE weft_jobs RENAME COLUMN types TO hidden",
+    ])
+    .await;
+    host.cli(&["delete", "app", "shop"]).await;
+    assert_has(
+        &host.cli_fails(3, &["deploy", &app(SWAPPED).arg()]).await,
+        "a stored job may call `settle`",
+    );
+    deploy(host, &app([""; 2])).await;
+}

@@ -27,11 +27,7 @@ pub(super) struct Published {
 pub(super) fn subscription(backend: Backend, variant: u64) -> String {
     let subject = ["orders.created", "orders.*", "orders.>"][usize::try_from(variant % 3).unwrap()];
     // While the group changes, both groups receive messages. That would break "at most once".
-    let group = if backend == Backend::MessagesOnJetStream {
-        variant % 2
-    } else {
-        0
-    };
+    let group = if backend.stores_messages() { variant % 2 } else { 0 };
     format!("subject: '{subject}', group: group{group}")
 }
 
@@ -39,7 +35,7 @@ pub(super) fn subscription(backend: Backend, variant: u64) -> String {
 pub(super) async fn act(client: Client<'_>, backend: Backend, random: &mut StdRng) -> bool {
     let Client { round, app, .. } = client;
     let body = format!("s{}m{}", round.seed, round.number());
-    let is_failing = backend == Backend::MessagesOnJetStream && random.random_ratio(1, 10);
+    let is_failing = backend.stores_messages() && random.random_ratio(1, 10);
     if is_failing {
         // The handler cannot increment this value.
         client
@@ -91,7 +87,7 @@ pub(super) async fn check(round: &Round, backend: Backend, lattice: &Lattice) {
     for client in Client::of_apps(round) {
         let app = client.app;
         let (own, foreign): (Vec<_>, Vec<_>) = published.iter().partition(|message| message.app == app);
-        if backend == Backend::MessagesOnJetStream {
+        if backend.stores_messages() {
             wait_until_handled(client, own, lattice).await;
         } else {
             let counts = counts(client, &own).await;

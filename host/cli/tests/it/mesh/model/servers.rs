@@ -10,6 +10,7 @@ use walkdir::WalkDir;
 use weft_servers::{Azure, Nats, Redis, S3, eventually};
 
 use super::super::Lattice;
+use super::super::controllers::fresh;
 use super::{APPS, Round, Workload, is_excepted};
 use crate::support::Weft;
 
@@ -33,6 +34,9 @@ pub(super) enum Backend {
     MessagesOnLattice,
     MessagesOnNats,
     MessagesOnJetStream,
+    ReplicatedKeys,
+    ReplicatedObjects,
+    ReplicatedMessages,
 }
 
 /// Something that happens while the clients work.
@@ -52,10 +56,18 @@ impl Backend {
             | Self::ObjectsInFolder
             | Self::ObjectsOnS3
             | Self::ObjectsOnAzure
-            | Self::ObjectsOnNats => Workload::Objects,
-            Self::MessagesOnLattice | Self::MessagesOnNats | Self::MessagesOnJetStream => Workload::Messages,
+            | Self::ObjectsOnNats
+            | Self::ReplicatedObjects => Workload::Objects,
+            Self::MessagesOnLattice
+            | Self::MessagesOnNats
+            | Self::MessagesOnJetStream
+            | Self::ReplicatedMessages => Workload::Messages,
             _ => Workload::Keys,
         }
+    }
+
+    pub(super) fn stores_messages(self) -> bool {
+        matches!(self, Self::MessagesOnJetStream | Self::ReplicatedMessages)
     }
 
     /// The possible events. A repeated event is more likely.
@@ -63,9 +75,11 @@ impl Backend {
         use Event::{Deploy, DrainListing, Failover, Kill, Pause};
         match self {
             Self::KeysInMemory | Self::KeysOnRedisCluster => &[Deploy, Deploy, Pause, Pause, DrainListing],
-            Self::KeysOnRedb | Self::KeysOnRedis | Self::KeysOnNats | Self::KeysOnNatsCluster => {
-                &[Deploy, Deploy, Pause, Pause, Kill, Kill, Kill, DrainListing]
-            }
+            Self::KeysOnRedb
+            | Self::KeysOnRedis
+            | Self::KeysOnNats
+            | Self::KeysOnNatsCluster
+            | Self::ReplicatedKeys => &[Deploy, Deploy, Pause, Pause, Kill, Kill, Kill, DrainListing],
             Self::KeysOnSentinels => &[Deploy, Deploy, Pause, Pause, Failover, DrainListing],
             // The emulators of S3 and Azure do not survive a crash as the services do.
             Self::ObjectsInMemory | Self::ObjectsOnS3 | Self::ObjectsOnAzure | Self::MessagesOnLattice => {
@@ -74,7 +88,9 @@ impl Backend {
             Self::ObjectsInFolder
             | Self::ObjectsOnNats
             | Self::MessagesOnNats
-            | Self::MessagesOnJetStream => &[Deploy, Pause, Kill],
+            | Self::MessagesOnJetStream
+            | Self::ReplicatedObjects
+            | Self::ReplicatedMessages => &[Deploy, Pause, Kill],
         }
     }
 }
@@ -115,7 +131,10 @@ impl Server {
                     sentinels: sentinels.into(),
                 }
             }
-            Backend::KeysOnNatsCluster => {
+            Backend::KeysOnNatsCluster
+            | Backend::ReplicatedKeys
+            | Backend::ReplicatedObjects
+            | Backend::ReplicatedMessages => {
                 let servers = Nats::start_cluster_with_jetstream("", |_| String::new());
                 eventually("JetStream has a leader", async || {
                     stream_states(&servers[0]).await.is_some()
@@ -132,6 +151,26 @@ impl Server {
         }
     }
 
+    /// Starts two hosts. For a replicated store, they join through the servers of that store.
+    pub(super) async fn lattice(&self, backend: Backend) -> Lattice {
+        let (
+            Self::Nats(servers),
+            Backend::ReplicatedKeys | Backend::ReplicatedObjects | Backend::ReplicatedMessages,
+        ) = (self, backend)
+        else {
+            return Lattice::of(2).await;
+        };
+        let urls = Vec::from_iter(servers.iter().map(Nats::url)).join(",");
+        let hosts = [("h1", &["--controller"][..]), ("h2", &[])]
+            .map(|(name, args)| Weft::host(&urls, name, args, fresh()));
+        let lattice = Lattice {
+            nats: Nats::start(""),
+            hosts: hosts.into(),
+        };
+        lattice.wait_for_members(2).await;
+        lattice
+    }
+
     /// The backend and the options of a provider.
     pub(super) fn provider(&self, backend: Backend, variant: u64) -> String {
         let urls = match self {
@@ -145,7 +184,8 @@ impl Server {
             Self::Azure(server) => vec![server.url()],
         };
         let (url, size) = (urls.join(" "), format!("objectMiB: {}", 1 + variant));
-        let server = format!("url: '{url}', timeoutMs: {}", TIMEOUT_MS + 100 * variant);
+        let timeout = format!("timeoutMs: {}", TIMEOUT_MS + 100 * variant);
+        let server = format!("url: '{url}', {timeout}");
         let (name, config) = match backend {
             Backend::KeysInMemory => ("memory", format!("ttlSeconds: {}", 86_400 + variant)),
             Backend::KeysOnRedb => ("redb", format!("cacheMiB: {}", 16 + variant)),
@@ -154,6 +194,10 @@ impl Server {
             Backend::KeysOnRedisCluster => ("redis", format!("{server}, deployment: cluster")),
             Backend::KeysOnNats | Backend::ObjectsOnNats | Backend::MessagesOnNats => ("nats", server),
             Backend::KeysOnNatsCluster => ("nats", format!("{server}, replicas: 3")),
+            Backend::ReplicatedKeys | Backend::ReplicatedObjects => ("nats", timeout),
+            Backend::ReplicatedMessages => {
+                ("jetstream", format!("{timeout}, maxDeliver: 20, ackWaitMs: 2000"))
+            }
             Backend::ObjectsInMemory => ("memory", String::new()),
             Backend::ObjectsInFolder => ("fs", size),
             Backend::ObjectsOnS3 => {

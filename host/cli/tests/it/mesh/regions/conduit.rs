@@ -76,6 +76,19 @@ async fn conduit_crosses_once_to_write_and_not_at_all_to_read() {
         world.lattice.settle().await;
         trips.push(measure(&world.lattice, user).await);
     }
+    for (what, step, at, target) in [
+        ("list articles, near the database", 1, 0, 1.0),
+        ("list articles, with a standby", 2, 0, 0.0),
+        ("post an article", 2, 1, 1.0),
+    ] {
+        let baseline = Some(("without `near`", trips[0][at] as f64));
+        report(
+            &format!("Conduit from a far region: {what}"),
+            (trips[step][at] as f64, "round trips"),
+            baseline,
+            Some(target),
+        );
+    }
     assert!(trips[0].iter().all(|trips| *trips > 2), "{trips:?}");
     assert_eq!(trips[1..], [[1, 1], [0, 1]]);
 }

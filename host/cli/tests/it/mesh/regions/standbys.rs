@@ -174,10 +174,70 @@ async fn reads_stay_in_their_region_and_see_the_clients_writes_until_and_after_a
 async fn none_of_two_thousand_reads_misses_its_write() {
     let world = Replicated::with_ledger().await;
     let on_standby = world.read_own_writes(2_000).await;
-    eprintln!("The standby served {on_standby} of 2,000 reads, and none was stale.");
-    assert!(on_standby > 1_000);
-    eprintln!(
-        "Writes resumed {:.1?} after the promotion.",
-        world.fail_over().await
+    report(
+        "reads that see the client's own write, and come from the standby",
+        (on_standby as f64, "reads"),
+        Some(("all, of which none may be stale", 2_000.0)),
+        None,
     );
+    assert!(on_standby > 1_000);
+    report(
+        "silent primary: from the promotion until writes resume",
+        (world.fail_over().await.as_secs_f64(), "s"),
+        None,
+        Some(10.0),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn views_secrets_and_migrations_get_the_checks_of_statements_and_deploys() {
+    let world = Replicated::with_ledger().await;
+    let (eu, us) = (&world.lattice.hosts[0], &world.lattice.hosts[1]);
+    world.primary.run("CREATE FUNCTION add() RETURNS int LANGUAGE sql AS 'INSERT INTO t VALUES (1) RETURNING n'; CREATE VIEW adds AS SELECT add()");
+    eventually("a query that writes has a position", async || {
+        query(us, "GET", &[], "SELECT * FROM adds")
+            .await
+            .headers
+            .contains_key("weft-position")
+    })
+    .await;
+
+    let app = ledger(
+        "near: db",
+        &format!(
+            "backend: postgres, region: eu, migrations: ., config: {{ url: '{PRIMARY}' }}, standbys: {{ us: '${{secret:us}}' }}"
+        ),
+    );
+    let put = async |url: String| {
+        eu.try_cli(&[
+            "secret",
+            "put",
+            "default/ledger/us",
+            "--from-file",
+            app.beside("url", url).to_str().unwrap(),
+        ])
+        .await
+    };
+    assert!(put(world.standby.url()).await.status.success());
+    app.beside("1.sql", "CREATE VIEW version AS SELECT 1 AS n");
+    world.lattice.deploy(&app).await;
+    assert_has(
+        &String::from_utf8_lossy(&put(world.primary.create_database("other")).await.stderr),
+        "has another database",
+    );
+
+    let read = async || {
+        query(us, "GET", &[], "SELECT n, standby FROM version, server")
+            .await
+            .json()["rows"][0]
+            .clone()
+    };
+    eventually("the standby serves", async || {
+        when(read().await, |row| *row == json!([1, true]))
+    })
+    .await;
+    world.standby.run("SELECT pg_wal_replay_pause()");
+    app.beside("2.sql", "CREATE OR REPLACE VIEW version AS SELECT 2 AS n");
+    eu.cli(&["deploy", &app.arg()]).await;
+    assert_eq!(read().await, json!([2, false]));
 }

@@ -11,7 +11,7 @@ use crate::mesh::secured::{Secured, result_of};
 const PAGE: &str = include_str!("../../../../../../docs/operate/operations.md");
 
 /// One section of the page. A test fails unless it has run each command of the section's examples.
-pub(super) struct Runbook {
+pub(crate) struct Runbook {
     text: &'static str,
     /// The values of the test for the placeholders of the page.
     replacements: BTreeMap<&'static str, String>,
@@ -35,13 +35,13 @@ fn commands(text: &'static str) -> impl Iterator<Item = &'static str> {
     examples(text).chain(spans)
 }
 
-pub(super) fn titles_with_commands() -> Vec<&'static str> {
+pub(crate) fn titles_with_commands() -> Vec<&'static str> {
     let with_commands = sections().filter(|(_, text)| commands(text).next().is_some());
     with_commands.map(|(title, _)| title).collect()
 }
 
 impl Runbook {
-    pub(super) fn of(title: &str) -> Self {
+    pub(crate) fn of(title: &str) -> Self {
         let (_, text) = sections()
             .find(|(known, _)| *known == title)
             .expect("the page has the section");
@@ -52,7 +52,7 @@ impl Runbook {
         }
     }
 
-    pub(super) fn replace(&mut self, placeholder: &'static str, value: &str) -> &mut Self {
+    pub(crate) fn replace(&mut self, placeholder: &'static str, value: &str) -> &mut Self {
         self.replacements.insert(placeholder, value.to_owned());
         self
     }
@@ -65,17 +65,17 @@ impl Runbook {
     }
 
     /// Leaves out a command that is an alternative to the commands of this test.
-    pub(super) fn skip(&mut self, start: &str) {
+    pub(crate) fn skip(&mut self, start: &str) {
         self.command(start);
     }
 
     /// The words after `start`, for a command that starts a host.
-    pub(super) fn flags_of(&mut self, start: &str) -> Vec<&'static str> {
+    pub(crate) fn flags_of(&mut self, start: &str) -> Vec<&'static str> {
         self.command(start)[start.len()..].split_whitespace().collect()
     }
 
     /// The section's manifest.
-    pub(super) fn yaml(&self) -> &'static str {
+    pub(crate) fn yaml(&self) -> &'static str {
         self.text
             .split("```yaml")
             .nth(1)
@@ -86,7 +86,7 @@ impl Runbook {
     }
 
     /// Runs the first command that begins with `start`, in the folder of the lattice.
-    pub(super) fn try_run(&mut self, lattice: &Secured, start: &str) -> Result<String, String> {
+    pub(crate) fn try_run(&mut self, lattice: &Secured, start: &str) -> Result<String, String> {
         let mut line = self.command(start).to_owned();
         for (placeholder, value) in &self.replacements {
             line = line.replace(placeholder, value);
@@ -100,7 +100,7 @@ impl Runbook {
         result_of(shell.arg(programs).current_dir(&lattice.folder))
     }
 
-    pub(super) fn run(&mut self, lattice: &Secured, start: &str) -> String {
+    pub(crate) fn run(&mut self, lattice: &Secured, start: &str) -> String {
         self.try_run(lattice, start)
             .unwrap_or_else(|error| panic!("`{start}` failed: {error}"))
     }
@@ -110,7 +110,7 @@ impl Runbook {
         clippy::print_stderr,
         reason = "a failed test shows what the command has printed"
     )]
-    pub(super) async fn until(&mut self, lattice: &Secured, start: &str, is_wanted: impl Fn(&str) -> bool) {
+    pub(crate) async fn until(&mut self, lattice: &Secured, start: &str, is_wanted: impl Fn(&str) -> bool) {
         let (book, last) = (std::cell::RefCell::new(self), std::cell::RefCell::new(None));
         eventually(&format!("`{start}` has its effect"), async || {
             let result = book.borrow_mut().try_run(lattice, start);

@@ -1,0 +1,128 @@
+//! Repeats requests to JetStream while a stream, or JetStream itself, elects a leader.
+//!
+//! Only the leader subscribes to the subjects of a stream, so a write that finds no responders has not started. A write without any
+//! reply may have been stored, and is never repeated. Followers ignore requests to the API, so a read is repeated after a silence.
+
+use std::time::Duration;
+
+use async_nats::{HeaderMap, Message};
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::RequestError;
+use crate::jetstream::{self, API, code};
+use crate::link::Connection;
+
+/// How long a request waits for a leader. Followers begin an election after 4 to 9 s.
+pub(crate) const ELECTION_WAIT: Duration = Duration::from_secs(12);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a read has no reply until it is sent again.
+const SILENCE: Duration = Duration::from_secs(1);
+/// The requests of the API that have the same effect if they arrive twice.
+const REPEATABLE: [&str; 6] = [
+    "STREAM.INFO",
+    "STREAM.LIST",
+    "STREAM.NAMES",
+    "STREAM.MSG.GET",
+    "CONSUMER.INFO",
+    "CONSUMER.CREATE",
+];
+/// The other requests of the API that the leader of JetStream itself handles.
+const OF_METADATA: [&str; 3] = ["STREAM.CREATE", "STREAM.UPDATE", "STREAM.DELETE"];
+
+type Reply = Result<Message, RequestError>;
+
+/// Sends a request to the API or to a stream. On other servers than the lattice's, it is sent only once.
+pub(crate) async fn request(
+    connection: &Connection,
+    subject: String,
+    headers: Option<HeaderMap>,
+    payload: Bytes,
+) -> Reply {
+    if connection.lattice().is_none() {
+        return connection.request(subject, headers, payload).await;
+    }
+    // The box keeps the futures of all other providers small.
+    Box::pin(request_patiently(connection, subject, headers, payload)).await
+}
+
+async fn request_patiently(
+    connection: &Connection,
+    subject: String,
+    headers: Option<HeaderMap>,
+    payload: Bytes,
+) -> Reply {
+    let (until, verb) = (
+        Instant::now() + ELECTION_WAIT,
+        subject.strip_prefix(API).and_then(|rest| rest.strip_prefix('.')),
+    );
+    let is_one_of =
+        |verbs: &[&str]| verb.is_some_and(|verb| verbs.iter().any(|known| verb.starts_with(known)));
+    if is_one_of(&REPEATABLE) {
+        return read(connection, subject, payload, until).await;
+    }
+    if is_one_of(&OF_METADATA) {
+        // The same leader answers this question, so the change is sent when that leader exists.
+        lacks_stream(connection, "weft-none", until).await?;
+    }
+    loop {
+        let sent = timeout(
+            connection.timeout(),
+            connection.request(subject.clone(), headers.clone(), payload.clone()),
+        );
+        let reply = sent
+            .await
+            .unwrap_or(Err(RequestError::Late(connection.timeout())));
+        if !has_not_started(&reply) {
+            return reply;
+        }
+        if Instant::now() >= until {
+            return Err(RequestError::NoLeader);
+        }
+        let (lacks_stream, ()) = tokio::join!(
+            timeout(SILENCE, lacks_stream(connection, &subject, until)),
+            sleep(RETRY_PAUSE)
+        );
+        if verb.is_none() && lacks_stream == Ok(Ok(true)) {
+            return reply;
+        }
+    }
+}
+
+/// Returns the first reply to any attempt, because an earlier attempt may only be slow.
+async fn read(connection: &Connection, subject: String, payload: Bytes, until: Instant) -> Reply {
+    let mut attempts = FuturesUnordered::new();
+    while Instant::now() < until {
+        attempts.push(connection.request(subject.clone(), None, payload.clone()));
+        match timeout(SILENCE, attempts.next()).await {
+            Ok(Some(reply)) if !has_not_started(&reply) => return reply,
+            Ok(_) => sleep(RETRY_PAUSE).await,
+            Err(_) => {}
+        }
+    }
+    Err(RequestError::NoLeader)
+}
+
+/// Whether JetStream says that no stream has `subject`.
+async fn lacks_stream(connection: &Connection, subject: &str, until: Instant) -> Result<bool, RequestError> {
+    #[derive(Deserialize)]
+    struct Names {
+        total: usize,
+    }
+    let question = serde_json::json!({ "subject": subject }).to_string();
+    let reply = read(connection, format!("{API}.STREAM.NAMES"), question.into(), until).await?;
+    Ok(jetstream::refusal(&reply.payload).is_none()
+        && matches!(jetstream::read(&reply.payload), Ok(Names { total: 0 })))
+}
+
+fn has_not_started(reply: &Reply) -> bool {
+    match reply {
+        Ok(reply) => {
+            jetstream::refusal(&reply.payload).is_some_and(|refusal| code::is_leaderless(refusal.err_code))
+        }
+        Err(error) => *error == RequestError::NoResponders,
+    }
+}

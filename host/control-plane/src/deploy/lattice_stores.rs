@@ -1,0 +1,146 @@
+//! Checks and creates the stores that a deploy or a move needs on the NATS servers of the lattice.
+
+use std::time::Duration;
+
+use weft_compose::policy::Limit;
+use weft_compose::release::Feature;
+use weft_compose::{Capability, ProviderRecord};
+use weft_observability::step;
+use weft_observability::trace::step::traced_as;
+use weft_providers::lattice_store::{CatalogEntry, LatticeStore, NO_LATTICE, REPLICAS};
+
+use super::{DeployError, Deployer};
+use crate::desired::Desired;
+
+/// How long a deploy waits for JetStream if it changes none of these stores. A rollback must be possible during an outage.
+const UNCHANGED_WAIT: Duration = Duration::from_secs(3);
+
+impl Deployer {
+    /// Prepares the providers among `records` that use the lattice's servers, and returns warnings.
+    ///
+    /// # Errors
+    /// The servers cannot give a new or changed provider its store.
+    pub async fn prepare_lattice_stores(
+        &self,
+        records: &[ProviderRecord],
+        desired: &Desired,
+        is_dry_run: bool,
+    ) -> Result<Vec<String>, DeployError> {
+        let Some(first) = records.iter().find(|record| record.uses_lattice_servers()) else {
+            return Ok(Vec::new());
+        };
+        self.require(Feature::LatticeStores)?;
+        let servers = self.mesh.as_ref().and_then(|mesh| mesh.servers());
+        let stores = Vec::from_iter(
+            records
+                .iter()
+                .filter_map(|record| LatticeStore::of(record, servers)),
+        );
+        if stores.is_empty() {
+            return Err(DeployError::refused(format!(
+                "the provider {}: {NO_LATTICE}",
+                first.name
+            )));
+        }
+        let step = step!("prepare stores", weft.app = first.name.app_name().as_str());
+        let prepared = traced_as(step, prepare(&stores, desired, is_dry_run), Clone::clone);
+        if !stores.iter().all(|store| is_unchanged(store.record, desired)) {
+            return prepared.await.map_err(DeployError::refused);
+        }
+        let silent = |_| {
+            Err(format!(
+                "the store of {} was not checked, because JetStream does not answer",
+                first.name
+            ))
+        };
+        Ok(tokio::time::timeout(UNCHANGED_WAIT, prepared)
+            .await
+            .unwrap_or_else(silent)
+            .unwrap_or_else(|reason| vec![reason]))
+    }
+}
+
+/// The deployed record that has the same store as `record`.
+fn deployed<'d>(record: &ProviderRecord, desired: &'d Desired) -> Option<&'d ProviderRecord> {
+    let deployed = desired.providers.get(&record.name)?;
+    (deployed.uses_lattice_servers()
+        && (deployed.capability, &deployed.backend) == (record.capability, &record.backend))
+        .then_some(deployed)
+}
+
+fn is_unchanged(record: &ProviderRecord, desired: &Desired) -> bool {
+    deployed(record, desired).is_some_and(|deployed| deployed.config == record.config)
+}
+
+async fn prepare(
+    stores: &[LatticeStore<'_>],
+    desired: &Desired,
+    is_dry_run: bool,
+) -> Result<Vec<String>, String> {
+    let Some(first) = stores.first() else {
+        return Ok(Vec::new());
+    };
+    let unavailable = |reason| format!("the provider {} has no `url`, and {reason}", first.record.name);
+    let catalog = first.servers.catalog().await.map_err(unavailable)?;
+    for store in stores.iter().filter(|store| !is_unchanged(store.record, desired)) {
+        check(store, desired)
+            .await
+            .map_err(|reason| format!("the provider {}: {reason}", store.record.name))?;
+    }
+    if !is_dry_run {
+        // A deployed store without an entry is lost, and must not start empty.
+        for store in stores
+            .iter()
+            .filter(|store| store.record.capability.is_store() && deployed(store.record, desired).is_none())
+        {
+            // An existing entry stays.
+            catalog
+                .put(
+                    &store.name,
+                    CatalogEntry {
+                        id: rand::random_range(1..=u32::MAX),
+                        restore: None,
+                        sequence: 0,
+                    },
+                )
+                .await
+                .map_err(unavailable)?;
+        }
+        catalog
+            .replicate(&Vec::from_iter(stores.iter().map(|store| store.name.clone())))
+            .await
+            .map_err(unavailable)?;
+    }
+    let unreplicated = stores
+        .iter()
+        .filter(|store| store.stores_data() && catalog.replicas < REPLICAS);
+    let warning = |store: &LatticeStore<'_>| {
+        format!(
+            "the data of {} is not replicated, because fewer than three NATS servers run JetStream: it is lost with one disk",
+            store.record.name
+        )
+    };
+    Ok(unreplicated.map(warning).collect())
+}
+
+async fn check(store: &LatticeStore<'_>, desired: &Desired) -> Result<(), String> {
+    let record = store.record;
+    // JetStream reserves the whole size of a stream, which other namespaces then lack.
+    let reserved = record
+        .config
+        .get("maxMiB")
+        .and_then(|mib| mib.parse::<u64>().ok())
+        .map(|mib| mib.saturating_mul(1 << 20));
+    let limit = desired
+        .policies
+        .get(record.name.namespace())
+        .and_then(|policy| policy.limits.get(&Limit::Disk));
+    match limit {
+        Some(&limit) if reserved > Some(limit) => Err(format!(
+            "`maxMiB` exceeds the namespace's disk limit of {}: lower it",
+            Limit::Disk.text(limit)
+        )),
+        _ if record.capability == Capability::KeyValue => store.check_ttl().await,
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,185 @@
+//! Providers on NATS without a `url`, which use the servers of the lattice.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weft_blob::{FsBlobStore, FsOptions};
+use weft_capabilities::error_chain;
+use weft_compose::{Capability, ProviderRecord};
+pub use weft_nats::lattice::{
+    Admission, Catalog, CatalogEntry, LatticeLogin, LatticeServers, REPLICAS, STORES_CREDENTIALS,
+};
+use weft_nats::{NatsBlobStore, NatsKeyValue, NatsOptions, find_bucket};
+use weft_redb::{RedbKeyValue, RedbOptions};
+
+use super::options::{number, ttl};
+use super::{Backend, LatticeContext, nats};
+
+/// The options that such a provider may set. The others would name another store, weaken its own, or reserve the servers' disks.
+const OPTIONS: [&str; 8] = [
+    "ackWaitMs",
+    "maxAgeHours",
+    "maxDeliver",
+    "maxMiB",
+    "objectMiB",
+    "subjects",
+    "timeoutMs",
+    "ttlSeconds",
+];
+
+/// The reason why a host without a lattice cannot open such a provider.
+pub const NO_LATTICE: &str = "url is missing, and this host is in no lattice whose JetStream the provider could use: set `url`, choose \
+    another backend, or start the host with `weft host`";
+
+pub(super) fn check_options(record: &ProviderRecord) -> Result<(), String> {
+    match record
+        .config
+        .keys()
+        .find(|key| record.uses_lattice_servers() && !OPTIONS.contains(&key.as_str()))
+    {
+        Some(key) => Err(format!(
+            "url is missing, and on the servers of the lattice, Weft chooses `{key}`: remove that option, or set `url`"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Adds the name of the bucket or the stream to the record of such a provider.
+pub(super) fn with_derived_names<'a>(
+    record: &'a ProviderRecord,
+    lattice: &LatticeContext,
+) -> Result<Cow<'a, ProviderRecord>, String> {
+    check_options(record)?;
+    match LatticeStore::of(record, lattice.servers.as_ref()) {
+        Some(store) => Ok(Cow::Owned(store.named_record())),
+        None if record.uses_lattice_servers() => Err(NO_LATTICE.to_owned()),
+        None => Ok(Cow::Borrowed(record)),
+    }
+}
+
+/// The store of one provider on the servers of the lattice.
+pub struct LatticeStore<'a> {
+    /// The provider.
+    pub record: &'a ProviderRecord,
+    /// The servers.
+    pub servers: &'a Arc<LatticeServers>,
+    /// The store's name on the servers.
+    pub name: String,
+}
+
+impl<'a> LatticeStore<'a> {
+    /// The store of `record`, if that provider uses the servers of the lattice, and this host has a lattice.
+    pub fn of(record: &'a ProviderRecord, servers: Option<&'a Arc<LatticeServers>>) -> Option<Self> {
+        let (servers, name) = (servers.filter(|_| record.uses_lattice_servers())?, &record.name);
+        let name = servers.name_of(
+            name.namespace(),
+            name.app(),
+            name.name(),
+            &record.capability.to_string(),
+        );
+        Some(Self {
+            record,
+            servers,
+            name,
+        })
+    }
+
+    /// Whether the provider has streams. Messaging on core NATS has none.
+    pub fn stores_data(&self) -> bool {
+        self.record.capability.is_store() || self.record.backend == "jetstream"
+    }
+
+    /// The bytes in one replica at the last survey.
+    pub fn bytes(&self) -> Option<u64> {
+        Some(self.servers.survey()?.bytes(&self.name))
+    }
+
+    fn named_record(&self) -> ProviderRecord {
+        let mut record = self.record.clone();
+        record
+            .config
+            .extend(["bucket", "prefix", "stream"].map(|key| (key.to_owned(), self.name.clone())));
+        record
+    }
+
+    pub(super) fn options(&self, admission: Admission) -> Result<NatsOptions, String> {
+        let mut options = self.servers.options(&self.name, admission);
+        options.timeout = number(self.record, "timeoutMs")?.map_or(options.timeout, Duration::from_millis);
+        Ok(options)
+    }
+
+    /// Checks that an existing bucket has the TTL that the provider asks for.
+    ///
+    /// # Errors
+    /// A message for the deployer.
+    pub async fn check_ttl(&self) -> Result<(), String> {
+        let found = find_bucket(&self.options(Admission::Always)?, &self.name)
+            .await
+            .map_err(|error| error_chain(&error))?;
+        match found {
+            Some(found) if found.ttl != ttl(self.record)? => Err(format!(
+                "its store was created {}, and that cannot change: keep that setting, or add a provider with another name",
+                found.ttl.map_or_else(
+                    || "without `ttlSeconds`".to_owned(),
+                    |ttl| format!("with `ttlSeconds: {}`", ttl.as_secs())
+                )
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Opens the store for a backup or a restore, and lists the apps that have data in it. `folder` may get temporary files.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn open(
+        &self,
+        admission: Admission,
+        folder: &Path,
+    ) -> Result<(Backend, BTreeSet<(String, String)>), Box<dyn std::error::Error + Send + Sync>> {
+        let (options, mut record) = (self.options(admission)?, self.named_record());
+        if record.capability == Capability::KeyValue {
+            let store = Arc::new(NatsKeyValue::open(&options, nats::bucket(&record)?)?);
+            return Ok((Backend::KeyValue(store.clone()), store.apps().await?));
+        }
+        // The objects may be older than the limit.
+        record.config.remove("objectMiB");
+        let store = Arc::new(NatsBlobStore::open(&options, nats::objects(&record)?, folder)?);
+        let backend = Backend::BlobStore(store.clone());
+        match store.apps().await {
+            Ok(apps) => Ok((backend, apps)),
+            Err(error) => {
+                backend.close().await;
+                Err(error.into())
+            }
+        }
+    }
+}
+
+/// The embedded backend whose files hold the backups of such a store.
+pub fn file_backend(capability: Capability) -> &'static str {
+    if capability == Capability::KeyValue {
+        "redb"
+    } else {
+        "fs"
+    }
+}
+
+/// Opens or creates a store of the [`file_backend`] at `path`. Blocks.
+///
+/// # Errors
+/// The store cannot be opened.
+pub fn open_file(capability: Capability, path: &Path) -> io::Result<Backend> {
+    Ok(match capability {
+        Capability::KeyValue => Backend::KeyValue(Arc::new(
+            RedbKeyValue::open(path, RedbOptions::default()).map_err(io::Error::other)?,
+        )),
+        _ => Backend::BlobStore(Arc::new(
+            FsBlobStore::open(path, FsOptions::default()).map_err(io::Error::other)?,
+        )),
+    })
+}
