@@ -9,7 +9,7 @@ use weft_lattice::control::{ControlStore, Entry};
 use super::review::{self, Proposal};
 use super::{BY_COMPONENT, DeployError, Deployed, Deployer, current, size, transaction};
 use crate::config::Deployment;
-use crate::desired::{Desired, read_all};
+use crate::desired::read_all;
 use crate::events;
 
 impl Deployer {
@@ -77,7 +77,7 @@ impl Deployer {
             lists_changes: false,
             by,
         };
-        let reviewed = review::of_stopped(&proposal, &Desired::read(control).await?)?;
+        let reviewed = review::of_stopped(&proposal, control).await?;
         size::shrink_for_delete(control, app, by).await?;
         let (mut change, _) = current::planned(control, app, delete).await?;
         change.puts.extend(reviewed.puts);

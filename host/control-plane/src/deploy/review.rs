@@ -247,13 +247,24 @@ pub(super) fn is_fence(key: &str, app: &AppName) -> bool {
 }
 
 /// Reviews the deletion of an app from a host that does not run. Returns the warnings, and the records to add to the deletion.
-pub(super) fn of_stopped(proposal: &Proposal<'_>, desired: &Desired) -> Result<Change, DeployError> {
+pub(super) async fn of_stopped(
+    proposal: &Proposal<'_>,
+    control: &dyn weft_lattice::control::ControlStore,
+) -> Result<Change, DeployError> {
+    let (desired, former) = (
+        &Desired::read(control).await?,
+        control.get(&deleted::key_of(proposal.app)).await?,
+    );
     let (mut review, before) = (Review::default(), Revision::deployed(desired, proposal.app));
     let comparison = Comparison::new(proposal, desired, &before);
     comparison.check_callers(&mut review);
     review.decide(proposal, desired)?;
+    let mut deleted = comparison.unexamined();
+    if let Some(entry) = former {
+        deleted.add(decode(&entry.key, &entry.value)?);
+    }
     Ok(Change {
-        puts: Vec::from_iter(comparison.unexamined().entry(proposal.app)),
+        puts: Vec::from_iter(deleted.entry(proposal.app)),
         warnings: Vec::from_iter(review.warnings),
         ..Change::default()
     })
@@ -376,19 +387,21 @@ impl Deployer {
         }
         let reviewed = async {
             let (before, mut former) = (Revision::deployed(&desired, proposal.app), DeletedApp::default());
-            if !desired.apps.contains_key(proposal.app)
-                && let Some(entry) = self.control.get(&deleted::key_of(proposal.app)).await?
-            {
+            if let Some(entry) = self.control.get(&deleted::key_of(proposal.app)).await? {
                 former = decode(&entry.key, &entry.value)?;
                 fence.deletes.push(entry.key);
             }
-            let mut review = self.effects(proposal, &desired, &before, &former).await;
+            let mut review = self.effects(proposal, &desired, &before, &mut former).await;
             review.decide(proposal, &desired)?;
             if proposal.after.is_none() {
                 let deleted = self
                     .record_of_deleted(Comparison::new(proposal, &desired, &before))
                     .await;
-                fence.puts.extend(deleted.entry(proposal.app));
+                former.add(deleted);
+            }
+            if let Some((key, value)) = former.entry(proposal.app) {
+                fence.deletes.retain(|deleted| *deleted != key);
+                fence.puts.push((key, value));
             }
             if review.needs_conversions {
                 self.require(Feature::Conversions)?;
@@ -414,7 +427,7 @@ impl Deployer {
     ) -> Vec<String> {
         let Ok(review) = tokio::time::timeout(
             WAIT_MAX,
-            self.effects(proposal, desired, before, &DeletedApp::default()),
+            self.effects(proposal, desired, before, &mut DeletedApp::default()),
         )
         .await
         else {
@@ -441,12 +454,13 @@ impl Deployer {
         examined.ok().flatten().unwrap_or_else(|| comparison.unexamined())
     }
 
+    /// Finds the effects of a change, and updates `former` to the record that must stay after it.
     async fn effects(
         &self,
         proposal: &Proposal<'_>,
         desired: &Desired,
         before: &Revision,
-        former: &DeletedApp,
+        former: &mut DeletedApp,
     ) -> Review {
         let (mut comparison, mut review) = (Comparison::new(proposal, desired, before), Review::default());
         // A deleted app keeps its jobs, and breaks its callers whatever their types are.
@@ -460,6 +474,7 @@ impl Deployer {
                 .check_unexamined(former, &self.components, &mut review)
                 .await;
             comparison.check_jobs(&state, &mut review).await;
+            *former = comparison.still_absent(former);
         }
         comparison.check_callers(&mut review);
         if proposal.lists_changes {

@@ -1,4 +1,5 @@
-//! Remembers the order of parameters that callers and jobs depend on, from the deletion of an app until its next deploy.
+//! Remembers the order of parameters that callers and jobs depend on, from the deletion of an app or an actor until a deploy
+//! brings their functions back.
 //!
 //! The names of a caller or a job usually show that a parameter has moved. A caller with its own names, and a job of Weft 0.3, which
 //! has none, can only be protected by the names of the deployed revision.
@@ -25,14 +26,14 @@ use crate::link_fit::Caller;
 const ORDERS_LEN_MAX: usize = 32 << 10;
 
 /// The record of a deleted app.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct DeletedApp {
     orders: Vec<FormerOrder>,
     /// The actors and providers whose orders were not looked up, by their full names.
     unexamined: BTreeMap<String, FormerTarget>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct FormerTarget {
     /// The digest of an actor's component, or of a provider's exports.
     digest: String,
@@ -40,6 +41,12 @@ struct FormerTarget {
 }
 
 impl DeletedApp {
+    /// Adds the contents of another record.
+    pub(super) fn add(&mut self, other: Self) {
+        self.orders.extend(other.orders);
+        self.unexamined.extend(other.unexamined);
+    }
+
     /// The key and the value to store, unless nothing depends on the orders.
     pub(super) fn entry(&self, app: &AppName) -> Option<(String, Vec<u8>)> {
         (!self.orders.is_empty() || !self.unexamined.is_empty()).then(|| (key_of(app), encode(self)))
@@ -47,7 +54,7 @@ impl DeletedApp {
 }
 
 /// The parameters of a function of a deleted app.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct FormerOrder {
     target: String,
     interface: String,
@@ -146,6 +153,30 @@ impl Comparison<'_> {
         deleted
     }
 
+    /// The record after a deploy: the parts of `former` that it cannot compare, and the targets of other apps that it removes.
+    pub(super) fn still_absent(&self, former: &DeletedApp) -> DeletedApp {
+        let mut absent = self.unexamined();
+        absent.unexamined.retain(|name, _| {
+            self.incoming
+                .iter()
+                .any(|caller| caller.link.target.name() == Some(name))
+        });
+        absent.add(former.clone());
+        absent
+            .unexamined
+            .retain(|name, _| digest_of(self.after, name).is_none());
+        absent
+            .orders
+            .retain(|order| match self.after.actors.get(&*order.target) {
+                Some((actor, _)) => self
+                    .descriptions
+                    .get(actor)
+                    .is_some_and(|found| found.export(&order.interface, &order.function).is_none()),
+                None => digest_of(self.after, &order.target).is_none(),
+            });
+        absent
+    }
+
     /// The record with all orders. Returns `None` if they cannot be found out now, or are too many.
     pub(super) async fn examined(&self, state: &Snapshot) -> Option<DeletedApp> {
         let is_open = |actor: &String| state.queues.keys().any(|queue| queue.actor.as_str() == actor);
@@ -212,7 +243,7 @@ impl Comparison<'_> {
             }
             let former = async { components.get(target.digest.parse().ok()?).await.ok() };
             let Some(former) = former.await else {
-                review.doubtful.insert(format!("callers or stored jobs may depend on the order of parameters that {name} had until the app was deleted, and that order is unknown"));
+                review.doubtful.insert(format!("callers or stored jobs may depend on the order of parameters that {name} had until it was deleted, and that order is unknown"));
                 continue;
             };
             for new in exposed {
@@ -226,7 +257,12 @@ impl Comparison<'_> {
                     } else {
                         (&mut review.wrong, "another app calls")
                     };
-                    effects.insert(format!("{user} `{}` of {name}, which took ({}) until the app was deleted, and would take ({})", new.function, old.join(", "), new.names.join(", ")));
+                    effects.insert(format!(
+                        "{user} `{}` of {name}, which took ({}) until it was deleted, and would take ({})",
+                        new.function,
+                        old.join(", "),
+                        new.names.join(", ")
+                    ));
                 }
             }
         }
@@ -284,8 +320,11 @@ impl Comparison<'_> {
             for (user, new) in of_callers.chain(of_jobs.map(|new| ("a stored job", new))) {
                 if has_moved(&old.names, &new) {
                     review.wrong.insert(format!(
-                        "{user} calls `{}` of {}, which took ({}) until the app was deleted, and would take ({})",
-                        old.function, old.target, old.names.join(", "), new.join(", ")
+                        "{user} calls `{}` of {}, which took ({}) until it was deleted, and would take ({})",
+                        old.function,
+                        old.target,
+                        old.names.join(", "),
+                        new.join(", ")
                     ));
                 }
             }

@@ -281,7 +281,7 @@ async fn caller_with_its_own_names_cannot_arrive_while_parameters_move() {
     host.cli(&["delete", "app", "pay"]).await;
     assert_has(
         &host.cli_fails(3, &["deploy", &swapped.arg()]).await,
-        "took (payer, payee) until the app was deleted",
+        "took (payer, payee) until it was deleted",
     );
     host.cli(&["delete", "app", "book"]).await;
     deploy(host, &swapped).await;
@@ -339,5 +339,34 @@ async fn order_of_parameters_outlasts_a_deletion_that_could_not_look_it_up() {
             "another app calls `transfer` of default/pay/charges, which took (payer, payee)",
         );
         deploy(&host, &callee(&with(NEW_FIELD))).await;
+    }
+}
+
+#[tokio::test]
+async fn order_of_parameters_outlasts_deploys_without_their_actor() {
+    let host = Weft::app(&pay(BASE, ""), &[]);
+    deploy(&host, &book("1.0.0", &with([SWAPPED[0], "a: string, b: string"]))).await;
+    let hello = crate::support::guest(crate::support::guests::HELLO)
+        .display()
+        .to_string();
+    let without = AppFile::new(&format!(
+        "apiVersion: weft/v1\nname: pay\nactors: {{ other: {{ component: {hello} }} }}"
+    ));
+    let file = without.arg();
+    let (delete, remove) = (
+        &["delete", "app", "pay"][..],
+        &["deploy", &file, "--break-callers"][..],
+    );
+    for commands in [&[remove][..], &[delete, remove], &[remove, delete]] {
+        for command in commands {
+            host.try_cli(command).await;
+        }
+        assert_has(
+            &host
+                .cli_fails(3, &["deploy", &pay(&with(SWAPPED), "").arg()])
+                .await,
+            "took (payer, payee) until it was deleted",
+        );
+        deploy(&host, &pay(BASE, "")).await;
     }
 }
