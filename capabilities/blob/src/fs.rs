@@ -119,6 +119,35 @@ impl Files {
     }
 }
 
+/// The namespace and the name of each app that has a folder in the store at `path`. Blocks.
+///
+/// # Errors
+/// A folder cannot be read.
+pub fn apps(path: &Path) -> io::Result<std::collections::BTreeSet<(String, String)>> {
+    use crate::name::{Step, decode};
+    let folders = |parent: &Path, kind: Step| {
+        let named = |entry: std::fs::DirEntry| {
+            Some((
+                decode(entry.file_name().to_str()?.strip_prefix(kind.prefix())?)?,
+                entry.path(),
+            ))
+        };
+        parent
+            .read_dir()?
+            .filter_map(|entry| entry.map(named).transpose())
+            .collect::<io::Result<Vec<_>>>()
+    };
+    let mut apps = std::collections::BTreeSet::new();
+    for (namespace, folder) in folders(&path.join("objects"), Step::Namespace)? {
+        apps.extend(
+            folders(&folder, Step::App)?
+                .into_iter()
+                .map(|(app, _)| (namespace.clone(), app)),
+        );
+    }
+    Ok(apps)
+}
+
 impl FsBlobStore {
     /// Opens the store in `folder`, and creates the folder if necessary. Blocks.
     ///

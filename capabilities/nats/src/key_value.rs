@@ -121,6 +121,8 @@ pub struct NatsKeyValue {
     hasher: RandomState,
     /// Set when the server has denied the consumer of a listing.
     lists_subjects: AtomicBool,
+    /// Whether the time that a key has left includes the TTL of the bucket.
+    reports_bucket_ttl: bool,
     /// Runs the tasks of watches.
     runtime: Handle,
     watch_slots: WatchSlots,
@@ -160,6 +162,7 @@ impl NatsKeyValue {
             prefix,
             stripes: std::array::from_fn(|_| Mutex::default()),
             hasher: RandomState::new(),
+            reports_bucket_ttl: false,
             lists_subjects: AtomicBool::new(false),
             runtime: Handle::current(),
             watch_slots: WatchSlots::new(watch::WATCHES_MAX),

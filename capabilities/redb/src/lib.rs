@@ -114,6 +114,30 @@ impl RedbKeyValue {
         Self::of_database(database, reopener)
     }
 
+    /// The namespace and the name of each app that has keys. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn apps(&self) -> Result<std::collections::BTreeSet<(String, String)>, KeyValueError> {
+        // A key begins with both names, each followed by a NUL byte. They are empty for a shared key.
+        let (mut apps, mut after) = (std::collections::BTreeSet::new(), "\x01".to_owned());
+        loop {
+            let mut next = None;
+            Ordered::scan(self, after.as_bytes(), &[u8::MAX], &mut |key| {
+                let mut names = key
+                    .split(|byte| *byte == 0)
+                    .map(|name| String::from_utf8(name.to_vec()).ok());
+                next = names.next().flatten().zip(names.next().flatten());
+                next.is_none()
+            })?;
+            let Some((namespace, app)) = next else {
+                return Ok(apps);
+            };
+            after = format!("{namespace}\0{app}\x01");
+            apps.insert((namespace, app));
+        }
+    }
+
     fn of_database(database: Database, reopener: Reopener) -> Result<Self, OpenError> {
         let path = reopener.path.clone();
         match prepare(&database).map_err(|source| OpenError::failed(&path, source))? {

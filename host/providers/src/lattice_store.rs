@@ -75,12 +75,13 @@ impl<'a> LatticeStore<'a> {
     /// The store of `record`, if that provider uses the servers of the lattice, and this host has a lattice.
     pub fn of(record: &'a ProviderRecord, servers: Option<&'a Arc<LatticeServers>>) -> Option<Self> {
         let (servers, name) = (servers.filter(|_| record.uses_lattice_servers())?, &record.name);
-        let name = servers.name_of(
-            name.namespace(),
-            name.app(),
-            name.name(),
-            &record.capability.to_string(),
-        );
+        // The stream of an earlier `jetstream` provider must not receive the messages of core NATS.
+        let kind = if record.capability.is_store() || record.backend == "jetstream" {
+            record.capability.to_string()
+        } else {
+            "core".to_owned()
+        };
+        let name = servers.name_of(name.namespace(), name.app(), name.name(), &kind);
         Some(Self {
             record,
             servers,
@@ -140,10 +141,12 @@ impl<'a> LatticeStore<'a> {
         &self,
         admission: Admission,
         folder: &Path,
+        is_backup: bool,
     ) -> Result<(Backend, BTreeSet<(String, String)>), Box<dyn std::error::Error + Send + Sync>> {
         let (options, mut record) = (self.options(admission)?, self.named_record());
         if record.capability == Capability::KeyValue {
-            let store = Arc::new(NatsKeyValue::open(&options, nats::bucket(&record)?)?);
+            let store = NatsKeyValue::open(&options, nats::bucket(&record)?)?;
+            let store = Arc::new(if is_backup { store.for_backup() } else { store });
             return Ok((Backend::KeyValue(store.clone()), store.apps().await?));
         }
         // The objects may be older than the limit.
@@ -169,17 +172,66 @@ pub fn file_backend(capability: Capability) -> &'static str {
     }
 }
 
-/// Opens or creates a store of the [`file_backend`] at `path`. Blocks.
+/// The size limit of the stream of such a provider, which JetStream reserves. Other providers reserve nothing.
+pub fn reserved_bytes(record: &ProviderRecord) -> u64 {
+    let stream = nats::stream(record)
+        .ok()
+        .filter(|_| record.uses_lattice_servers() && record.backend == "jetstream");
+    stream.map_or(0, |stream| stream.bytes_max)
+}
+
+/// Opens or creates a store of the [`file_backend`] at `path`, and lists the apps that have data in it. Blocks.
 ///
 /// # Errors
 /// The store cannot be opened.
-pub fn open_file(capability: Capability, path: &Path) -> io::Result<Backend> {
-    Ok(match capability {
-        Capability::KeyValue => Backend::KeyValue(Arc::new(
-            RedbKeyValue::open(path, RedbOptions::default()).map_err(io::Error::other)?,
-        )),
-        _ => Backend::BlobStore(Arc::new(
-            FsBlobStore::open(path, FsOptions::default()).map_err(io::Error::other)?,
-        )),
-    })
+pub fn open_file(capability: Capability, path: &Path) -> io::Result<(Backend, BTreeSet<(String, String)>)> {
+    if capability == Capability::KeyValue {
+        let store = Arc::new(RedbKeyValue::open(path, RedbOptions::default()).map_err(io::Error::other)?);
+        return Ok((
+            Backend::KeyValue(store.clone()),
+            store.apps().map_err(io::Error::other)?,
+        ));
+    }
+    let store = FsBlobStore::open(path, FsOptions::default()).map_err(io::Error::other)?;
+    Ok((Backend::BlobStore(Arc::new(store)), weft_blob::fs::apps(path)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use weft_capabilities::{Bucket, Container};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn file_of_a_backup_lists_all_of_its_apps() {
+        let folder = tempfile::tempdir().unwrap();
+        let apps = [("a", "b"), ("a", "b-c"), ("a-b", "c")];
+        for capability in [Capability::KeyValue, Capability::BlobStore] {
+            let path = folder.path().join(file_backend(capability));
+            let (store, _) = open_file(capability, &path).unwrap();
+            for (namespace, app) in apps {
+                match &store {
+                    Backend::KeyValue(keys) => {
+                        for bucket in [Bucket::scoped(namespace, app, "one"), Bucket::shared(app)] {
+                            keys.set(&bucket, "k", "v".into()).await.unwrap();
+                        }
+                    }
+                    Backend::BlobStore(objects) => {
+                        objects
+                            .create_container(&Container::scoped(namespace, app, "one").unwrap())
+                            .await
+                            .unwrap();
+                    }
+                    _ => unreachable!(),
+                }
+            }
+            store.close().await;
+            drop(store);
+            assert_eq!(
+                open_file(capability, &path).unwrap().1,
+                apps.map(|(namespace, app)| (namespace.to_owned(), app.to_owned()))
+                    .into()
+            );
+        }
+    }
 }

@@ -59,6 +59,41 @@ impl Last {
 }
 
 impl NatsKeyValue {
+    /// Makes the TTL of the bucket count as the TTL of each key, so that a backup of a key expires when the key does.
+    #[must_use]
+    pub fn for_backup(mut self) -> Self {
+        self.reports_bucket_ttl = true;
+        self
+    }
+
+    async fn time_left_of(
+        &self,
+        until: tokio::time::Instant,
+        subject: &str,
+    ) -> Result<Option<Duration>, KeyValueError> {
+        let own = self.last(until, subject).await?.due.map(Due::left);
+        if own.is_some() || !self.reports_bucket_ttl {
+            return Ok(own);
+        }
+        let asked = async {
+            let (connection, stream) = self.link.connection().await?;
+            let Some(ttl) = stream.ttl else { return Ok(None) };
+            let last = crate::jetstream::stored(
+                &connection,
+                stream.name(),
+                &serde_json::json!({ "last_by_subj": subject }),
+            )
+            .await?;
+            let written = last.and_then(|last| last.time.parse::<jiff::Timestamp>().ok());
+            Ok(written.map(|written| {
+                Due(millis(ttl).saturating_add_signed(written.as_millisecond()))
+                    .left()
+                    .min(ttl)
+            }))
+        };
+        Ok(self.link.within(until, asked).await?)
+    }
+
     pub(super) async fn update(
         &self,
         bucket: &Bucket,
@@ -91,7 +126,7 @@ impl NatsKeyValue {
             .map(|key| names.subject(bucket, key))
             .collect::<Result<_, _>>()?;
         stream::iter(subjects)
-            .map(|subject| async move { Ok(self.last(until, &subject).await?.due.map(Due::left)) })
+            .map(|subject| async move { self.time_left_of(until, &subject).await })
             .buffered(BATCH_AT_ONCE)
             .try_collect()
             .await

@@ -153,12 +153,14 @@ async fn find_or_create(connection: &Connection) -> Result<StreamInfo, Failure> 
         found => return found,
     }
     let config = |replicas: usize| json!({ "name": name, "subjects": [format!("{name}.*")], "max_msgs_per_subject": 1, "num_replicas": replicas });
-    match jetstream::create_stream(connection, name, &config(REPLICAS)).await {
-        Err(Failure::Refused(refusal)) if has_too_few_servers(&refusal) => {
-            jetstream::create_stream(connection, name, &config(1)).await
+    // A single replica on one of two servers could be lost while the catalog survives on the other.
+    for replicas in (2..=REPLICAS).rev() {
+        match jetstream::create_stream(connection, name, &config(replicas)).await {
+            Err(Failure::Refused(refusal)) if has_too_few_servers(&refusal) => {}
+            created => return created,
         }
-        created => created,
     }
+    jetstream::create_stream(connection, name, &config(1)).await
 }
 
 /// If servers exist but are offline or full, the description continues with that reason after a comma.

@@ -7,7 +7,7 @@ use weft_compose::release::Feature;
 use weft_compose::{Capability, ProviderRecord};
 use weft_observability::step;
 use weft_observability::trace::step::traced_as;
-use weft_providers::lattice_store::{CatalogEntry, LatticeStore, NO_LATTICE, REPLICAS};
+use weft_providers::lattice_store::{CatalogEntry, LatticeStore, NO_LATTICE, REPLICAS, reserved_bytes};
 
 use super::{DeployError, Deployer};
 use crate::desired::Desired;
@@ -83,7 +83,7 @@ async fn prepare(
     let unavailable = |reason| format!("the provider {} has no `url`, and {reason}", first.record.name);
     let catalog = first.servers.catalog().await.map_err(unavailable)?;
     for store in stores.iter().filter(|store| !is_unchanged(store.record, desired)) {
-        check(store, desired)
+        check(store, stores, desired)
             .await
             .map_err(|reason| format!("the provider {}: {reason}", store.record.name))?;
     }
@@ -106,38 +106,49 @@ async fn prepare(
                 .await
                 .map_err(unavailable)?;
         }
-        catalog
-            .replicate(&Vec::from_iter(stores.iter().map(|store| store.name.clone())))
-            .await
-            .map_err(unavailable)?;
+        let deployed = desired
+            .providers
+            .values()
+            .filter_map(|record| Some(LatticeStore::of(record, Some(first.servers))?.name));
+        let names = Vec::from_iter(stores.iter().map(|store| store.name.clone()).chain(deployed));
+        catalog.replicate(&names).await.map_err(unavailable)?;
     }
     let unreplicated = stores
         .iter()
         .filter(|store| store.stores_data() && catalog.replicas < REPLICAS);
-    let warning = |store: &LatticeStore<'_>| {
-        format!(
-            "the data of {} is not replicated, because fewer than three NATS servers run JetStream: it is lost with one disk",
-            store.record.name
-        )
+    let weakness = match catalog.replicas {
+        2 => "is unavailable while either of its two NATS servers is down: add a third server",
+        _ => "is not replicated, because only one NATS server runs JetStream: it is lost with one disk",
     };
+    let warning = |store: &LatticeStore<'_>| format!("the data of {} {weakness}", store.record.name);
     Ok(unreplicated.map(warning).collect())
 }
 
-async fn check(store: &LatticeStore<'_>, desired: &Desired) -> Result<(), String> {
+async fn check(
+    store: &LatticeStore<'_>,
+    of_app: &[LatticeStore<'_>],
+    desired: &Desired,
+) -> Result<(), String> {
     let record = store.record;
     // JetStream reserves the whole size of a stream, which other namespaces then lack.
-    let reserved = record
-        .config
-        .get("maxMiB")
-        .and_then(|mib| mib.parse::<u64>().ok())
-        .map(|mib| mib.saturating_mul(1 << 20));
+    let others = desired.providers.values().filter(|other| {
+        other.name.namespace() == record.name.namespace() && other.name.app() != record.name.app()
+    });
+    let reserved = of_app
+        .iter()
+        .map(|store| store.record)
+        .chain(others.map(|other| &**other))
+        .map(reserved_bytes)
+        .fold(0, u64::saturating_add);
+    let grows = reserved_bytes(record) > deployed(record, desired).map_or(0, reserved_bytes);
     let limit = desired
         .policies
         .get(record.name.namespace())
         .and_then(|policy| policy.limits.get(&Limit::Disk));
     match limit {
-        Some(&limit) if reserved > Some(limit) => Err(format!(
-            "`maxMiB` exceeds the namespace's disk limit of {}: lower it",
+        Some(&limit) if grows && reserved > limit => Err(format!(
+            "the streams of the namespace would reserve {}, which exceeds its disk limit of {}: set a lower `maxMiB`",
+            Limit::Disk.text(reserved),
             Limit::Disk.text(limit)
         )),
         _ if record.capability == Capability::KeyValue => store.check_ttl().await,

@@ -9,7 +9,6 @@
 //! The checksum comes last, so an archive that was cut short is always noticed. Readers ignore unknown fields of the
 //! header, and reject a higher format.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
@@ -49,9 +48,6 @@ pub struct Header {
     /// The identity of the store. Backups of Weft 0.3 and of bare files have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreIdentity>,
-    /// The namespace and the name of each app with data in the backup, if the store is on the lattice's servers.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub apps: BTreeSet<(String, String)>,
 }
 
 impl Header {
@@ -77,7 +73,6 @@ impl Header {
             at: format!("{at:.0}"),
             bytes,
             store: None,
-            apps: BTreeSet::new(),
         })
     }
 }

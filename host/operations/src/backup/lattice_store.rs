@@ -114,17 +114,17 @@ impl Backups {
         let (as_file, path) = self.as_file(store.record)?;
         let folder = staging::create(&path, store.bytes().unwrap_or_default())?;
         let (capability, data) = (as_file.capability, folder.path().join(STAGED));
-        let file = spawn_blocking(move || open_file(capability, &data)).await??;
+        let (file, _) = spawn_blocking(move || open_file(capability, &data)).await??;
         let (source, apps) = store
-            .open(admission, folder.path())
+            .open(admission, folder.path(), true)
             .await
             .map_err(io::Error::other)?;
-        copy_and_close(source, file, apps.clone()).await?;
+        copy_and_close(source, file, apps).await?;
         let verified = spawn_blocking(move || {
             let data = folder.path().join(STAGED);
             files::verify(capability, &data)?;
-            let mut header = Header::new(Some(&as_file.name), &as_file.backend, at, &data)?;
-            header.apps = apps;
+            let header = Header::new(Some(&as_file.name), &as_file.backend, at, &data)?;
+
             Ok(Unpacked { header, folder })
         });
         verified.await?
@@ -138,14 +138,12 @@ impl Backups {
         backup: &Unpacked,
     ) -> io::Result<()> {
         let (capability, data) = (store.record.capability, backup.folder.path().join(STAGED));
-        let file = spawn_blocking(move || open_file(capability, &data)).await??;
+        let (file, apps_in_backup) = spawn_blocking(move || open_file(capability, &data)).await??;
         let (target, mut apps) = store
-            .open(admission, backup.folder.path())
+            .open(admission, backup.folder.path(), false)
             .await
             .map_err(io::Error::other)?;
-        // The backup of an embedded store does not list its apps.
-        apps.extend(scopes(&self.desired(), &store.record.name).into_iter().flatten());
-        apps.extend(backup.header.apps.iter().cloned());
+        apps.extend(apps_in_backup);
         copy_and_close(file, target, apps).await
     }
 

@@ -123,7 +123,7 @@ impl Streams {
             )),
             failure => jetstream::reason(failure),
         };
-        let mut info = match jetstream::info(connection, name).await {
+        let mut info = match jetstream::info::<StreamInfo>(connection, name).await {
             Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => {
                 config["name"] = name.into();
                 config["description"] = GROWING.into();
@@ -138,6 +138,23 @@ impl Streams {
             }
             found => found,
         };
+        // On the lattice's servers, the provider owns its streams.
+        if let (Ok(found), Some(_)) = (&info, connection.lattice()) {
+            // A limit below the present size would remove messages.
+            let limits = (
+                jetstream::limit(Some(self.options.bytes_max.max(found.state.bytes))),
+                nanos(self.options.age_max),
+            );
+            if limits != (found.config.max_bytes, found.config.max_age) {
+                let set = |config: &mut serde_json::Map<String, Value>| {
+                    config.extend([
+                        ("max_bytes".to_owned(), limits.0.into()),
+                        ("max_age".to_owned(), limits.1.into()),
+                    ])
+                };
+                info = jetstream::update(connection, name, set).await;
+            }
+        }
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         for _ in 0..UPDATES_MAX {
             let StreamInfo { config: found, .. } = info.map_err(failed)?;

@@ -288,8 +288,8 @@ fn revoke_tokens(folder: &LatticeFolder, output: Output) -> serde_json::Value {
     json!(tokens.ok())
 }
 
-fn running_stores(folder: &LatticeFolder) -> Result<Vec<String>, Failure> {
-    RunningLattice::new(folder)?.stores()
+fn running_stores(folder: &LatticeFolder, even_if_down: bool) -> Result<Vec<String>, Failure> {
+    RunningLattice::new(folder)?.stores(even_if_down)
 }
 
 fn print_list(title: &str, names: &[String]) {

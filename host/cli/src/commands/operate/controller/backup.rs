@@ -43,12 +43,12 @@ struct Needs {
     stores: Vec<HostStore>,
 }
 
-/// A provider whose data is on one host.
+/// A provider whose data is on one host, or on the lattice's NATS servers.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct HostStore {
     provider: String,
     backend: String,
-    /// The host that had the data; `None` if that was the first controller.
+    /// The host that had the data; `None` if that was the first controller or no host.
     host: Option<String>,
 }
 
@@ -102,7 +102,10 @@ impl Needs {
                 }
                 Some(Key::Provider(name)) => {
                     let record = decode::<ProviderRecord>(key, value).ok();
-                    let record = record.filter(|record| is_single_host(&record.backend));
+                    let record = record.filter(|record| {
+                        is_single_host(&record.backend)
+                            || record.uses_lattice_servers() && record.capability.is_store()
+                    });
                     needs.stores.extend(record.map(|record| HostStore {
                         provider: name.to_string(),
                         backend: record.backend,
@@ -396,7 +399,14 @@ impl Missing {
             );
         }
         lines.extend(self.stores.iter().map(|store| {
-            let host = store.host.as_deref().unwrap_or("the first controller");
+            let host = store
+                .host
+                .as_deref()
+                .unwrap_or(if is_single_host(&store.backend) {
+                    "the first controller"
+                } else {
+                    "the NATS servers, and needs no --to"
+                });
             format!("  {} ({}, was on {host})", store.provider, store.backend)
         }));
         if !self.root_keys.is_empty() {

@@ -95,7 +95,7 @@ impl JetStream {
         });
         let reason = match group.peers.len() {
             1 => "NATS cannot take the streams of a lone server into a cluster",
-            2 if has_lost_peer => "its two servers have no replicas",
+            2 if has_lost_peer => "neither of its two servers can work alone",
             _ if count(&group.region, servers) < 2 => "its region would have only one server",
             _ => {
                 group.assign(servers);

@@ -119,13 +119,13 @@ impl<'a> RunningLattice<'a> {
         Ok(done)
     }
 
-    /// The providers that use the lattice's NATS servers, and are not down.
-    pub(super) fn stores(&self) -> Result<Vec<String>, Failure> {
+    /// The providers that use the lattice's NATS servers.
+    pub(super) fn stores(&self, even_if_down: bool) -> Result<Vec<String>, Failure> {
         let Providers { mut providers, .. } = self.client.get("/v1/providers")?;
         providers.retain(|provider| {
             uses_lattice_servers(&provider.backend, &provider.config)
                 && (provider.capability.is_store() || provider.backend == "jetstream")
-                && provider.state.as_deref() != Some("down")
+                && (even_if_down || provider.state.as_deref() != Some("down"))
         });
         Ok(providers.into_iter().map(|provider| provider.name).collect())
     }

@@ -144,8 +144,25 @@ async fn data_of_a_deleted_app_stays_and_counts_towards_the_disk_limit() {
         host.cli(&["deploy", &app(name, "").arg()]).await;
     }
     write(host, &large).await;
+    for key in ["second", "third"] {
+        ok(host, "PUT", &format!("/a/default/{key}"), &large).await;
+    }
     host.cli(&["delete", "app", "a"]).await;
-    host.cli(&["policy", "limit", "default", "disk", "1MiB"]).await;
+    host.cli(&["policy", "limit", "default", "disk", "2MiB"]).await;
+    assert_has(
+        &host
+            .cli_fails(
+                3,
+                &[
+                    "deploy",
+                    &app("c", "").arg(),
+                    "--set",
+                    "providers.events.config.maxMiB=2",
+                ],
+            )
+            .await,
+        "would reserve 3",
+    );
     host.cli_until(&["get", "conditions"], "disk limit on the NATS servers")
         .await;
     for (method, path) in [("PUT", "/b/default/k"), ("POST", "/b/bus/publish/orders.new")] {
@@ -277,4 +294,62 @@ async fn host_without_jetstream_refuses_the_deploy_and_names_the_remedy() {
             before["providers"].as_array().map(Vec::len)
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn provider_of_messages_follows_a_new_size_and_a_new_backend() {
+    let lattice = Secured::start(&["eu"], "eu=h1");
+    let (host, app) = (&lattice.hosts[0], app("a", ""));
+    for mib in [1, 7] {
+        host.cli(&[
+            "deploy",
+            &app.arg(),
+            "--set",
+            &format!("providers.events.config.maxMiB={mib}"),
+        ])
+        .await;
+        eventually("the stream has that limit", async || {
+            let limit = format!("\"max_bytes\":{}", mib << 20);
+            std::process::Command::new("grep")
+                .args(["-rq", &limit])
+                .arg(lattice.path("nats"))
+                .status()
+                .unwrap()
+                .success()
+        })
+        .await;
+    }
+    let manifest = std::fs::read_to_string(app.arg()).unwrap();
+    let (start, rest) = manifest.split_once("jetstream").unwrap();
+    let core = AppFile::new(&format!("{start}nats {}", rest.split_once('}').unwrap().1));
+    host.cli(&["deploy", &core.arg()]).await;
+    until_subscribed(host, "a").await;
+    // A stream on the same subject would answer first.
+    assert_has(
+        &ok(host, "POST", "/a/bus/request/orders.x?timeout=20000", "slow:200").await,
+        "SLOW",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_does_not_revive_a_key_that_has_expired() {
+    let lattice = Secured::start(&["eu"], "eu=h1");
+    let (host, file) = (&lattice.hosts[0], lattice.path("backup"));
+    host.cli(&[
+        "deploy",
+        &app("a", "").arg(),
+        "--set",
+        "providers.keys.config.ttlSeconds=4",
+    ])
+    .await;
+    ok(host, "PUT", "/a/default/k", "session").await;
+    host.cli(&["provider", "backup", "keys", "--to", file.to_str().unwrap()])
+        .await;
+    eventually("the key expires", async || {
+        host.get("/a/default/k").await.text().contains("no such key")
+    })
+    .await;
+    host.cli(&["provider", "restore", "keys", "--from", file.to_str().unwrap()])
+        .await;
+    assert_has(host.get("/a/default/k").await.text(), "no such key");
 }

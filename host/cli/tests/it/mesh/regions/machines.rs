@@ -265,3 +265,27 @@ async fn stores_of_a_lost_region_stay_closed_until_they_are_restored_in_another(
     book.run(&lattice, "weft provider restore");
     assert_eq!(ok(host, "GET", "/a/default/k", "").await, "kept");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes about a minute: `cargo xtask faults --only regions` runs it"]
+async fn either_of_two_servers_may_lose_its_disk() {
+    let mut lattice = Secured::start(&["eu"; 2], "eu=h0");
+    let app = app("a", "");
+    eventually("the app is deployed", async || {
+        lattice.run("operators/admin", &["deploy", &app.arg()])
+    })
+    .await;
+    ok(&lattice.hosts[0], "PUT", "/a/default/k", "kept").await;
+    for server in 0..2 {
+        let data = folder_of(&lattice, address_of(&lattice.servers[server])).join("jetstream-1");
+        lattice.servers[server].kill();
+        std::fs::remove_dir_all(data).unwrap();
+        lattice.servers[server].restart();
+        let host = &lattice.hosts[0];
+        eventually("both servers store a write", async || {
+            host.send("PUT", "/a/default/other", "v").await.status == 200
+        })
+        .await;
+        assert_eq!(ok(host, "GET", "/a/default/k", "").await, "kept");
+    }
+}

@@ -8,7 +8,8 @@ use crate::failure::Failure;
 use crate::output::print_stderr;
 
 /// Asks the running lattice of a folder for the providers that its JetStream serves.
-pub(in super::super) type RunningStores = fn(&LatticeFolder) -> Result<Vec<String>, Failure>;
+pub(in super::super) type RunningStores =
+    fn(&LatticeFolder, even_if_down: bool) -> Result<Vec<String>, Failure>;
 
 impl LatticeFolder {
     /// Turns JetStream on in an existing folder, and writes the files that change.
@@ -69,7 +70,8 @@ impl LatticeFolder {
             return Ok(());
         };
         let change = format!("this change turns JetStream off, because {reason}");
-        let unchecked = match stores(self) {
+        // The servers of a lost region must be removable, although their stores are down.
+        let unchecked = match stores(self, servers.len() > self.state.servers.len()) {
             Ok(names) if names.is_empty() => "",
             Ok(names) => {
                 return Err(refused(format!(
