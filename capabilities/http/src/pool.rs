@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,8 +22,11 @@ const CONNECTIONS_MAX: usize = 1_024;
 const SPARE_CONNECTIONS: usize = 256;
 /// How often expired connections are closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of idle connections to one host.
-const IDLE_PER_HOST_MAX: usize = 16;
+/// The maximum number of idle connections to one host. It suffices for a burst of 64 requests for each core.
+static IDLE_PER_HOST_MAX: LazyLock<usize> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (64 * cores).clamp(128, CONNECTIONS_MAX / 2)
+});
 /// The maximum number of hosts with idle connections.
 const HOSTS_MAX: usize = 128;
 /// How long an idle connection stays in the pool. Many servers close it after 60 s.
@@ -254,7 +257,7 @@ impl Pool {
         if connection.owner().is_some() {
             idle.retain(|(_, kept)| (kept.owner(), kept.peer) != (connection.owner(), connection.peer));
         }
-        if idle.len() >= IDLE_PER_HOST_MAX {
+        if idle.len() >= *IDLE_PER_HOST_MAX {
             idle.remove(0);
         }
         idle.push((Instant::now() + IDLE_MAX, connection));

@@ -350,6 +350,31 @@ async fn idle_connections_are_reused_and_closed_ones_replaced() {
 }
 
 #[tokio::test]
+async fn bursts_of_100_requests_reuse_the_connections_of_the_first() {
+    let server = Server::start(|mut stream| async move {
+        while head(&mut stream).await {
+            stream.write_all(HELLO.as_bytes()).await.unwrap();
+        }
+    })
+    .await;
+    let (client, policy) = (client(), anywhere());
+    for _ in 0..6 {
+        let mut responses = Vec::new();
+        for _ in 0..100 {
+            responses.push(send(&client, &policy, &server.uri("a.test")).await.unwrap());
+        }
+        for response in responses {
+            assert_eq!(text(response).await, "hello");
+        }
+    }
+    assert!(
+        (100..=125).contains(&server.connections()),
+        "{}",
+        server.connections()
+    );
+}
+
+#[tokio::test]
 async fn dropping_a_response_body_early_closes_its_connection() {
     let server = Server::answering(HELLO).await;
     let client = client();
