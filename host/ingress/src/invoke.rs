@@ -26,7 +26,7 @@ use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{Error, WasiHttpView as _};
-use weft_engine::engine::{Abi, EPOCH_TICK};
+use weft_engine::engine::Abi;
 use weft_runtime::admission::Permit;
 use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::error::{CallError, ErrorKind};
@@ -108,8 +108,7 @@ impl GuestTasks {
         tokio::select! {
             ended = moved => {
                 if !is_tried {
-                    let used = call.cpu.used_at(Instant::now());
-                    call.actor.cpu_bound.record(used > EPOCH_TICK);
+                    call.actor.cpu_bound.record(call.cpu.had_long_poll());
                 }
                 ended.map_err(|error| CallError {
                     source: Some(error.into()),
@@ -449,8 +448,7 @@ async fn until_head(tasks: &GuestTasks, mut guest: Guest) -> Result<(Guest, Head
         async move {
             let head = poll_fn(|cx| guest.poll_head(cx)).await;
             if !is_tried {
-                let used = call.cpu.used_at(Instant::now());
-                call.actor.cpu_bound.record(used > EPOCH_TICK);
+                call.actor.cpu_bound.record(call.cpu.had_long_poll());
             }
             (guest, head)
         },

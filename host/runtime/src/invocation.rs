@@ -485,6 +485,9 @@ pub struct CpuAccount {
     /// The time during polls in which the thread was waiting for a processor, as measured at ticks and after long polls.
     waited_ns: AtomicU64,
     exhausted: AtomicBool,
+    /// The time that had been used when the running poll began.
+    used_before_poll_ns: AtomicU64,
+    had_long_poll: AtomicBool,
 }
 
 impl CpuAccount {
@@ -498,6 +501,8 @@ impl CpuAccount {
             ticked_cpu_ns: AtomicU64::new(0),
             waited_ns: AtomicU64::new(0),
             exhausted: AtomicBool::new(false),
+            used_before_poll_ns: AtomicU64::new(0),
+            had_long_poll: AtomicBool::new(false),
         }
     }
 
@@ -516,6 +521,11 @@ impl CpuAccount {
         self.poll_started_ns.load(Ordering::Relaxed) <= since_start_ns(time)
     }
 
+    /// Whether the guest has computed for longer than a tick without a pause. Many short polls do not count.
+    pub fn had_long_poll(&self) -> bool {
+        self.had_long_poll.load(Ordering::Relaxed)
+    }
+
     /// Whether the budget ran out.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.exhausted.load(Ordering::Relaxed)
@@ -532,6 +542,7 @@ impl CpuAccount {
         } else if !compared || used < EPOCH_TICK {
             CpuCheck::Go
         } else {
+            self.had_long_poll.store(true, Ordering::Relaxed);
             COMPUTED_LONG.set(true);
             CpuCheck::Yield
         }
@@ -585,7 +596,16 @@ impl CpuAccount {
             self.note_wait(now);
         }
         self.poll_started_ns.store(NOT_POLLED, Ordering::Relaxed);
-        self.used_ns.fetch_add(elapsed, Ordering::Relaxed);
+        let polled = self.used_ns.fetch_add(elapsed, Ordering::Relaxed) + elapsed;
+        let used = polled.saturating_sub(self.waited_ns.load(Ordering::Relaxed));
+        if used
+            .saturating_sub(self.used_before_poll_ns.load(Ordering::Relaxed))
+            .min(elapsed)
+            > nanos(EPOCH_TICK)
+        {
+            self.had_long_poll.store(true, Ordering::Relaxed);
+        }
+        self.used_before_poll_ns.store(used, Ordering::Relaxed);
     }
 }
 
@@ -645,6 +665,23 @@ impl<F: Future> Future for Metered<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_short_polls_do_not_count_as_a_long_one() {
+        let had_long_poll = |polls: u32| {
+            let account = CpuAccount::new(Duration::from_secs(60));
+            for _ in 0..polls {
+                account.start_poll();
+                let until = weft_os::clock::thread_cpu_time() + 2 * EPOCH_TICK / polls;
+                while weft_os::clock::thread_cpu_time() < until {}
+                account.end_poll();
+            }
+            account.had_long_poll()
+        };
+        assert!(had_long_poll(1));
+        // A short poll can look long if its thread is preempted.
+        assert!((0..200).any(|_| !had_long_poll(20)));
+    }
 
     #[test]
     fn cpu_time_of_a_guest_excludes_waiting_for_a_processor() {

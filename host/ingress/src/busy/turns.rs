@@ -6,6 +6,8 @@
 use std::collections::{HashSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -13,13 +15,20 @@ use parking_lot::Mutex;
 use super::GuestFuture;
 
 /// Allows as many turns at once as there are threads for them.
-pub(super) struct Turns(Mutex<Queue>);
+pub(super) struct Turns {
+    /// The number of free turns, or [`CONTENDED`]. While no guest waits, a turn is taken and given back without the lock.
+    free: AtomicUsize,
+    /// The last [`GuestId`] that was given out.
+    last_id: AtomicU64,
+    queue: Mutex<Queue>,
+}
+
+/// Says that the queue counts the free turns, because guests are waiting or the queue is locked.
+const CONTENDED: usize = usize::MAX;
 
 #[derive(Default)]
 struct Queue {
     free: usize,
-    /// The last [`GuestId`] that was given out.
-    last_id: u64,
     /// The actors whose guests wait for a turn; the first is next.
     actors: VecDeque<Waiting>,
     /// Guests that have been given a turn and have not started it yet.
@@ -97,10 +106,30 @@ impl Queue {
 
 impl Turns {
     pub(super) fn new(count: usize) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Queue {
-            free: count.max(1),
-            ..Queue::default()
-        })))
+        Arc::new(Self {
+            free: AtomicUsize::new(count.max(1)),
+            last_id: AtomicU64::new(0),
+            queue: Mutex::default(),
+        })
+    }
+
+    /// Changes the number of free turns without the lock, if that is possible.
+    fn try_add(&self, turns: isize) -> bool {
+        let added = |free: usize| free.checked_add_signed(turns).filter(|_| free != CONTENDED);
+        self.free.fetch_update(AcqRel, Acquire, added).is_ok()
+    }
+
+    fn with_queue<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
+        let mut queue = self.queue.lock();
+        match self.free.swap(CONTENDED, AcqRel) {
+            CONTENDED => {}
+            free => queue.free = free,
+        }
+        let result = change(&mut queue);
+        if queue.actors.is_empty() {
+            self.free.store(queue.free, Release);
+        }
+        result
     }
 }
 
@@ -110,16 +139,15 @@ pub(super) struct InTurn<O> {
     turns: Arc<Turns>,
     actor: u64,
     guest_id: GuestId,
+    /// Whether the queue knows the guest.
+    is_queued: bool,
 }
 
 impl<O> InTurn<O> {
     pub(super) fn new(guest: GuestFuture<O>, turns: Arc<Turns>, actor: u64) -> Self {
-        let guest_id = {
-            let mut queue = turns.0.lock();
-            queue.last_id += 1;
-            GuestId(queue.last_id)
-        };
+        let guest_id = GuestId(turns.last_id.fetch_add(1, Relaxed) + 1);
         Self {
+            is_queued: false,
             guest,
             turns,
             actor,
@@ -133,7 +161,10 @@ struct Turn<'a>(&'a Turns);
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let next = self.0.0.lock().give_back();
+        if self.0.try_add(1) {
+            return;
+        }
+        let next = self.0.with_queue(Queue::give_back);
         // Wake the guest after releasing the lock, because the guest may need the lock at once.
         if let Some(next) = next {
             next.wake();
@@ -146,7 +177,12 @@ impl<O> Future for InTurn<O> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<O> {
         let this = &mut *self;
-        if !this.turns.0.lock().enter(this.actor, this.guest_id, cx.waker()) {
+        if this.is_queued || !this.turns.try_add(-1) {
+            this.is_queued = !this
+                .turns
+                .with_queue(|queue| queue.enter(this.actor, this.guest_id, cx.waker()));
+        }
+        if this.is_queued {
             return Poll::Pending;
         }
         let _turn = Turn(&this.turns);
@@ -156,8 +192,9 @@ impl<O> Future for InTurn<O> {
 
 impl<O> Drop for InTurn<O> {
     fn drop(&mut self) {
-        let next = self.turns.0.lock().leave(self.guest_id);
-        if let Some(next) = next {
+        if self.is_queued
+            && let Some(next) = self.turns.with_queue(|queue| queue.leave(self.guest_id))
+        {
             next.wake();
         }
     }
@@ -200,6 +237,28 @@ mod tests {
     fn busy_guests_get_turns_by_actor_and_not_by_number() {
         let [flood, one] = turns_beside(64, 300);
         assert!(one >= 99, "{one} beside {flood}");
+    }
+
+    #[test]
+    fn guests_on_many_threads_never_exceed_or_lose_the_turns() {
+        let (turns, running) = (Turns::new(2), Arc::new(AtomicUsize::new(0)));
+        let run = |actor| {
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            for _ in 0..300 {
+                let running = running.clone();
+                let guest = Box::pin(async move {
+                    assert!(running.fetch_add(1, Relaxed) < 2);
+                    std::thread::sleep(std::time::Duration::from_micros(1));
+                    running.fetch_sub(1, Relaxed);
+                });
+                runtime.block_on(InTurn::new(guest, turns.clone(), actor));
+            }
+        };
+        std::thread::scope(|scope| (0..5).for_each(|actor| drop(scope.spawn(move || run(actor)))));
+        assert_eq!(turns.free.load(Relaxed), 2);
+        // A guest that need not wait takes no lock.
+        let _locked = turns.queue.lock();
+        run(0);
     }
 
     proptest! {
