@@ -51,7 +51,7 @@ const SLOTS_MIN: u32 = 16;
 /// The most core instances in one component. In the pool, they are only a counter.
 pub const CORE_INSTANCES_MAX: u32 = 30;
 /// The version of [`crate::component::rewrite`], which is part of the name under which machine code is cached.
-pub(crate) const REWRITE_VERSION: u32 = 3;
+pub(crate) const REWRITE_VERSION: u32 = 4;
 /// Tables of one component: the main module's and its shim's.
 pub(crate) const TABLES_PER_SLOT: u32 = 2;
 /// Elements of one table: enough for a JavaScript engine, and 312 KiB of address space.

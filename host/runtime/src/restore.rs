@@ -14,7 +14,7 @@
 //! The first instance of a component calls the function before its first invocation, to record an [`Image`] of the
 //! initial memory. After each successful invocation, [`Restorer::restore`] takes these steps:
 //!
-//! 1. It rejects an instance whose memory has grown beyond the reserve, that has thrown an exception, or whose event
+//! 1. It rejects an instance whose memory has grown beyond the [large reserve](LARGE_RESERVE_LEN), that has thrown an exception, or whose event
 //!    loop still contains a task, a stream or a future.
 //! 2. It calls the added function. While the argument is lowered, the host overwrites the dirty pages from the image
 //!    (see [`image`]) and replaces every handle table with a new table.
@@ -66,11 +66,14 @@ use weft_engine::component::rewrite::{EXPORT_PREFIX, EXPORT_WITHOUT_MEMORY, PAGE
 use weft_engine::settings::Thresholds;
 use weft_observability::metrics::DiscardReason;
 
-use crate::store::{HANDLES_MAX, InstanceState, Reserve};
+use crate::store::{HANDLES_MAX, InstanceState, MemoryAccount, Reserve};
 
 /// An instance is replaced when the host has written back this many times the most bytes that one invocation can change.
 /// Otherwise a page that one invocation has dirtied would be rewritten after every later invocation.
 const FULL_RESTORES_MAX: u64 = 32;
+/// An instance that outgrows its reserve gets one of this size, as far as its actor's limit allows, and keeps it while invocations need it.
+/// There is only one such size, so that an invocation cannot find out how much memory an earlier one has used.
+const LARGE_RESERVE_LEN: u64 = 8 << 20;
 /// The most handles that an invocation may leave open. Standard libraries keep two for each standard stream.
 const OPEN_HANDLES_MAX: usize = 16;
 /// How often the reset call is polled before it counts as failed. It never waits, but an event loop may yield.
@@ -134,6 +137,8 @@ pub(crate) struct Restorer {
     function: TypedFunc<(Argument,), (u32,)>,
     shared: Arc<Shared>,
     parts: Box<[Self]>,
+    /// The size of the memory without a reserve, in bytes.
+    initial_len: u64,
 }
 
 /// The state that a [`Restorer`] shares with the [`Argument`] of its reset call.
@@ -178,6 +183,7 @@ impl Restorer {
             .filter_map(|part| Self::new(part, store, instance, true).transpose());
         let this = Self {
             parts: parts.collect::<Result<_, _>>()?,
+            initial_len: store.data().memory.used(),
             function: instance.get_typed_func(&mut *store, component.export)?,
             shared: Arc::new(Shared {
                 component: component.clone(),
@@ -193,7 +199,7 @@ impl Restorer {
             }),
         };
         if withheld > 0 || component.reserve.is_some() && component.image.get().is_none() {
-            this.call(store, None)?;
+            this.call(store, None, 0)?;
             store.set_epoch_deadline(1);
         }
         Ok(is_wanted.then_some(this))
@@ -209,9 +215,10 @@ impl Restorer {
         ran_on: InvocationThread,
     ) -> Result<(), DiscardReason> {
         // The heap of exceptions cannot be reset, and it grows at the first exception.
-        if store.data().memory.has_grown() || store.gc_heap_capacity() > 0 {
+        if store.gc_heap_capacity() > 0 {
             return Err(DiscardReason::Grown);
         }
+        let (len, final_len) = (store.data().memory.used(), self.final_len(&store.data().memory)?);
         // Every task, stream and pending host call has an entry in this table. That is true only while asynchronous
         // cancellation of calls is disabled.
         if store
@@ -223,11 +230,30 @@ impl Restorer {
         for part in &self.parts {
             part.restore(store, ran_on)?;
         }
+        let added_pages = u16::try_from((final_len - len) / PAGE_LEN).map_err(|_| DiscardReason::Grown)?;
         let used = self
-            .call(store, Some(ran_on))
+            .call(store, Some(ran_on), added_pages)
             .map_err(|_| DiscardReason::Failed)?;
-        store.data_mut().memory.used_reserve(u64::from(used) * PAGE_LEN);
+        let (memory, used) = (&mut store.data_mut().memory, u64::from(used) * PAGE_LEN);
+        memory.used_reserve(self.initial_len, used);
+        // After a small invocation, the pages of the large reserve would be written back again and again.
+        if memory.used() != final_len || memory.has_grown() && Some(used) <= self.shared.component.reserve {
+            return Err(DiscardReason::Grown);
+        }
         self.shared.progress.lock().result
+    }
+
+    /// The bytes that must count as used after the restore. A memory that has grown is extended to the large reserve.
+    fn final_len(&self, memory: &MemoryAccount) -> Result<u64, DiscardReason> {
+        if !memory.has_grown() {
+            return Ok(memory.used());
+        }
+        let large_len = (self.initial_len + LARGE_RESERVE_LEN).min(memory.limit() / PAGE_LEN * PAGE_LEN);
+        let may_enlarge = matches!(self.shared.component.reserve(), Reserve::Single(1..))
+            && Thresholds::get().reserve_len.is_none();
+        (may_enlarge && memory.used() <= large_len)
+            .then_some(large_len)
+            .ok_or(DiscardReason::Grown)
     }
 
     /// Calls the added function. Returns the number of reserve pages that the last invocation used.
@@ -235,10 +261,18 @@ impl Restorer {
         &self,
         store: &mut Store<InstanceState>,
         ran_on: Option<InvocationThread>,
+        added_pages: u16,
     ) -> wasmtime::Result<u32> {
         store.set_epoch_deadline(NO_DEADLINE);
         let shared = self.shared.clone();
-        let mut call = pin!(self.function.call_async(store, (Argument { shared, ran_on },)));
+        let mut call = pin!(self.function.call_async(
+            store,
+            (Argument {
+                shared,
+                ran_on,
+                added_pages
+            },)
+        ));
         for _ in 0..POLLS_MAX {
             if let Poll::Ready(used) = call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 return Ok(used?.0);
@@ -319,11 +353,13 @@ fn count_handles(
 /// The argument of the added function. Lowering it restores the memory and the handle tables as a side effect.
 ///
 /// Its declared type is an owned handle, which gives [`count_handles`] a resource type to work with. The value that the
-/// guest receives is not a handle, but the number of withheld pages. The function of an inner component declares a `u32`.
+/// guest receives is not a handle, but the numbers of added and of withheld pages. The function of an inner component declares a `u32`.
 struct Argument {
     shared: Arc<Shared>,
     /// The thread of the last invocation, or `None` if the instance has not run yet.
     ran_on: Option<InvocationThread>,
+    /// The pages by which the reserve is enlarged.
+    added_pages: u16,
 }
 
 // SAFETY: `ComponentType` requires that `Lower` is laid out as a sequence of `ValRaw`s, and that `Lower` and `ABI`
@@ -380,9 +416,11 @@ unsafe impl Lower for Argument {
                 .image
                 .get_or_init(|| Image::of(cx.as_slice_mut(), Thresholds::get().verifies));
         }
-        shared
-            .withheld
-            .linear_lower_to_flat(cx, InterfaceType::U32, destination)
+        (u32::from(self.added_pages) << 16 | shared.withheld).linear_lower_to_flat(
+            cx,
+            InterfaceType::U32,
+            destination,
+        )
     }
 
     fn linear_lower_to_memory<T>(

@@ -343,9 +343,18 @@ impl MemoryAccount {
         (self.used + self.reserve).saturating_sub(self.max)
     }
 
-    /// Records that the invocation used `bytes` of the reserve.
-    pub(crate) fn used_reserve(&mut self, bytes: u64) {
-        self.peak = self.used + bytes.min(self.reserve);
+    /// Records that the invocation used `bytes` of the reserve of a memory that started with `initial_len`.
+    pub(crate) fn used_reserve(&mut self, initial_len: u64, bytes: u64) {
+        self.peak = if self.reserve == 0 {
+            self.used
+        } else {
+            initial_len + bytes
+        };
+    }
+
+    /// The most bytes that may be in use.
+    pub(crate) fn limit(&self) -> u64 {
+        self.max
     }
 
     /// Whether a memory has grown since it was created.

@@ -38,7 +38,7 @@ impl Attack {
     }
 }
 
-const ATTACKS: [Attack; 18] = [
+const ATTACKS: [Attack; 20] = [
     // Dirties every second page, both zero pages and data pages, which yields more ranges than one scan returns.
     attack(
         "memory",
@@ -85,6 +85,21 @@ const ATTACKS: [Attack; 18] = [
         "(local.set $seen (i64.add (i64.extend_i32_u (memory.size)) (call $hash (i32.const 0) (i32.const 24))))
          (drop (memory.grow (local.get $mark)))
          (call $scribble (i32.const 0) (memory.size) (i32.const 30000))",
+    ),
+    attack(
+        "grown-to-the-large-reserve",
+        "",
+        "(local.set $seen (i64.extend_i32_s (memory.grow (i32.const 20))))
+         (local.set $seen (i64.add (local.get $seen) (call $hash (i32.const 0) (memory.size))))
+         (drop (memory.grow (i32.rem_u (i32.mul (local.get $mark) (i32.const 37)) (i32.const 109))))
+         (local.set $seen (i64.add (local.get $seen) (i64.load (i32.sub (i32.shl (memory.size) (i32.const 16)) (i32.const 8)))))
+         (i64.store (i32.sub (i32.shl (memory.size) (i32.const 16)) (i32.const 8)) (i64.const 1))
+         (call $scribble (i32.const 0) (memory.size) (i32.const 30000))",
+    ),
+    attack(
+        "grown-beyond-the-large-reserve",
+        "",
+        "(local.set $seen (i64.extend_i32_s (memory.grow (select (i32.const 0) (i32.const 129) (i32.rem_u (local.get $mark) (i32.const 8))))))",
     )
     .discarded("grown"),
     attack(
@@ -432,8 +447,12 @@ async fn no_invocation_in_an_event_loop_sees_what_an_earlier_one_left() {
 
 #[tokio::test]
 async fn no_invocation_of_a_composed_component_sees_what_an_earlier_one_left() {
-    // The start function of an inner component cannot run ahead of time.
-    let attacks = Vec::from_iter(ATTACKS.iter().filter(|attack| attack.name != "start"));
+    // The start function of an inner component cannot run ahead of time, and its memory gets no large reserve.
+    let attacks = Vec::from_iter(
+        ATTACKS
+            .iter()
+            .filter(|attack| !["start", "grown-to-the-large-reserve"].contains(&attack.name)),
+    );
     assert_isolated(
         &attacks,
         Form {
@@ -490,11 +509,11 @@ async fn memory_grows_exactly_to_its_limit_within_and_beyond_the_reserve() {
         "(loop $more (br_if $more (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))
          (local.set $seen (i64.extend_i32_u (memory.size)))",
     );
-    for pages in [8, 13, 24, 25, 40] {
+    for pages in [8, 13, 24, 25, 136, 137] {
         let weft = serve(&[&grow], PLAIN, &format!("memory: {}KiB", pages * 64), &[]);
         assert_eq!(call(&weft, "grow", "visit", 1).await, Some(pages));
         assert_eq!(call(&weft, "grow", "repeat", 4).await, Some(0));
-        assert_eq!(restored(&weft, "grow").await > 0, pages <= 24, "{pages}");
+        assert_eq!(restored(&weft, "grow").await > 0, pages <= 136, "{pages}");
     }
 }
 

@@ -7,8 +7,8 @@
 //! - **A reset function.** Each core module with mutable globals gets a function that reinitializes them, and a new
 //!   export of the component calls all of these functions. The export is lifted with the guest's memory as a canonical
 //!   option, which is how the host reaches that memory.
-//! - **A reserve of pages.** WebAssembly memory cannot shrink, so an instance whose memory has grown cannot be
-//!   restored. Every instance therefore starts with extra pages, which the rewritten `memory.size` hides and the
+//! - **A reserve of pages.** WebAssembly memory cannot shrink, and its size must not show how far an invocation
+//!   has grown it. Every instance therefore starts with extra pages, which the rewritten `memory.size` hides and the
 //!   rewritten `memory.grow` hands out. A global counts the unused pages, so resetting it undoes the growth. There is a
 //!   reserve only if exactly one core instance uses these instructions, because the global is private to it.
 //!
@@ -167,6 +167,7 @@ fn rewrite_level(
         let data = if id == ComponentSectionId::CoreModule as u8 {
             let (index, module) = modules.next().ok_or(NotRestorable::Invalid)?;
             &module.rewrite(Changes {
+                initial_pages: owner.map_or(0, |owner| outline.modules[owner.module].memories[0].initial),
                 added_pages: owner.filter(|owner| owner.module == index).map(|_| reserve),
                 reserve: grower.filter(|grower| grower.module == index).map(|_| reserve),
             })?

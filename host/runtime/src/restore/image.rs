@@ -59,7 +59,7 @@ impl Image {
     /// Makes an instance's memory equal to the image after an invocation. Returns the number of bytes written.
     ///
     /// # Errors
-    /// If the memory has grown, has too many dirty pages, or a system call fails. Its contents are then unspecified.
+    /// If the memory has too many dirty pages, or a system call fails. Its contents are then unspecified.
     pub(super) fn write_to(
         &self,
         memory: &mut [u8],
@@ -67,9 +67,6 @@ impl Image {
         ran_on: InvocationThread,
     ) -> Result<usize, DiscardReason> {
         let page_len = page_size();
-        if memory.len() != self.pages.len() * page_len {
-            return Err(DiscardReason::Grown);
-        }
         let faults = Faults::after(ran_on);
         if faults.is_none() || faults != dirty.faults {
             dirty.scan(memory)?;
@@ -77,7 +74,8 @@ impl Image {
         }
         for number in dirty.numbers() {
             let bytes = &mut memory[number * page_len..][..page_len];
-            match self.pages[number].get() {
+            // The pages of an enlarged reserve follow the image, and start as zeros.
+            match self.pages.get(number).map_or(Some(&None), OnceLock::get) {
                 Some(Some(page)) => bytes.copy_from_slice(page),
                 Some(None) => bytes.fill(0),
                 None => {
@@ -86,9 +84,20 @@ impl Image {
                 }
             }
         }
-        if let Some(copy) = self.copy.as_deref().filter(|copy| *copy != memory) {
+        let first_difference = |copy: &[u8]| {
+            let (initial, added) = memory.split_at(copy.len());
+            if initial != copy {
+                return std::iter::zip(copy, initial).position(|(new, restored)| new != restored);
+            }
+            let zeros = vec![0; page_len];
+            added
+                .chunks(page_len)
+                .position(|page| page != zeros)
+                .map(|number| copy.len() + number * page_len)
+        };
+        if let Some(address) = self.copy.as_deref().and_then(first_difference) {
             tracing::error!(
-                address = std::iter::zip(copy, &*memory).position(|(new, restored)| new != restored),
+                address,
                 "the memory of a restored instance differs from the memory of a new instance, so the instance was \
                  dropped: run hosts with --no-instance-restore, and report this as a vulnerability"
             );

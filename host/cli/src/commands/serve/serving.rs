@@ -97,8 +97,8 @@ pub(crate) struct Serving {
     /// Maximum memory that a call can change if its instance is to be restored.
     #[arg(long, value_name = "SIZE", default_value = size_text(Thresholds::DEFAULT.changed_len_max), value_parser = bytes, help_heading = "Tuning", hide_short_help = true)]
     restore_changed: u64,
-    /// Maximum size by which a call can grow its memory if its instance is to be restored. Defaults to a quarter of the
-    /// initial memory, but at least 1MiB and at most 4MiB. Components are compiled again after a change.
+    /// Maximum size by which a call can grow its memory if its instance is to be restored. By default, the reserve for that starts
+    /// at 1MiB to 4MiB, and becomes 8MiB in an instance that needs it. Components are compiled again after a change.
     #[arg(long, value_name = "SIZE", value_parser = bytes, help_heading = "Tuning", hide_short_help = true)]
     restore_growth: Option<u64>,
     /// Compare the whole memory of each restored instance with the memory of a new instance. This is slow, and meant for tests.

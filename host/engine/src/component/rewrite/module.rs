@@ -25,8 +25,9 @@ use wasmparser::{BinaryReader, FunctionBody, MemoryType, Operator, Parser, Paylo
 use super::allowed::check_instruction;
 use super::{NotRestorable, sections};
 
-/// The name of the added function that sets all globals to their initial values. The function takes the number of
-/// reserve pages that the next invocation must not use, and returns the number that the last invocation used.
+/// The name of the added function that sets all globals to their initial values. The lower half of its argument is the number of
+/// reserve pages that the next invocation must not use, and the upper half is the number of pages by which it enlarges the reserve. It
+/// returns the number of pages that the last invocation added to its memory, all of which belong to the reserve from then on.
 pub(super) const RESET: &str = "weft:reset";
 /// The name under which the memory is exported.
 pub(super) const MEMORY: &str = "weft:memory";
@@ -89,6 +90,8 @@ pub(super) struct Changes {
     pub(super) added_pages: Option<u64>,
     /// The pages in the reserve, if this module grows the memory.
     pub(super) reserve: Option<u64>,
+    /// The pages of the memory without the reserve.
+    pub(super) initial_pages: u64,
 }
 
 /// An entry to append to a section.
@@ -152,6 +155,7 @@ impl<'a> Module<'a> {
     pub(super) fn rewrite(&self, changes: Changes) -> Result<Vec<u8>, NotRestorable> {
         let reserve = changes.reserve.map(|pages| Reserve {
             pages: pages as i32,
+            initial_pages: changes.initial_pages as i32,
             spare: self.globals,
             withheld: self.globals + 1,
             grow: self.functions + 1,
@@ -278,14 +282,28 @@ impl<'a> Module<'a> {
         let mut code = function.instructions();
         match reserve {
             Some(Reserve {
-                pages,
+                initial_pages,
                 spare,
                 withheld,
                 ..
             }) => {
-                code.i32_const(pages).global_get(spare).i32_sub();
-                code.i32_const(pages).global_set(spare);
-                code.local_get(0).global_set(withheld)
+                code.memory_size(0)
+                    .global_get(spare)
+                    .i32_sub()
+                    .i32_const(initial_pages)
+                    .i32_sub();
+                code.local_get(0).i32_const(16).i32_shr_u().if_(BlockType::Empty);
+                code.local_get(0)
+                    .i32_const(16)
+                    .i32_shr_u()
+                    .memory_grow(0)
+                    .drop()
+                    .end();
+                code.memory_size(0)
+                    .i32_const(initial_pages)
+                    .i32_sub()
+                    .global_set(spare);
+                code.local_get(0).i32_const(0xffff).i32_and().global_set(withheld)
             }
             None => code.i32_const(0),
         }
@@ -320,6 +338,7 @@ impl Body {
 #[derive(Clone, Copy)]
 struct Reserve {
     pages: i32,
+    initial_pages: i32,
     /// The global that counts the unused pages of the reserve.
     spare: u32,
     /// The global that counts the reserve pages that exceed the actor's memory limit.
