@@ -5,7 +5,7 @@
 
 use crate::capability::Capability;
 use crate::interface::InterfacePattern;
-use crate::release::Release::{self, V0_1, V0_2, V0_3};
+use crate::release::Release::{self, V0_1, V0_2, V0_3, V0_4};
 use crate::release::Requirement;
 
 /// An interface that the platform serves.
@@ -235,6 +235,9 @@ pub const INTERFACES: &[Interface] = &[
     exact("weft:passwords/hashing", V0_3, &["0.1.0"], Service::BuiltIn),
     exact("weft:sql/database", V0_1, &["0.1.0"], SQL),
     exact("weft:sql/types", V0_1, &["0.1.0"], SQL),
+    // See `linked_as`.
+    exact("weft:sql-batch/batches", V0_4, &["0.1.0"], Service::BuiltIn),
+    exact("weft:sql-batch/json-rows", V0_4, &["0.1.0"], Service::BuiltIn),
 ];
 
 /// Package namespaces that are reserved for the platform. Actors cannot serve them to each other, except
@@ -291,6 +294,15 @@ pub fn requirement(name: &str) -> Option<Requirement> {
         since: interface.since,
         what: format!("the interface {}", interface.package()).into(),
     })
+}
+
+/// The import whose link serves the import `name`. A component that only runs batches does not import the database itself.
+pub fn linked_as(name: &str) -> &str {
+    if name.starts_with("weft:sql-batch/") {
+        "weft:sql/database@0.1.0"
+    } else {
+        name
+    }
 }
 
 /// The index of an interface in [`INTERFACES`]. In a constant, an unknown name is a compile error.

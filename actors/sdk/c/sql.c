@@ -3,6 +3,7 @@
 
 #define DATABASE(name) weft_sql_database_##name
 #define TYPES(name) weft_sql_types_##name
+#define BATCHES(name) weft_sql_batch_batches_##name
 
 // The handle is 0 outside a transaction.
 static DATABASE(own_transaction_t) transaction;
@@ -131,3 +132,38 @@ static bool end(bool (*how)(DATABASE(own_transaction_t), TYPES(error_t) *)) {
 
 bool weft_sql_commit(void) { return end(DATABASE(static_transaction_commit)); }
 bool weft_sql_rollback(void) { return end(DATABASE(static_transaction_rollback)); }
+
+static bool batch_failure(BATCHES(failure_t) *failure) {
+    sql_failure(&failure->cause);
+    if (!failure->statement.is_some) return false;
+    char *cause = strcpy(weft_internal_resize(NULL, strlen(weft_error()) + 1), weft_error());
+    weft_internal_failure("%s (at index %u of the batch)", cause, (unsigned)failure->statement.val);
+    free(cause);
+    return false;
+}
+
+bool weft_sql_batch(weft_statement *statements, size_t count) {
+    BATCHES(list_statement_t) list = {weft_internal_resize(NULL, count * sizeof *list.ptr), 0};
+    BATCHES(list_outcome_t) outcomes;
+    BATCHES(failure_t) failure;
+    bool succeeded = !transaction.__handle || weft_internal_failure("a batch cannot run while a transaction is open");
+    for (; succeeded && list.len < count; list.len++) {
+        weft_statement *own = &statements[list.len];
+        BATCHES(statement_t) *statement = &list.ptr[list.len];
+        DATABASE(list_value_t) values;
+        succeeded = convert(own->text, own->parameters, own->count, &statement->text, &values);
+        statement->params.ptr = values.ptr;
+        statement->params.len = values.len;
+        statement->returns_rows = own->rows != NULL;
+    }
+    succeeded = succeeded && (BATCHES(run)(&list, &outcomes, &failure) || batch_failure(&failure));
+    for (size_t at = 0; at < count; at++) {
+        weft_statement *own = &statements[at];
+        if (own->rows) *own->rows = succeeded ? take_rows(&outcomes.ptr[at].val.rows) : (weft_rows){0};
+        own->changed = succeeded && !own->rows ? outcomes.ptr[at].val.changed : 0;
+        if (at < list.len) free(list.ptr[at].params.ptr);
+    }
+    free(list.ptr);
+    if (succeeded && count) free(outcomes.ptr);
+    return succeeded;
+}

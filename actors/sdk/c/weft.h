@@ -130,6 +130,19 @@ bool weft_sql_begin(void);
 bool weft_sql_commit(void);
 bool weft_sql_rollback(void);
 
+// One statement of a batch.
+typedef struct {
+    const char *text;
+    const weft_value *parameters;
+    size_t count;
+    // Receives the rows of a query. If it is NULL, `changed` receives the number of changed rows.
+    weft_rows *rows;
+    uint64_t changed;
+} weft_statement;
+
+// Sends statements together, and runs them as one transaction. The text of an error names the index of its statement.
+bool weft_sql_batch(weft_statement *statements, size_t count);
+
 #ifdef __cplusplus
 }
 #endif

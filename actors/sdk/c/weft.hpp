@@ -196,17 +196,21 @@ inline Value field(const weft_value &value) {
     }
 }
 
+inline Rows take_rows(weft_rows &got) {
+    Rows result{{got.columns, got.columns + got.column_count}, std::vector<std::vector<Value>>(got.row_count)};
+    for (size_t at = 0; at < got.row_count * got.column_count; at++) {
+        result.rows[at / got.column_count].push_back(field(got.values[at]));
+    }
+    weft_rows_free(&got);
+    return result;
+}
+
 } // namespace detail
 
 inline Rows query(const std::string &statement, const std::vector<Value> &values = {}) {
     weft_rows got;
     detail::check(weft_sql_query(detail::c_str(statement), detail::parameters(values).data(), values.size(), &got));
-    Rows result{{got.columns, got.columns + got.column_count}, std::vector<std::vector<Value>>(got.row_count)};
-    for (size_t at = 0; at < got.row_count * got.column_count; at++) {
-        result.rows[at / got.column_count].push_back(detail::field(got.values[at]));
-    }
-    weft_rows_free(&got);
-    return result;
+    return detail::take_rows(got);
 }
 
 // Returns the number of changed rows.
@@ -214,6 +218,32 @@ inline uint64_t execute(const std::string &statement, const std::vector<Value> &
     uint64_t changed;
     detail::check(weft_sql_execute(detail::c_str(statement), detail::parameters(values).data(), values.size(), &changed));
     return changed;
+}
+
+// One statement of a batch.
+struct Statement {
+    std::string text;
+    std::vector<Value> values = {};
+    bool returns_rows = false;
+};
+
+// Sends statements together, and runs them as one transaction. Each outcome is the rows, or the number of changed rows.
+inline std::vector<std::variant<Rows, uint64_t>> batch(const std::vector<Statement> &statements) {
+    std::vector<std::vector<weft_value>> parameters(statements.size());
+    std::vector<weft_rows> rows(statements.size());
+    std::vector<weft_statement> all;
+    for (const auto &[text, values, returns_rows] : statements) {
+        size_t at = all.size();
+        parameters[at] = detail::parameters(values);
+        all.push_back({detail::c_str(text), parameters[at].data(), values.size(), returns_rows ? &rows[at] : nullptr, 0});
+    }
+    detail::check(weft_sql_batch(all.data(), all.size()));
+    std::vector<std::variant<Rows, uint64_t>> outcomes;
+    for (const weft_statement &done : all) {
+        if (done.rows) outcomes.emplace_back(detail::take_rows(*done.rows));
+        else outcomes.emplace_back(done.changed);
+    }
+    return outcomes;
 }
 
 // While this object exists, all statements form one transaction. Its destructor rolls back, unless commit() was called.

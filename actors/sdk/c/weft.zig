@@ -19,6 +19,7 @@ const c = struct {
     const RawResponse = extern struct { status: c_int, headers: [*]c.Header, header_count: usize, body: Bytes };
     const Value = extern struct { kind: c_uint, as: extern union { boolean: bool, integer: i64, real: f64, bytes: Bytes } };
     const Rows = extern struct { columns: [*]String, column_count: usize, values: [*]Value, row_count: usize };
+    const Statement = extern struct { text: String, parameters: [*]const Value, count: usize, rows: ?*Rows, changed: u64 = 0 };
 
     extern fn weft_error() String;
     extern fn weft_fail(message: String) noreturn;
@@ -39,6 +40,7 @@ const c = struct {
     extern fn weft_kv_keys(bucket: String, visit: *const fn (String, *anyopaque) callconv(.c) bool, context: *anyopaque) bool;
     extern fn weft_sql_query(statement: String, parameters: [*]const Value, count: usize, rows: *Rows) bool;
     extern fn weft_sql_execute(statement: String, parameters: [*]const Value, count: usize, changed: *u64) bool;
+    extern fn weft_sql_batch(statements: [*]Statement, count: usize) bool;
     extern fn weft_rows_free(rows: *Rows) void;
     extern fn weft_sql_begin() bool;
     extern fn weft_sql_commit() bool;
@@ -300,6 +302,27 @@ pub const sql = struct {
         var changed: u64 = undefined;
         try check(c.weft_sql_execute(try args.string(statement), try parameters(&args, values), values.len, &changed));
         return changed;
+    }
+
+    /// One statement of a batch. `rows` receives the rows of a query. Without it, `changed` receives the number of changed rows.
+    pub const Statement = struct { text: []const u8, values: []const Value = &.{}, rows: ?*Rows = null, changed: u64 = 0 };
+
+    /// Sends statements together, and runs them as one transaction.
+    pub fn batch(statements: []Statement) Error!void {
+        var args: Arguments = .{};
+        defer args.arena.deinit();
+        const all = try args.arena.allocator().alloc(c.Statement, statements.len);
+        for (all, statements) |*to, from| to.* = .{
+            .text = try args.string(from.text),
+            .parameters = try parameters(&args, from.values),
+            .count = from.values.len,
+            .rows = if (from.rows) |rows| &rows.raw else null,
+        };
+        try check(c.weft_sql_batch(all.ptr, all.len));
+        for (statements, all) |*to, from| {
+            to.changed = from.changed;
+            if (to.rows) |rows| rows.len = rows.raw.row_count;
+        }
     }
 
     /// All statements until `commit` or `rollback` form one transaction. The end of the invocation rolls it back.

@@ -33,6 +33,7 @@ NAMES = {
     "wasmcloud:postgres/types@0.1.1-draft": "postgres_types",
     "wasmcloud:secrets/store@0.1.0-draft": "secrets",
     "weft:calls/jobs@0.1.0": "weft_jobs",
+    "weft:sql-batch/batches@0.1.0": "sql_batches",
     "weft:sql/types@0.1.0": "sql_types",
 }
 # The interfaces that each module of the SDK adds to the actor's world.
@@ -48,6 +49,7 @@ INTERFACES = {
     "passwords": ["weft:passwords/hashing@0.1.0"],
     "secrets": ["wasmcloud:secrets/store@0.1.0-draft", "wasmcloud:secrets/reveal@0.1.0-draft"],
     "sql": ["weft:sql/database@0.1.0"],
+    "sql_batch": ["weft:sql/database@0.1.0", "weft:sql-batch/batches@0.1.0"],
     "sqlalchemy": ["weft:sql/database@0.1.0"],
 }
 # Code with these words needs the host's password hashes, which hashlib then uses.

@@ -3,6 +3,7 @@
 //! Owns the trait, its limits and its errors. Statements are in the backend's own dialect, except for parameters: these
 //! are written `$1`, `$2` and so on, which both SQLite and Postgres support.
 
+pub mod batch;
 pub mod consistency;
 pub mod execution;
 pub mod jobs;
@@ -21,6 +22,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use self::batch::{BatchResult, Statement};
 use self::replication::Replication;
 use self::schema::Script;
 use self::tables::SqlTables;
@@ -115,6 +117,11 @@ pub trait Sql: Send + Sync + 'static {
 
     /// Starts a transaction, isolated from the unfinished changes of others. It is rolled back at `deadline`.
     fn begin(&self, deadline: Option<Instant>) -> BoxFuture<'_, Result<Box<dyn SqlTransaction>, SqlError>>;
+
+    /// Runs statements as one transaction, which stops at the first error. Each statement sees at least what was committed before the batch.
+    fn batch(&self, statements: Vec<Statement>, deadline: Option<Instant>) -> BoxFuture<'_, BatchResult> {
+        Box::pin(batch::run_one_by_one(self, statements, deadline))
+    }
 
     /// Refuses new operations, waits for accepted ones, and closes the database. Calling it again is safe.
     fn close(&self) -> BoxFuture<'_, ()>;

@@ -10,22 +10,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::tls::{ChannelBinding, TlsStream};
 use weft_capabilities::sql::RESULT_BYTES_MAX;
+
+use crate::columns::{Descriptions, PARAMETER_DESCRIPTION};
 
 /// The longest accepted message: a result of one row, and the length of each of its columns.
 const MESSAGE_LEN_MAX: usize = RESULT_BYTES_MAX + (64 << 10);
 /// The header of a message: its kind, and its length, which includes itself.
 const HEAD_LEN: usize = 5;
 
-/// Whether a message was refused. The connection is then unusable.
+/// What a stream shares with its session.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Overrun(Arc<AtomicBool>);
+pub(crate) struct StreamState(Arc<Shared>);
 
-impl Overrun {
-    pub(crate) fn happened(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+#[derive(Debug, Default)]
+struct Shared {
+    has_overrun: AtomicBool,
+    descriptions: Mutex<Descriptions>,
+}
+
+impl StreamState {
+    /// Whether a message was too large. The connection is then unusable.
+    pub(crate) fn has_overrun(&self) -> bool {
+        self.0.has_overrun.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn descriptions(&self) -> MutexGuard<'_, Descriptions> {
+        self.0.descriptions.lock()
     }
 }
 
@@ -36,18 +50,21 @@ pub(crate) struct Bounded<S> {
     head_len: usize,
     /// The remaining bytes of the message whose header was read.
     body_len: usize,
-    overrun: Overrun,
+    /// The kinds of the message before that one, and of that one.
+    kinds: [u8; 2],
+    stream_state: StreamState,
     binding: Option<Vec<u8>>,
 }
 
 impl<S> Bounded<S> {
-    pub(crate) fn new(stream: S, overrun: Overrun) -> Self {
+    pub(crate) fn new(stream: S, stream_state: StreamState) -> Self {
         Self {
             stream,
             head: [0; HEAD_LEN],
             head_len: 0,
             body_len: 0,
-            overrun,
+            kinds: [0; 2],
+            stream_state,
             binding: None,
         }
     }
@@ -57,10 +74,23 @@ impl<S> Bounded<S> {
         Self { binding, ..self }
     }
 
+    /// Checks the bytes of the present message that have just arrived, if it describes the [columns](crate::columns) of a statement.
+    fn check_columns(&self, bytes: &[u8]) -> io::Result<()> {
+        if self.kinds[0] == PARAMETER_DESCRIPTION
+            && !self.stream_state.descriptions().accept(bytes, self.body_len == 0)
+        {
+            return Err(io::Error::other("the columns of a statement have changed"));
+        }
+        Ok(())
+    }
+
     fn follow(&mut self, mut read: &[u8]) -> io::Result<()> {
         while !read.is_empty() {
             let of_body = self.body_len.min(read.len());
             self.body_len -= of_body;
+            if of_body > 0 {
+                self.check_columns(&read[..of_body])?;
+            }
             read = &read[of_body..];
             let of_head = (HEAD_LEN - self.head_len).min(read.len());
             if self.body_len > 0 || of_head == 0 {
@@ -70,14 +100,16 @@ impl<S> Bounded<S> {
             self.head_len += of_head;
             read = &read[of_head..];
             if self.head_len == HEAD_LEN {
-                let [_, a, b, c, d] = self.head;
+                let [kind, a, b, c, d] = self.head;
                 let len = u32::from_be_bytes([a, b, c, d]) as usize;
                 if len > MESSAGE_LEN_MAX {
-                    self.overrun.0.store(true, Ordering::Release);
+                    self.stream_state.0.has_overrun.store(true, Ordering::Release);
                     return Err(io::Error::other("the server's message is too large"));
                 }
                 self.body_len = len.saturating_sub(HEAD_LEN - 1);
                 self.head_len = 0;
+                self.kinds = [self.kinds[1], kind];
+                self.check_columns(&[])?;
             }
         }
         Ok(())
@@ -135,8 +167,8 @@ mod tests {
         fn message_boundaries_are_found_in_any_split_of_the_bytes(
             lens in proptest::collection::vec(0_usize..50, 0..20), step in 1_usize..40,
         ) {
-            let overrun = Overrun::default();
-            let mut bounded = Bounded::new(tokio::io::empty(), overrun.clone());
+            let stream_state = StreamState::default();
+            let mut bounded = Bounded::new(tokio::io::empty(), stream_state.clone());
             let whole: Vec<u8> = lens.iter().flat_map(|len| message(*len)).collect();
             for part in whole.chunks(step) {
                 bounded.follow(part).unwrap();
@@ -144,7 +176,7 @@ mod tests {
             prop_assert_eq!((bounded.head_len, bounded.body_len), (0, 0));
             let too_large = [b'D', 0x7f, 0, 0, 0];
             prop_assert!(too_large.chunks(step).any(|part| bounded.follow(part).is_err()));
-            prop_assert!(overrun.happened());
+            prop_assert!(stream_state.has_overrun());
         }
     }
 
@@ -152,7 +184,7 @@ mod tests {
     async fn messages_within_the_size_limit_pass_unchanged() {
         let whole = message(10);
         let mut read = Vec::new();
-        Bounded::new(whole.as_slice(), Overrun::default())
+        Bounded::new(whole.as_slice(), StreamState::default())
             .read_to_end(&mut read)
             .await
             .unwrap();

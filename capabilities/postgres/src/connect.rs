@@ -21,7 +21,7 @@ use weft_capabilities::sql::SqlError;
 use weft_capabilities::{Reachability, error_chain};
 
 use crate::address::{Address, SslMode};
-use crate::bounded::{Bounded, Overrun};
+use crate::bounded::{Bounded, StreamState};
 use crate::error;
 use crate::indirect::IndirectCode;
 use crate::notifications::SCHEMA_CHANNEL;
@@ -53,7 +53,7 @@ pub(crate) struct LoggedIn {
     pub(crate) client: Client,
     role: ServerRole,
     driver: AbortOnDropHandle<()>,
-    overrun: Overrun,
+    stream_state: StreamState,
     endpoint: Endpoint,
     is_tls: bool,
     is_pooler: bool,
@@ -184,7 +184,7 @@ impl Connector {
                 message: format!("failed to connect to {server}: {error}"),
             },
         };
-        let overrun = Overrun::default();
+        let stream_state = StreamState::default();
         let is_tcp = !matches!(server.endpoint, Endpoint::Unix(_));
         let mut is_tls = is_tcp && server.ssl_mode >= SslMode::Prefer;
         let mut may_switch = is_tcp && matches!(server.ssl_mode, SslMode::Allow | SslMode::Prefer);
@@ -193,11 +193,11 @@ impl Connector {
         let ((client, role, driver), endpoint) = loop {
             let (stream, endpoint) = server.connect(&server.endpoint).await.map_err(unreachable)?;
             let tls = is_tls
-                .then(|| server.tls(overrun.clone()))
+                .then(|| server.tls(stream_state.clone()))
                 .transpose()
                 .map_err(unreachable)?;
             match self
-                .log_in(&server.config, stream, tls, is_pooler, &overrun)
+                .log_in(&server.config, stream, tls, is_pooler, &stream_state)
                 .await
             {
                 Ok(opened) => break (opened, endpoint),
@@ -232,7 +232,7 @@ impl Connector {
             client,
             role,
             driver,
-            overrun,
+            stream_state,
             endpoint,
             is_tls,
             is_pooler,
@@ -253,7 +253,7 @@ impl Connector {
             client,
             role,
             driver,
-            overrun,
+            stream_state,
             endpoint,
             is_tls,
             is_pooler,
@@ -291,7 +291,13 @@ impl Connector {
             is_tls,
             endpoint,
         };
-        let session = Session::new(client, driver.abort_handle(), overrun, canceller, pool_settings);
+        let session = Session::new(
+            client,
+            driver.abort_handle(),
+            stream_state,
+            canceller,
+            pool_settings,
+        );
         driver.detach();
         Ok(session)
     }
@@ -302,7 +308,7 @@ impl Connector {
         stream: Socket,
         tls: Option<Tls>,
         is_pooler: bool,
-        overrun: &Overrun,
+        stream_state: &StreamState,
     ) -> Result<(Client, ServerRole, Driver), tokio_postgres::Error> {
         let mut login = config.clone();
         if !is_pooler {
@@ -312,7 +318,7 @@ impl Connector {
             None => {
                 let (client, driver) = login
                     .ssl_mode(config::SslMode::Disable)
-                    .connect_raw(Bounded::new(stream, overrun.clone()), NoTls)
+                    .connect_raw(Bounded::new(stream, stream_state.clone()), NoTls)
                     .await?;
                 (client, ServerRole::of(&driver), self.drive(driver))
             }
@@ -442,11 +448,11 @@ impl Canceller {
         let (mut stream, _) = self.server().connect(&self.endpoint).await?;
         if self.is_tls {
             self.token
-                .cancel_query_raw(&mut stream, self.server().tls(Overrun::default())?)
+                .cancel_query_raw(&mut stream, self.server().tls(StreamState::default())?)
                 .await
         } else {
             self.token
-                .cancel_query_raw(Bounded::new(&mut stream, Overrun::default()), NoTls)
+                .cancel_query_raw(Bounded::new(&mut stream, StreamState::default()), NoTls)
                 .await
         }
         .map_err(io::Error::other)?;

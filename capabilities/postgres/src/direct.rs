@@ -134,7 +134,7 @@ async fn run(
     effect: Effect,
 ) -> Result<Output, DirectError> {
     let statement = client.prepare(text).await?;
-    param::check(&statement, params)?;
+    param::check(statement.params(), params)?;
     let mut stream = pin!(client.query_raw(&statement, params.iter().map(Param)).await?);
     let mut rows = BoundedRows::default();
     while let Some(row) = stream.try_next().await? {

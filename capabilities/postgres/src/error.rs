@@ -118,6 +118,14 @@ pub(crate) fn is_stale(error: &tokio_postgres::Error) -> bool {
     })
 }
 
+/// Whether a pooler reports the loss of its server, which may have run everything that was sent.
+pub(crate) fn may_hide_answers(error: &tokio_postgres::Error) -> bool {
+    // After this timeout, PgBouncer has sent nothing to a server.
+    error
+        .as_db_error()
+        .is_some_and(|db| db.code().code().starts_with("08") && db.message() != "query_wait_timeout")
+}
+
 pub(crate) fn result_too_large() -> SqlError {
     SqlError::TooLarge {
         what: "result in bytes",

@@ -16,6 +16,7 @@
 
 mod address;
 mod bounded;
+mod columns;
 mod connect;
 pub mod direct;
 mod error;
@@ -53,6 +54,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use weft_capabilities::sql::batch::{self, BatchError, BatchResult, Statement};
 use weft_capabilities::sql::consistency::{Consistency, DatabaseId};
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::replication::{AnsweredBy, Replication};
@@ -68,12 +70,13 @@ use crate::connect::{Connections, Connector};
 pub use crate::error::OpenError;
 use crate::monitor::Monitor;
 use crate::notifications::{Announcer, Listener};
-use crate::plain::{describes_its_server, leaves_no_state, only_reads};
+use crate::plain::describes_its_server;
+pub use crate::plain::only_reads;
 use crate::pool::Pool;
 use crate::pool_variables::Probe;
 use crate::server::Server;
-use crate::session::{Failure, Lease};
-use crate::standalone::{MAY_WRITE_THROUGH_VIEW, Standalone};
+use crate::session::{Failure, Lease, Step, Work};
+use crate::standalone::MAY_WRITE_THROUGH_VIEW;
 use crate::standby::{Standby, end_write};
 use crate::target::Target;
 use crate::transaction::Transaction;
@@ -81,6 +84,8 @@ use crate::transaction::Transaction;
 /// The default number of connections. It is a tenth of a server's default limit, because other hosts need connections
 /// too.
 const CONNECTIONS_DEFAULT: usize = 10;
+/// How many sessions try a statement behind a pooler: one may know outdated columns, and the next one may lack their types.
+const SESSIONS_TRIED_MAX: usize = 3;
 /// The maximum time that closing waits for connections to end.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
@@ -302,22 +307,17 @@ impl PostgresSql {
     }
 
     /// Runs a read on the standby of this region. Returns `None` if the primary has to run it.
-    async fn read_on_standby(
-        &self,
-        statement: (&str, &[SqlValue]),
-        effect: Effect,
-        deadline: Instant,
-    ) -> Option<Output> {
+    async fn read_on_standby(&self, work: Work<'_>, deadline: Instant) -> Option<Vec<Output>> {
         let (id, request) = self
             .request()
-            .filter(|(_, request)| request.allows_standbys() && !describes_its_server(statement.0))?;
+            .filter(|(_, request)| request.allows_standbys() && !work.texts().any(describes_its_server))?;
         let read = async {
             let (standby, timeline) = self.monitor.usable_standby()?;
             let lsn = match request.required(id) {
                 Some(position) if position.timeline != timeline => return None,
                 position => position.map(|position| position.lsn),
             };
-            standby.read(lsn, statement, effect, deadline).await
+            standby.read(lsn, work, deadline).await
         };
         let output = read.await;
         match output {
@@ -348,52 +348,71 @@ impl PostgresSql {
         deadline: Option<Instant>,
     ) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
-        let deadline = deadline_of(deadline);
+        let step = Step {
+            text,
+            params: &params,
+            effect,
+        };
+        let outputs = self
+            .perform(pool, Work::Single(&step), deadline_of(deadline))
+            .await;
+        outputs
+            .map_err(|failed| failed.error)?
+            .pop()
+            .ok_or(SqlError::MayHaveCommitted)
+    }
+
+    async fn perform(&self, pool: &Arc<Pool>, work: Work<'_>, deadline: Instant) -> BatchResult {
         let request = self.request();
-        let is_read = request.is_some() && only_reads(text);
-        if is_read
-            && let Some(output) = Box::pin(self.read_on_standby((text, &params), effect, deadline)).await
-        {
-            return Ok(output);
+        let is_read = request.is_some() && work.texts().all(only_reads);
+        if is_read && let Some(outputs) = Box::pin(self.read_on_standby(work, deadline)).await {
+            return Ok(outputs);
         }
-        let mut lease = self.lease_from(pool, deadline).await?;
-        let write = request
-            .filter(|_| !is_read || lease.has_writing_views())
-            .map(|(id, request)| request.begin_write(id));
-        if text != HEALTH_CHECK {
-            self.listener.start(&self.connector);
-        }
-        let mut ran = lease.run_alone(text, &params, effect, deadline).await;
-        // Behind a pooler, only a new session learns a type that was created since.
-        if matches!(ran, Err(Failure::Reported(SqlError::Busy))) && lease.is_retired() {
+        let mut sessions_tried = 0;
+        loop {
+            let mut lease = self.lease_from(pool, deadline).await?;
+            let write = request
+                .clone()
+                .filter(|_| !is_read || lease.has_writing_views())
+                .map(|(id, request)| request.begin_write(id));
+            if !work.texts().eq([HEALTH_CHECK]) {
+                self.listener.start(&self.connector);
+            }
+            let ran = lease.perform(work, deadline).await;
+            if let Some(write) = write {
+                end_write(write, &ran, &mut lease, deadline).await;
+            }
+            let failure = match ran {
+                Ok(outputs) => return Ok(outputs),
+                Err(failure) => failure,
+            };
+            let (statement, is_retired) = (lease.failed_step, lease.is_retired());
             drop(lease);
-            lease = self.lease_from(pool, deadline).await?;
-            ran = lease.run_alone(text, &params, effect, deadline).await;
-        }
-        if let Some(write) = write {
-            end_write(write, &ran, &mut lease, deadline).await;
-        }
-        if matches!(ran, Err(Failure::ResultRefused(_)))
-            && Standalone::classify(text, leaves_no_state(text)) == Standalone::Reads
-        {
-            // The server has committed the query, which changed nothing unless a view has called a function.
-            drop(lease);
-            let (mut lease, params) = (
-                Lease::new(pool.get(deadline).await?),
-                [SqlValue::Text(text.to_owned())],
-            );
-            let answer = lease
-                .run_alone(MAY_WRITE_THROUGH_VIEW, &params, Effect::Rows, deadline)
-                .await;
-            if !answer.is_ok_and(|answer| answer.rows().rows == [[SqlValue::Boolean(false)]]) {
-                return Err(SqlError::MayHaveCommitted);
+            let error = match failure {
+                Failure::Reported(error) => error,
+                Failure::ResultRefused(error) if !Box::pin(may_have_written(pool, work, deadline)).await => {
+                    error
+                }
+                Failure::ResultRefused(_) | Failure::Lost => return Err(SqlError::MayHaveCommitted.into()),
+            };
+            sessions_tried += 1;
+            if !(matches!(error, SqlError::Busy) && is_retired && sessions_tried < SESSIONS_TRIED_MAX) {
+                return Err(BatchError { statement, error });
             }
         }
-        ran.map_err(|failure| match failure {
-            Failure::Reported(error) | Failure::ResultRefused(error) => error,
-            Failure::Lost => SqlError::MayHaveCommitted,
-        })
     }
+}
+
+/// Whether queries that the server has committed may have changed something, because a view has called a function.
+async fn may_have_written(pool: &Arc<Pool>, work: Work<'_>, deadline: Instant) -> bool {
+    let params = [SqlValue::Text(Vec::from_iter(work.texts()).join(" "))];
+    let Ok(mut lease) = pool.get(deadline).await.map(Lease::new) else {
+        return true;
+    };
+    let answer = lease
+        .run_alone(MAY_WRITE_THROUGH_VIEW, &params, Effect::Rows, deadline)
+        .await;
+    !answer.is_ok_and(|answer| answer.rows().rows == [[SqlValue::Boolean(false)]])
 }
 
 impl Sql for PostgresSql {
@@ -434,6 +453,23 @@ impl Sql for PostgresSql {
             self.listener.start(&self.connector);
             let transaction = Transaction::begin(lease, self, deadline).await?;
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
+        }
+        .boxed()
+    }
+
+    fn batch(&self, statements: Vec<Statement>, deadline: Option<Instant>) -> BoxFuture<'_, BatchResult> {
+        async move {
+            batch::check(&statements)?;
+            if statements.is_empty() {
+                return Ok(Vec::new());
+            }
+            let steps = Vec::from_iter(statements.iter().map(|statement| Step {
+                text: &statement.text,
+                params: &statement.params,
+                effect: statement.effect,
+            }));
+            self.perform(&self.pool, Work::Batch(&steps), deadline_of(deadline))
+                .await
         }
         .boxed()
     }

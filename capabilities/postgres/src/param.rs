@@ -8,7 +8,6 @@ use std::error::Error;
 use std::fmt::{self, Write as _};
 
 use bytes::BytesMut;
-use tokio_postgres::Statement;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
@@ -16,8 +15,7 @@ use weft_capabilities::sql::{SqlError, SqlValue};
 pub(crate) struct Param<'a>(pub(crate) &'a SqlValue);
 
 /// Checks the number of parameters, and that bytes are only given where the statement expects them.
-pub(crate) fn check(statement: &Statement, params: &[SqlValue]) -> Result<(), SqlError> {
-    let places = statement.params();
+pub(crate) fn check(places: &[Type], params: &[SqlValue]) -> Result<(), SqlError> {
     if places.len() != params.len() {
         let message = format!(
             "the statement has {} parameters, but {} were given",

@@ -87,7 +87,7 @@ pub(crate) fn leaves_no_state(statement: &str) -> bool {
 }
 
 /// Whether the statement is a query that changes and locks nothing, and calls only known functions.
-pub(crate) fn only_reads(statement: &str) -> bool {
+pub fn only_reads(statement: &str) -> bool {
     let code = Vec::from_iter(pieces(statement, Dialect::Postgres).filter(Piece::is_code));
     // `share` is also an ordinary name.
     let locks = code

@@ -73,12 +73,26 @@ impl PoolSettings {
             values: Vec::new(),
         };
         // A reset also follows a first transaction that fails to begin.
-        settings.read_before(client, "").await?;
+        settings.read(client).await?;
         Ok(settings)
     }
 
-    /// Reads the present values, and then runs `commands` in the same message.
-    pub(crate) async fn read_before(&mut self, client: &Client, commands: &str) -> Result<(), Error> {
+    /// Reads the present values.
+    pub(crate) async fn read(&mut self, client: &Client) -> Result<(), Error> {
+        self.update(values(client, &self.reads()).await?);
+        Ok(())
+    }
+
+    /// Takes the rows that [`Self::reads`] and any later commands have returned, unless the reads were interrupted.
+    pub(crate) fn update(&mut self, mut values: Vec<String>) {
+        if values.len() >= self.names.len() {
+            values.truncate(self.names.len());
+            self.values = values;
+        }
+    }
+
+    /// The commands that read the present values.
+    pub(crate) fn reads(&self) -> String {
         let (custom, listed) = self.names.split_at(self.custom_len);
         // Another connection of the pooler may lack a variable, for which `SHOW` would fail.
         let read = |name| format!("SELECT coalesce(pg_catalog.current_setting('{name}', true), ''); ");
@@ -88,15 +102,35 @@ impl PoolSettings {
         }
         // Unlike a query, `SHOW` may precede a `BEGIN` that sets the isolation level.
         reads.extend(listed.iter().flat_map(|name| ["SHOW ", name, "; "]));
-        self.values = values(client, &(reads + commands)).await?;
-        Ok(())
+        reads
+    }
+
+    /// A further command that divides by zero unless the connection has the values that were last read. A reset that is sent before
+    /// the next reading relies on that.
+    pub(crate) fn assertion(&self) -> String {
+        let is_equal = |(name, value): (&String, &String)| {
+            format!(
+                "coalesce(pg_catalog.current_setting('{name}', true), '') = {}",
+                literal(value)
+            )
+        };
+        let conditions = Vec::from_iter(self.names.iter().zip(&self.values).map(is_equal));
+        if conditions.is_empty() {
+            return String::new();
+        }
+        format!(
+            "; SELECT 1 / ({})::int AS settings_of_pooler_are_unchanged",
+            conditions.join(" AND ")
+        )
     }
 
     /// The commands that reset the connection to the values that were read.
     pub(crate) fn reset(&self) -> String {
         let restore = |(name, value): (&String, &String)| {
-            let value = value.replace('\\', "\\\\").replace('\'', "''");
-            format!("; SELECT pg_catalog.set_config('{name}', E'{value}', false)")
+            format!(
+                "; SELECT pg_catalog.set_config('{name}', {}, false)",
+                literal(value)
+            )
         };
         let restored = String::from_iter(self.names.iter().zip(&self.values).map(restore));
         format!(
@@ -105,6 +139,17 @@ impl PoolSettings {
             pool_variables::MARK_AS_RESET
         )
     }
+}
+
+/// Adds a random comment to a statement. PgBouncer 1.21 and later can keep prepared statements by their texts, and one that was prepared
+/// before a change of the schema would convert its parameters to their former types.
+pub(crate) fn unique_text(statement: &str) -> String {
+    use std::hash::{BuildHasher as _, RandomState};
+    format!("{statement}\n-- {:x}", RandomState::new().hash_one(()))
+}
+
+fn literal(value: &str) -> String {
+    format!("E'{}'", value.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 /// Whether a login failed for its options, in the words of PgBouncer and of RDS Proxy.

@@ -5,13 +5,18 @@
 //! of the schema ([`crate::notifications`]), and statements with parameters expire.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio_postgres::Statement;
+use tokio_postgres::types::Type;
+use weft_capabilities::sql::execution::Effect;
 use weft_capabilities::sql::jobs::SHORT_LIVED_PLAN;
+use weft_capabilities::sql::{SqlError, SqlValue};
 
 use crate::standalone::Standalone;
 use crate::statement::Kind;
+use crate::{param, value};
 
 /// The maximum number of prepared statements of a connection. Each has a plan in the server's memory.
 const STATEMENTS_MAX: usize = 128;
@@ -25,14 +30,28 @@ const PARAMETER_TYPES_LIFE: Duration = Duration::from_secs(30);
 /// A prepared statement, and the properties of its text.
 #[derive(Clone)]
 pub(crate) struct Prepared {
-    pub(crate) statement: Statement,
+    /// `None` if only its description is kept, as behind a pooler. Its text is then sent each time.
+    pub(crate) statement: Option<Statement>,
+    pub(crate) params: Vec<Type>,
+    pub(crate) columns: Vec<(String, Type)>,
+    /// The digest of its [columns](crate::columns).
+    pub(crate) digest: Option<u64>,
     pub(crate) kind: Kind,
     pub(crate) leaves_no_state: bool,
     pub(crate) standalone: Standalone,
 }
 
+impl Prepared {
+    /// Checks that the parameters fit, and that the rows can be read if they are wanted.
+    pub(crate) fn check(&self, params: &[SqlValue], effect: Effect) -> Result<(), SqlError> {
+        param::check(&self.params, params)?;
+        let mut wanted = self.columns.iter().filter(|_| effect == Effect::Rows);
+        wanted.try_for_each(|(name, of_type)| value::check(name, of_type))
+    }
+}
+
 struct Entry {
-    prepared: Prepared,
+    prepared: Arc<Prepared>,
     last_use: u64,
     expires: Option<Instant>,
 }
@@ -48,7 +67,7 @@ pub(crate) struct PreparedStatements {
 
 impl PreparedStatements {
     /// Returns the statement for `text` if it is still valid, now that the host knows of `schema_changes` changes.
-    pub(crate) fn get(&mut self, text: &str, schema_changes: u64) -> Option<&Prepared> {
+    pub(crate) fn get(&mut self, text: &str, schema_changes: u64) -> Option<&Arc<Prepared>> {
         if std::mem::replace(&mut self.schema_changes, schema_changes) != schema_changes {
             self.clear();
         }
@@ -59,14 +78,19 @@ impl PreparedStatements {
         is_valid.then_some(&entry.prepared)
     }
 
+    /// Returns the entry for `text` even if it is no longer valid, for the properties that depend only on the text.
+    pub(crate) fn peek(&self, text: &str) -> Option<&Prepared> {
+        Some(&self.entries.get(text)?.prepared)
+    }
+
     /// How `text` runs outside a transaction, if it has an entry and may run there. That depends only on the text.
     pub(crate) fn standalone(&self, text: &str) -> Option<Standalone> {
-        let prepared = &self.entries.get(text)?.prepared;
+        let prepared = self.peek(text)?;
         (prepared.kind != Kind::SetsLocally).then_some(prepared.standalone)
     }
 
     /// Keeps a statement, unless its text is too long.
-    pub(crate) fn insert(&mut self, text: &str, prepared: Prepared) {
+    pub(crate) fn insert(&mut self, text: &str, prepared: Arc<Prepared>) {
         if text.len() > STATEMENT_KEPT_LEN_MAX {
             return;
         }
@@ -79,7 +103,7 @@ impl PreparedStatements {
         let life = if text.ends_with(SHORT_LIVED_PLAN) {
             Some(SHORT_PLAN_LIFE)
         } else {
-            (!prepared.statement.params().is_empty()).then_some(PARAMETER_TYPES_LIFE)
+            (prepared.statement.is_some() && !prepared.params.is_empty()).then_some(PARAMETER_TYPES_LIFE)
         };
         let entry = Entry {
             prepared,

@@ -28,7 +28,7 @@ pub(crate) async fn run(
     deadline: Instant,
 ) -> Result<(), SqlError> {
     if let Some(pool_settings) = pool_settings {
-        let read = pool_settings.read_before(client, "").await;
+        let read = pool_settings.read(client).await;
         read.map_err(|error| with_line(&error, "", 0))?;
         // The connection keeps no prepared statements.
         let reset = pool_settings.reset() + "; DEALLOCATE ALL";
@@ -131,7 +131,14 @@ async fn run_all(client: &Client, text: &str) -> Result<(), SqlError> {
 /// Runs the statements of `text`. An error comes with the number of completed ones, because many errors carry no position.
 pub(crate) async fn run_counted(client: &Client, text: &str) -> Result<(), (tokio_postgres::Error, usize)> {
     let messages = client.simple_query_raw(text).await;
-    let mut messages = pin!(messages.map_err(|error| (error, 0))?);
+    count_commands(messages.map_err(|error| (error, 0))?).await
+}
+
+/// Like [`run_counted`], for commands that were already sent.
+pub(crate) async fn count_commands(
+    messages: tokio_postgres::SimpleQueryStream,
+) -> Result<(), (tokio_postgres::Error, usize)> {
+    let mut messages = pin!(messages);
     let mut completed = 0;
     while let Some(message) = messages.next().await {
         let message = message.map_err(|error| (error, completed))?;

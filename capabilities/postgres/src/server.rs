@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use weft_tls::Trust;
 
 use crate::address::{Address, SslMode};
-use crate::bounded::Overrun;
+use crate::bounded::StreamState;
 use crate::error::OpenError;
 use crate::tls::{self, Tls};
 
@@ -143,11 +143,11 @@ impl Server {
         socket.set_tcp_keepalive(&keepalive)
     }
 
-    pub(crate) fn tls(&self, overrun: Overrun) -> io::Result<Tls> {
+    pub(crate) fn tls(&self, stream_state: StreamState) -> io::Result<Tls> {
         Ok(Tls {
             connector: self.tls.clone(),
             name: self.host.clone().try_into().map_err(io::Error::other)?,
-            overrun,
+            stream_state,
             binds_channel: self.config.get_channel_binding() == ChannelBinding::Require,
         })
     }

@@ -1,26 +1,30 @@
 //! One connection: its prepared statements, how a statement runs, and how the connection is cleaned up for the pool.
 
+mod begin;
+mod pipeline;
+mod rows;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use futures::TryStreamExt as _;
+use futures::future::poll_immediate;
 use tokio::runtime::{Handle, Id};
 use tokio::task::AbortHandle;
 use tokio::time::{timeout, timeout_at};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, SimpleQueryMessage, Statement};
+use tokio_postgres::{Client, SimpleQueryMessage};
 use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::schema::Script;
-use weft_capabilities::sql::{BoundedRows, Executed, SqlError, SqlValue};
+use weft_capabilities::sql::{SqlError, SqlValue};
 
-use crate::bounded::Overrun;
+use self::begin::SentBegin;
+use crate::bounded::StreamState;
 use crate::connect::Canceller;
 use crate::direct::DirectError;
 use crate::notifications::ANNOUNCE_SCHEMA_CHANGE;
-use crate::param::{self, Param};
 use crate::plain::leaves_no_state;
 use crate::pool::PooledSession;
 use crate::pool_variables::{self, Probe};
@@ -29,7 +33,7 @@ use crate::prepared::{Prepared, PreparedStatements};
 use crate::server::Server;
 use crate::standalone::Standalone;
 use crate::statement::{self, Kind};
-use crate::{error, pooler, reset, script, value};
+use crate::{error, reset, script};
 
 /// The maximum time that a cancelled statement, or the cleanup of a connection, may take. After that, the connection is
 /// closed.
@@ -52,14 +56,14 @@ const LEAVE_ROLE: &str = "SELECT pg_catalog.format('SET LOCAL SESSION AUTHORIZAT
 /// A connection to the server.
 pub(crate) struct Session {
     client: Client,
-    /// Whether it leads to a [`pooler`].
+    /// Whether it leads to a [pooler](crate::pooler).
     is_pooled: bool,
     pool_settings: PoolSettings,
     /// The runtime of its task.
     pub(crate) runtime: Id,
     /// The connection's task. It ends once the client is dropped and all responses have arrived.
     driver: AbortHandle,
-    overrun: Overrun,
+    stream_state: StreamState,
     canceller: Arc<Canceller>,
     statements: PreparedStatements,
     /// Whether a statement may have left something on the connection.
@@ -71,7 +75,34 @@ pub(crate) struct Session {
     has_own_schema: bool,
     /// Whether the present user has altered or dropped an object, which other sessions have yet to learn.
     must_announce: bool,
+    /// Whether `COMMIT` was sent with or after the last statement.
+    has_sent_commit: bool,
     used: Instant,
+}
+
+/// A statement to run.
+#[derive(Clone, Copy)]
+pub(crate) struct Step<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) params: &'a [SqlValue],
+    pub(crate) effect: Effect,
+}
+
+/// What a caller runs outside a transaction.
+#[derive(Clone, Copy)]
+pub(crate) enum Work<'a> {
+    Single(&'a Step<'a>),
+    Batch(&'a [Step<'a>]),
+}
+
+impl<'a> Work<'a> {
+    pub(crate) fn texts(self) -> impl Iterator<Item = &'a str> {
+        let steps = match self {
+            Self::Single(step) => std::slice::from_ref(step),
+            Self::Batch(steps) => steps,
+        };
+        steps.iter().map(|step| step.text)
+    }
 }
 
 /// Why a statement has no output.
@@ -89,7 +120,7 @@ impl Session {
     pub(crate) fn new(
         client: Client,
         driver: AbortHandle,
-        overrun: Overrun,
+        stream_state: StreamState,
         canceller: Canceller,
         pool_settings: Option<PoolSettings>,
     ) -> Self {
@@ -99,19 +130,24 @@ impl Session {
             pool_settings: pool_settings.unwrap_or_default(),
             runtime: Handle::current().id(),
             driver,
-            overrun,
+            stream_state,
             canceller: Arc::new(canceller),
             statements: PreparedStatements::default(),
             needs_reset: false,
             was_trusted: false,
             has_own_schema: false,
             must_announce: false,
+            has_sent_commit: false,
             used: Instant::now(),
         }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.client.is_closed() || !self.canceller.is_current()
+        self.client.is_closed() || !self.canceller.is_current() || self.has_changed_columns()
+    }
+
+    fn has_changed_columns(&self) -> bool {
+        self.is_pooled && self.stream_state.descriptions().have_changed
     }
 
     pub(crate) fn server(&self) -> &Server {
@@ -156,6 +192,7 @@ impl Session {
     /// Ends a transaction behind a pooler. The reset is sent in the same message, because the pooler then gives the
     /// connection to another client. Plain statements get it too, because no announcement of stored code passes a pooler.
     async fn end_pooled(&mut self, command: &str) -> Result<(), Failure> {
+        self.has_own_schema = false;
         let reset = self.pool_settings.reset();
         // A failed commit would skip the reset, so the deferred checks come first if the caller may have left state.
         if self.needs_reset && command == "COMMIT" {
@@ -208,8 +245,10 @@ impl Session {
         effect: Effect,
         in_transaction: bool,
     ) -> Result<Output, Failure> {
-        let (statement, kind) = self.prepared(text, in_transaction).await?;
-        let run = self.run_prepared(&statement, params, effect, kind);
+        let step = Step { text, params, effect };
+        let prepared = self.prepared(text, in_transaction).await?;
+        prepared.check(params, effect).map_err(Failure::Reported)?;
+        let run = self.run_prepared(&prepared, step);
         let ran = if self.needs_reset && !in_transaction {
             // The statement may call `lastval` or `currval`, whose values even a plain `INSERT` leaves on the connection.
             // Both commands are sent before either is answered.
@@ -225,8 +264,9 @@ impl Session {
                 if in_transaction {
                     return Err(Failure::Reported(SqlError::Busy));
                 }
-                let (statement, kind) = self.prepared(text, in_transaction).await?;
-                self.run_prepared(&statement, params, effect, kind)
+                let prepared = self.prepared(text, in_transaction).await?;
+                prepared.check(params, effect).map_err(Failure::Reported)?;
+                self.run_prepared(&prepared, step)
                     .await
                     .unwrap_or_else(|error| Err(self.failure(error)))
             }
@@ -235,21 +275,29 @@ impl Session {
     }
 
     /// Prepares the statement, if an actor may run it.
-    async fn prepared(&mut self, text: &str, in_transaction: bool) -> Result<(Statement, Kind), Failure> {
+    async fn prepared(&mut self, text: &str, in_transaction: bool) -> Result<Arc<Prepared>, Failure> {
         let kept = self.statements.get(text, self.canceller.schema_changes());
-        if let Some(kept) = kept.filter(|kept| in_transaction || kept.kind != Kind::SetsLocally) {
+        if let Some(kept) =
+            kept.filter(|kept| kept.statement.is_some() && (in_transaction || kept.kind != Kind::SetsLocally))
+        {
             self.needs_reset |= !kept.leaves_no_state;
-            return Ok((kept.statement.clone(), kept.kind));
+            return Ok(kept.clone());
         }
         let kind = statement::check(text, in_transaction).map_err(Failure::Reported)?;
-        let leaves_no_state = leaves_no_state(text);
+        let (leaves_no_state, had_state) = (leaves_no_state(text), self.needs_reset);
         self.needs_reset |= !leaves_no_state;
         if matches!(kind, Kind::Creates | Kind::Alters) {
             self.has_own_schema = true;
             self.must_announce |= kind == Kind::Alters;
             self.statements.clear();
         }
-        let statement = match self.client.prepare(text).await {
+        {
+            let mut descriptions = self.stream_state.descriptions();
+            descriptions.expected.clear();
+            descriptions.first = None;
+        }
+        let unique = self.is_pooled.then(|| crate::pooler::unique_text(text));
+        let statement = match self.client.prepare(unique.as_deref().unwrap_or(text)).await {
             Ok(statement) => statement,
             Err(error) if self.is_pooled && error::is_stale(&error) => {
                 self.canceller.retire();
@@ -257,72 +305,42 @@ impl Session {
             }
             Err(error) => return Err(self.failure(error)),
         };
-        if !self.is_pooled && !self.has_own_schema {
-            let prepared = Prepared {
-                statement: statement.clone(),
-                kind,
-                leaves_no_state,
-                standalone: Standalone::classify(text, leaves_no_state),
-            };
-            self.statements.insert(text, prepared);
-        }
-        Ok((statement, kind))
-    }
-
-    async fn run_prepared(
-        &self,
-        statement: &Statement,
-        params: &[SqlValue],
-        effect: Effect,
-        kind: Kind,
-    ) -> Result<Result<Output, Failure>, tokio_postgres::Error> {
-        let columns = statement.columns();
-        let checked = param::check(statement, params).and_then(|()| match effect {
-            Effect::Changes => Ok(()),
-            Effect::Rows => columns
-                .iter()
-                .try_for_each(|column| value::check(column.name(), column.type_())),
+        let columns = statement.columns().iter();
+        let prepared = Arc::new(Prepared {
+            params: statement.params().to_vec(),
+            columns: columns
+                .map(|column| (column.name().to_owned(), column.type_().clone()))
+                .collect(),
+            digest: self.stream_state.descriptions().first,
+            statement: Some(statement),
+            kind,
+            leaves_no_state,
+            standalone: Standalone::classify(text, leaves_no_state),
         });
-        if let Err(error) = checked {
-            return Ok(Err(Failure::Reported(error)));
+        if !self.has_own_schema && !self.is_pooled {
+            self.statements.insert(text, prepared.clone());
+        } else if !self.has_own_schema && !had_state {
+            self.statements.insert(
+                text,
+                Arc::new(Prepared {
+                    statement: None,
+                    ..Prepared::clone(&prepared)
+                }),
+            );
         }
-        let stream = self.client.query_raw(statement, params.iter().map(Param)).await?;
-        let mut stream = pin!(stream);
-        if effect == Effect::Changes {
-            while stream.try_next().await?.is_some() {}
-            let rows_affected = match kind {
-                Kind::Reads | Kind::SetsLocally => 0,
-                Kind::MayWrite | Kind::Creates | Kind::Alters => stream.rows_affected().unwrap_or(0),
-            };
-            return Ok(Ok(Output::Executed(Executed { rows_affected })));
-        }
-        let types = columns.iter().map(|column| value::name(column.type_()));
-        let mut rows = BoundedRows::new(columns.iter().map(|column| column.name().to_owned()).collect())
-            .with_types(types.collect());
-        while let Some(row) = stream.try_next().await? {
-            let mut values = Vec::with_capacity(columns.len());
-            for (n, column) in columns.iter().enumerate() {
-                let value = match row.try_get(n)? {
-                    value::Raw(None) => rows.admit(0).map(|()| SqlValue::Null),
-                    value::Raw(Some(raw)) => rows
-                        .admit(raw.len())
-                        .and_then(|()| value::read(column.type_(), raw)),
-                };
-                match value {
-                    Ok(value) => values.push(value),
-                    Err(error) => return Ok(Err(Failure::ResultRefused(error))),
-                }
-            }
-            if let Err(error) = rows.push(values) {
-                return Ok(Err(Failure::ResultRefused(error)));
-            }
-        }
-        Ok(Ok(Output::Rows(rows.finish())))
+        Ok(prepared)
     }
 
     fn failure(&self, error: tokio_postgres::Error) -> Failure {
-        if self.overrun.happened() {
+        if self.has_changed_columns() {
+            self.canceller.count_schema_change();
+            return Failure::ResultRefused(SqlError::Busy);
+        }
+        if self.stream_state.has_overrun() {
             return Failure::ResultRefused(error::result_too_large());
+        }
+        if self.has_sent_commit && error::may_hide_answers(&error) {
+            return Failure::Lost;
         }
         if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
             self.canceller.fail_over();
@@ -345,6 +363,12 @@ pub(crate) struct Lease {
     /// `None` once the session is being returned.
     session: Option<PooledSession>,
     left: Cleanup,
+    /// The commands that begin a transaction, while they wait for its first statement.
+    unsent_begin: Option<&'static str>,
+    /// The same commands, from then until they are answered.
+    sent_begin: Option<SentBegin>,
+    /// The index of the statement at which a batch has failed.
+    pub(crate) failed_step: Option<usize>,
 }
 
 /// The cleanup that a session needs.
@@ -362,6 +386,9 @@ impl Lease {
         Self {
             session: Some(session),
             left: Cleanup::Nothing,
+            unsent_begin: None,
+            sent_begin: None,
+            failed_step: None,
         }
     }
 
@@ -400,22 +427,57 @@ impl Lease {
         Ok(())
     }
 
-    /// Runs a command of the pool that begins or ends a transaction.
+    /// Makes the next statement begin a transaction with `commands`.
+    pub(crate) fn begin(&mut self, commands: &'static str) {
+        self.unsent_begin = Some(commands);
+    }
+
+    /// Sends the commands of [`Self::begin`], if there are any. This does not wait.
+    async fn send_begin(&mut self, assumes_settings: bool, deadline: Instant) -> Result<(), Failure> {
+        let session = self.session.as_deref_mut().ok_or(Failure::Lost)?;
+        (session.used, session.has_sent_commit) = (Instant::now(), false);
+        if let Some(begin) = self.unsent_begin.take() {
+            self.left = Cleanup::Transaction;
+            let sent = SentBegin::send(session, begin, assumes_settings, deadline).await;
+            self.sent_begin = Some(sent.map_err(|_| Failure::Reported(lost()))?);
+        }
+        Ok(())
+    }
+
+    /// Notes how statements have ended. `before` is the cleanup that the session needed before them.
+    fn settle<T>(&mut self, watched: Watched<T>, before: Cleanup) -> Result<T, Failure> {
+        let session = self.session.as_deref_mut().ok_or(Failure::Lost)?;
+        if let Some(answered) = watched.begin
+            && let Some(begin) = self.sent_begin.take()
+        {
+            begin.finish(session, answered)?;
+        }
+        if watched.is_in_time && !matches!(watched.result, Err(Failure::ResultRefused(_) | Failure::Lost)) {
+            self.left = before;
+        }
+        watched.result
+    }
+
+    /// Whether the transaction has sent nothing yet.
+    pub(crate) fn is_before_begin(&self) -> bool {
+        self.unsent_begin.is_some()
+    }
+
+    /// Runs a command of the pool that ends a transaction.
     pub(crate) async fn own(&mut self, command: &str, deadline: Instant) -> Result<(), Failure> {
         let Some(session) = self.session.as_deref_mut() else {
             return Err(Failure::Lost);
         };
+        if self.unsent_begin.take().is_some() {
+            return Ok(());
+        }
         self.left = Cleanup::Statement;
+        session.has_sent_commit = command == "COMMIT";
         let done = async {
-            match (session.is_pooled, command.starts_with("BEGIN")) {
-                (false, _) => session.own(command).await,
-                (true, true) => {
-                    let begin =
-                        pooler::with_settings(command, deadline.saturating_duration_since(Instant::now()));
-                    let begun = session.pool_settings.read_before(&session.client, &begin).await;
-                    begun.map_err(|error| session.failure(error))
-                }
-                (true, false) => session.end_pooled(command).await,
+            if session.is_pooled {
+                session.end_pooled(command).await
+            } else {
+                session.own(command).await
             }
         };
         match timeout_at(deadline.into(), done).await {
@@ -495,7 +557,7 @@ impl Lease {
     /// Makes the open transaction continue with the role of the login. Returns the command that restores the present
     /// role, unless no statement can have changed the role.
     pub(crate) async fn leave_role(&mut self, deadline: Instant) -> Result<Option<String>, Failure> {
-        if !self.session.as_ref().is_some_and(|session| session.needs_reset) {
+        if self.is_before_begin() || !self.session.as_ref().is_some_and(|session| session.needs_reset) {
             return Ok(None);
         }
         self.run_in_transaction(LEAVE_ROLE, deadline).await
@@ -552,13 +614,33 @@ impl Lease {
         let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
         (self.left, session.needs_reset, session.used) = (Cleanup::Statement, true, Instant::now());
         let result = run(&session.client).await;
-        if session.overrun.happened() {
+        if session.stream_state.has_overrun() {
             return Err(error::result_too_large().into());
         }
         if !matches!(result, Err(DirectError::Other(_))) {
             self.left = Cleanup::Unknown;
         }
         result
+    }
+
+    /// Runs `work` in its own transaction.
+    pub(crate) async fn perform(
+        &mut self,
+        work: Work<'_>,
+        deadline: Instant,
+    ) -> Result<Vec<Output>, Failure> {
+        match work {
+            Work::Single(step) => Ok(vec![
+                self.run_alone(step.text, step.params, step.effect, deadline)
+                    .await?,
+            ]),
+            Work::Batch(steps) => {
+                self.consider_indirect_code(deadline)
+                    .await
+                    .map_err(Failure::Reported)?;
+                Box::pin(self.run_and_commit(steps, true, deadline)).await
+            }
+        }
     }
 
     /// Runs a statement in its own transaction.
@@ -589,16 +671,11 @@ impl Lease {
             || standalone == Standalone::Calls
             || alters && standalone != Standalone::CommitsInParts
             || standalone == Standalone::CommitsAfterResult && effect == Effect::Rows;
-        let begin = needs_transaction.then(|| {
-            if !session.needs_reset && leaves_no_state(text) {
-                "BEGIN"
-            } else {
-                "BEGIN; DISCARD SEQUENCES"
-            }
-        });
-        let mut ran = match begin {
-            Some(begin) => self.run_and_commit(begin, text, params, effect, deadline).await,
-            None => match self.run(text, params, effect, deadline).await {
+        let mut ran = if needs_transaction {
+            let ran = Box::pin(self.run_and_commit(&[Step { text, params, effect }], false, deadline)).await;
+            ran.and_then(|mut outputs| outputs.pop().ok_or(Failure::Lost))
+        } else {
+            match self.run(text, params, effect, deadline).await {
                 Err(Failure::ResultRefused(_)) if standalone != Standalone::Reads => Err(Failure::Lost),
                 Err(Failure::Reported(
                     error @ (SqlError::Constraint { .. } | SqlError::DeadlineExceeded | SqlError::Busy),
@@ -607,7 +684,7 @@ impl Lease {
                     Err(Failure::Lost)
                 }
                 ran => ran,
-            },
+            }
         };
         if !is_pooled
             && matches!(&ran, Err(Failure::Reported(SqlError::Syntax { message })) if message == error::COMMITS_ITSELF)
@@ -630,42 +707,6 @@ impl Lease {
         ran
     }
 
-    /// Runs a statement in a transaction that starts with `begin`, and commits it after its result has been read.
-    async fn run_and_commit(
-        &mut self,
-        begin: &str,
-        text: &str,
-        params: &[SqlValue],
-        effect: Effect,
-        deadline: Instant,
-    ) -> Result<Output, Failure> {
-        let is_kept = |lease: &Self| {
-            let session = lease.session.as_ref();
-            session.is_some_and(|session| session.statements.standalone(text).is_some())
-        };
-        let ran = async {
-            let was_kept = is_kept(self);
-            self.own(begin, deadline).await?;
-            match self.run(text, params, effect, deadline).await {
-                // The statement was dropped from the cache because it does not fit the schema, so it is prepared again.
-                Err(Failure::Reported(SqlError::Busy)) if was_kept && !is_kept(self) => {
-                    self.own(&format!("ROLLBACK; {begin}"), deadline).await?;
-                    self.run(text, params, effect, deadline).await
-                }
-                ran => ran,
-            }
-        };
-        let output = ran.await.map_err(|failure| match failure {
-            Failure::Lost if Instant::now() >= deadline => Failure::Reported(SqlError::DeadlineExceeded),
-            Failure::Lost => Failure::Reported(SqlError::Unavailable {
-                message: "the connection was lost".to_owned(),
-            }),
-            known => known,
-        })?;
-        self.commit(deadline).await?;
-        Ok(output)
-    }
-
     /// Runs a statement until `deadline`, and cancels it then.
     pub(crate) async fn run(
         &mut self,
@@ -674,37 +715,72 @@ impl Lease {
         effect: Effect,
         deadline: Instant,
     ) -> Result<Output, Failure> {
-        let Some(session) = self.session.as_deref_mut() else {
-            return Err(Failure::Lost);
-        };
-        let before = self.left;
-        self.left = Cleanup::Statement;
-        session.used = Instant::now();
+        self.send_begin(false, deadline).await?;
+        let before = std::mem::replace(&mut self.left, Cleanup::Statement);
+        let session = self.session.as_deref_mut().ok_or(Failure::Lost)?;
         let canceller = session.canceller.clone();
-        let mut run = pin!(session.run(text, params, effect, before == Cleanup::Transaction));
-        let result = match timeout_at(deadline.into(), &mut run).await {
-            Ok(result) => {
-                if !matches!(result, Err(Failure::ResultRefused(_) | Failure::Lost)) {
-                    self.left = before;
-                }
+        let watched = {
+            let run = pin!(session.run(text, params, effect, before == Cleanup::Transaction));
+            watch(&mut self.sent_begin, &canceller, run, deadline).await
+        };
+        self.settle(watched, before)
+    }
+}
+
+/// How statements have ended.
+struct Watched<T> {
+    /// The answer to the `BEGIN` that was sent with them.
+    begin: Option<Result<(), tokio_postgres::Error>>,
+    result: Result<T, Failure>,
+    is_in_time: bool,
+}
+
+/// Runs statements until `deadline`, and cancels them then.
+async fn watch<T>(
+    sent_begin: &mut Option<SentBegin>,
+    canceller: &Canceller,
+    run: impl Future<Output = Result<T, Failure>>,
+    deadline: Instant,
+) -> Watched<T> {
+    let (mut run, mut begin) = (pin!(run), None);
+    if let Some(sent) = sent_begin {
+        // The first poll sends the statements.
+        let early = poll_immediate(&mut run).await;
+        begin = timeout_at((deadline + CANCEL_INTERVAL).into(), sent.answered())
+            .await
+            .ok();
+        if early.is_some() || !matches!(begin, Some(Ok(()))) {
+            return Watched {
+                is_in_time: begin.is_some(),
+                begin,
+                result: early.unwrap_or(Err(Failure::Lost)),
+            };
+        }
+    }
+    if let Ok(result) = timeout_at(deadline.into(), &mut run).await {
+        return Watched {
+            begin,
+            result,
+            is_in_time: true,
+        };
+    }
+    // They may have succeeded meanwhile. Then the answer says so.
+    let stopped = async {
+        loop {
+            // Wait for both the statement and the cancel request, because a late cancel request would hit the next statement.
+            let ended = timeout(CANCEL_INTERVAL, &mut run);
+            if let ((), Ok(result)) = tokio::join!(canceller.cancel(), ended) {
                 return result;
             }
-            // It may have succeeded meanwhile. Then the answer says so.
-            Err(_) => {
-                let stopped = async {
-                    loop {
-                        // Wait for both the statement and the cancel request, because a late cancel request would hit
-                        // the next statement.
-                        let ended = timeout(CANCEL_INTERVAL, &mut run);
-                        if let ((), Ok(result)) = tokio::join!(canceller.cancel(), ended) {
-                            return result;
-                        }
-                    }
-                };
-                timeout(END_WAIT, stopped).await
-            }
-        };
-        result.unwrap_or(Err(Failure::Lost))
+        }
+    };
+    let result = Box::pin(timeout(END_WAIT, stopped))
+        .await
+        .unwrap_or(Err(Failure::Lost));
+    Watched {
+        begin,
+        result,
+        is_in_time: false,
     }
 }
 
@@ -720,13 +796,19 @@ impl Drop for Lease {
             return session.return_to_pool();
         }
         let canceller = session.canceller.clone();
-        canceller.spawn(clean_up_and_return(session, self.left));
+        canceller.spawn(clean_up_and_return(session, self.left, self.sent_begin.take()));
     }
 }
 
 /// Cleans up a session and returns it to the pool, or closes it. Nobody waits for this unless they need its place in
 /// the pool.
-async fn clean_up_and_return(mut session: PooledSession, mut left: Cleanup) {
+async fn clean_up_and_return(mut session: PooledSession, mut left: Cleanup, begin: Option<SentBegin>) {
+    if let Some(mut begin) = begin
+        && timeout(CANCEL_INTERVAL, begin.answered()).await.is_err()
+    {
+        // A cancel request could still hit `BEGIN`.
+        return session.driver.abort();
+    }
     for _ in 0..END_TRIES {
         if session.is_closed() {
             break;

@@ -2,7 +2,7 @@
 //!
 //! The server commits such a statement while its rows are still on their way, and the host may then refuse them as too
 //! large. A statement that may change many rows and return them therefore gets a transaction, which is committed after
-//! its result has been read. That takes two more round trips.
+//! its result has been read. That takes one more round trip.
 
 use weft_capabilities::sql::jobs::SHORT_LIVED_PLAN;
 use weft_capabilities::sql::lexer::{Piece, pieces};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use weft_capabilities::SqlValue;
+use weft_capabilities::SqlError;
 use weft_capabilities::sql::consistency::{PendingWrite, Position};
-use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::execution::Output;
 
 use crate::connect::{Connections, Connector};
 use crate::pool::Pool;
 use crate::probe::end_of_record;
-use crate::session::{Failure, Lease};
+use crate::session::{Failure, Lease, Work};
 
 /// How long a read waits for a standby to replay a write. The write needs about as long as the response that reports it.
 const REPLAY_WAIT: Duration = Duration::from_millis(200);
@@ -52,12 +52,11 @@ impl Standby {
     pub(crate) async fn read(
         &self,
         lsn: Option<u64>,
-        (text, params): (&str, &[SqlValue]),
-        effect: Effect,
+        work: Work<'_>,
         deadline: Instant,
-    ) -> Option<Output> {
+    ) -> Option<Vec<Output>> {
         let mut lease = self.lease_at(lsn, deadline).await?;
-        lease.run_alone(text, params, effect, deadline).await.ok()
+        lease.perform(work, deadline).await.ok()
     }
 
     /// The session itself is asked, because a standby that has restarted can be behind its last probe.
@@ -123,7 +122,9 @@ pub(crate) async fn end_write<T>(
                 .await;
             write.committed_at(answer.and_then(parse).unwrap_or(Position::UNKNOWN));
         }
+        Err(Failure::ResultRefused(_) | Failure::Lost | Failure::Reported(SqlError::MayHaveCommitted)) => {
+            drop(write)
+        }
         Err(Failure::Reported(_)) => write.had_no_effect(),
-        Err(Failure::ResultRefused(_) | Failure::Lost) => drop(write),
     }
 }

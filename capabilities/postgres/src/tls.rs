@@ -16,7 +16,7 @@ use x509_parser::oid_registry as oid;
 
 use crate::OpenError;
 use crate::address::{Address, SslMode};
-use crate::bounded::{Bounded, Overrun};
+use crate::bounded::{Bounded, StreamState};
 
 /// Builds the TLS connector. `trust`, if given, overrides both the address's `sslrootcert` and the system's
 /// certificates.
@@ -51,7 +51,7 @@ pub(crate) fn connector(address: &Address, trust: Option<Trust>) -> Result<TlsCo
 pub(crate) struct Tls {
     pub(crate) connector: TlsConnector,
     pub(crate) name: ServerName<'static>,
-    pub(crate) overrun: Overrun,
+    pub(crate) stream_state: StreamState,
     /// Only if the address requires it: it fails behind proxies that end TLS.
     pub(crate) binds_channel: bool,
 }
@@ -71,7 +71,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnect<S> for Tls {
                     .peer_certificates()
                     .filter(|_| self.binds_channel);
                 let binding = chain.and_then(|chain| end_point(chain.first()?));
-                Bounded::new(stream, self.overrun).bound_to(binding)
+                Bounded::new(stream, self.stream_state).bound_to(binding)
             }))
     }
 }

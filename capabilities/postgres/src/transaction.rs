@@ -31,23 +31,14 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    /// Begins a transaction on `lease`. A task of `database` ends it at `deadline`, whatever the caller does.
+    /// Begins a transaction on `lease`, of which the server learns with its first statement. A task of `database` ends it at `deadline`, whatever the caller does.
     pub(crate) async fn begin(
         mut lease: Lease,
         database: &PostgresSql,
         deadline: Instant,
     ) -> Result<Self, SqlError> {
         lease.consider_indirect_code(deadline).await?;
-        lease
-            .own(database.isolation.begin(), deadline)
-            .await
-            .map_err(|failure| match failure {
-                Failure::Reported(error) | Failure::ResultRefused(error) => error,
-                Failure::Lost if Instant::now() >= deadline => SqlError::DeadlineExceeded,
-                Failure::Lost => SqlError::Unavailable {
-                    message: LOST.to_owned(),
-                },
-            })?;
+        lease.begin(database.isolation.begin());
         let lease = Arc::new(Mutex::new(Some(lease)));
         let ended = EndReason::default();
         let alarm = {
@@ -92,6 +83,7 @@ impl Transaction {
             self.ended.set(EndReason::TIME_UP);
             return Err(self.ended.error());
         }
+        let is_first = lease.is_before_begin();
         let ran = async {
             let restore_role = if as_login {
                 lease.leave_role(self.deadline).await?
@@ -116,7 +108,13 @@ impl Transaction {
             Err(Failure::Lost) => {
                 let time_is_up = Instant::now() >= self.deadline;
                 self.ended.set(if time_is_up { EndReason::TIME_UP } else { LOST });
-                Err(self.ended.error())
+                Err(if is_first && !time_is_up {
+                    SqlError::Unavailable {
+                        message: LOST.to_owned(),
+                    }
+                } else {
+                    self.ended.error()
+                })
             }
         }
     }

@@ -54,6 +54,8 @@ pub const MIGRATION: &str = "weft:host/migration@1.0.0";
 /// The function by which a host wraps a statement for another host's SQLite database. It takes the name of a function of
 /// [`SQL`], the caller's last inserted row and the function's arguments. It returns the results and the new last row.
 const WITH_LAST_ROW: &str = "with-last-row";
+/// The function by which a host runs a batch in another host's database. It takes the statements and a time limit.
+const BATCH: &str = "batch";
 /// The function of [`BLOB_STORE`] by which a host keeps an idle read or write from ending. It takes the session's id.
 const KEEP: &str = "keep";
 /// The interfaces that [`Provided`] serves.

@@ -1,6 +1,7 @@
 //! The wire format of the traits' types, which `wit/deps/weft-provider.wit` defines.
 
 mod blob_store;
+mod sql_batch;
 
 use bytes::Bytes;
 use weft_capabilities::sql::ConstraintKind;
@@ -23,6 +24,8 @@ const LIMIT_NAMES: &[&str] = &[
     "result in rows",
     "value in bytes",
     weft_capabilities::key_value::expiry::TTL_LIMIT,
+    weft_capabilities::sql::batch::STATEMENTS_LIMIT,
+    weft_capabilities::sql::batch::BYTES_LIMIT,
     "request",
 ];
 const REASONS: &[&str] = &[

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
+use weft_capabilities::sql::batch::{self, BatchResult, Statement};
 use weft_capabilities::sql::check_statement;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::tables::{calls, verb};
@@ -14,7 +15,7 @@ use weft_lattice::envelope::FailureKind;
 
 use crate::cbor::{Read, Write, decode, encode};
 use crate::remote::{Function, NoAnswer, Remote, Run};
-use crate::{SQL, WITH_LAST_ROW};
+use crate::{BATCH, SQL, WITH_LAST_ROW};
 
 /// How long a statement without a deadline may take: the limit of the backends.
 const CALL_MAX: Duration = Duration::from_secs(60);
@@ -125,18 +126,8 @@ async fn call_statement<T: Read>(
     let Some(last_row) = LastRow::current().filter(needs_last_row) else {
         return call(remote, run, name, deadline, args).await;
     };
-    let function = Function {
-        interface: SQL,
-        name: WITH_LAST_ROW,
-        deadline,
-        reads: false,
-        args: encode(&(name, last_row.get(), Bytes::from(encode(args)))).into(),
-    };
-    match remote.call::<(Bytes, i64)>(run, function).await {
-        Ok((results, id)) => {
-            last_row.set(id);
-            Ok(decode(&results).map_or(Err(SqlError::MayHaveCommitted), |(done,)| done))
-        }
+    match call_with_last_row(remote, run, name, deadline, (&last_row, args)).await {
+        Ok(done) => Ok(done),
         // A host of version 0.3 or earlier lacks the function.
         Err(NoAnswer::Failed(failure))
             if failure.kind == FailureKind::NotFound && !failure.may_have_started =>
@@ -151,6 +142,25 @@ async fn call_statement<T: Read>(
         }
         Err(why) => Err(why),
     }
+}
+
+async fn call_with_last_row<T: Read, E: Read + From<SqlError>>(
+    remote: &Remote,
+    run: &Run,
+    name: &'static str,
+    deadline: tokio::time::Instant,
+    (last_row, args): (&LastRow, &impl Write),
+) -> Result<Result<T, E>, NoAnswer> {
+    let function = Function {
+        interface: SQL,
+        name: WITH_LAST_ROW,
+        deadline,
+        reads: false,
+        args: encode(&(name, last_row.get(), Bytes::from(encode(args)))).into(),
+    };
+    let (results, id) = remote.call::<(Bytes, i64)>(run, function).await?;
+    last_row.set(id);
+    Ok(decode(&results).map_or(Err(SqlError::MayHaveCommitted.into()), |(done,)| done))
 }
 
 /// The error of a statement that has no answer and runs outside a transaction.
@@ -221,6 +231,25 @@ impl Sql for RemoteSql {
             let pinned = self.remote.pinned(&run, &name);
             transaction.run = pinned.map_err(|failure| not_answered(failure.into()))?;
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
+        }
+        .boxed()
+    }
+
+    fn batch(&self, statements: Vec<Statement>, deadline: Option<Instant>) -> BoxFuture<'_, BatchResult> {
+        async move {
+            let (run, within) = (self.run()?, Within::until(deadline)?);
+            batch::check(&statements)?;
+            if !run.is_external() {
+                let (last_row, args) = (LastRow::current().unwrap_or_default(), (&statements, within.ms));
+                match call_with_last_row(&self.remote, &run, BATCH, within.deadline, (&last_row, &args)).await
+                {
+                    // A host of version 0.3 or earlier lacks the function.
+                    Err(NoAnswer::Failed(failure))
+                        if failure.kind == FailureKind::NotFound && !failure.may_have_started => {}
+                    answer => return answer.map_err(not_answered)?,
+                }
+            }
+            batch::run_one_by_one(self, statements, deadline).await
         }
         .boxed()
     }

@@ -234,6 +234,22 @@ impl Connection {
         unsafe { rusqlite::ffi::sqlite3_set_last_insert_rowid(self.sqlite.handle(), id) }
     }
 
+    /// Whether the open transaction could not be committed because of a deferred foreign key.
+    pub(crate) fn violates_deferred_key(&self) -> bool {
+        let (mut violations, mut unused) = (0, 0);
+        // SAFETY: The handle is open and used by no other thread, as in `set_last_row`. SQLite writes one `int` to each pointer.
+        let status = unsafe {
+            rusqlite::ffi::sqlite3_db_status(
+                self.sqlite.handle(),
+                rusqlite::ffi::SQLITE_DBSTATUS_DEFERRED_FKS,
+                &raw mut violations,
+                &raw mut unused,
+                0,
+            )
+        };
+        status != rusqlite::ffi::SQLITE_OK || violations != 0
+    }
+
     /// Allows what an operator's script may do beyond actors, for the rest of the connection's life.
     pub(crate) fn allow_scripts(&self) -> Result<()> {
         self.rules.is_script.store(true, Ordering::Relaxed);

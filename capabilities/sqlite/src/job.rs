@@ -38,7 +38,7 @@ impl JobState {
         self.swap(WAITING, RUNNING)
     }
 
-    /// The thread passes the job to another one.
+    /// The job waits again, for another thread or for another attempt.
     pub(crate) fn pass_on(&self) -> bool {
         self.swap(RUNNING, WAITING)
     }
@@ -94,7 +94,7 @@ impl Call {
 pub(crate) struct Job {
     pub(crate) task: Task,
     pub(crate) job_state: JobState,
-    _bytes: Option<OwnedSemaphorePermit>,
+    pub(crate) bytes: Option<OwnedSemaphorePermit>,
 }
 
 pub(crate) enum Task {
@@ -182,7 +182,7 @@ impl Queue {
         permit.send(Job {
             task: task(reply),
             job_state: caller.0.clone(),
-            _bytes: Some(bytes),
+            bytes: Some(bytes),
         });
         drop(jobs);
         let answer = match tokio::time::timeout_at(deadline.into(), &mut answer).await {

@@ -3,7 +3,8 @@
 //! Owns the file, its connections and their threads. The file belongs to one process: others may read it, but must not
 //! change it.
 //!
-//! Writes run on one thread, in their order of arrival; a transaction has that thread to itself. Reads use one of a few
+//! Writes run on one thread, in their order of arrival, and those that wait share a commit (`group.rs`). A transaction has
+//! that thread to itself. Reads use one of a few
 //! read connections, in one of two ways. A statement that is prepared and was short before runs on the **caller's
 //! thread**, because a switch to another thread would take several times longer. If it exceeds a number of steps of
 //! SQLite's virtual machine, it is restarted on a reader thread. All other reads start on a reader thread.
@@ -18,6 +19,7 @@ mod connection;
 mod copy;
 mod counters;
 mod error;
+mod group;
 mod identity;
 mod job;
 mod readers;
@@ -55,8 +57,8 @@ use crate::schema::Schema;
 pub use crate::tables::WithTables;
 use crate::writer::Writer;
 
-/// The default number of read connections: each has its own page cache.
-const READERS_DEFAULT: usize = 4;
+/// By default, there is one read connection for each core, within this range. Each has its own page cache.
+const READERS: std::ops::RangeInclusive<usize> = 4..=16;
 /// The default page cache of a connection in KiB, which is also SQLite's. Reading a page that is not cached costs a
 /// system call.
 const CACHE_KIB_DEFAULT: u32 = 2_000;
@@ -73,7 +75,9 @@ pub struct SqliteOptions {
 impl Default for SqliteOptions {
     fn default() -> Self {
         Self {
-            readers: READERS_DEFAULT,
+            readers: std::thread::available_parallelism()
+                .map_or(1, usize::from)
+                .clamp(*READERS.start(), *READERS.end()),
             cache_kib: CACHE_KIB_DEFAULT,
         }
     }

@@ -1,5 +1,7 @@
 //! Runs one statement: parameters in, rows out.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use rusqlite::types::{ToSqlOutput, Value, ValueRef};
 use rusqlite::{Row, Statement};
@@ -7,7 +9,7 @@ use weft_capabilities::sql::execution::{Effect, Output};
 use weft_capabilities::sql::{BoundedRows, Executed, Rows, SqlError, SqlValue};
 
 use crate::connection::{Connection, Stop, explain};
-use crate::job::Call;
+use crate::job::{Call, JobState};
 
 /// Why a statement failed.
 pub(crate) enum Failed {
@@ -71,6 +73,35 @@ pub(crate) fn read(
         result.push(values)?;
     }
     Ok(Output::Rows(result.finish()))
+}
+
+/// Prepares a statement and runs it with `step`, whose last argument is whether the statement changes the schema.
+pub(crate) fn prepare_and_run(
+    connection: &Connection,
+    call: &Call,
+    deadline: Instant,
+    job_state: JobState,
+    step: impl FnOnce(&Connection, &mut Statement<'_>, bool) -> Result<Output, Failed>,
+) -> Result<Output, SqlError> {
+    connection.take_changes_schema();
+    if let Some(last_row) = &call.last_row {
+        connection.set_last_row(last_row.get());
+    }
+    let (done, stop) = connection.run_stoppable(Some(deadline), Some(job_state), |connection| {
+        let mut prepared = connection.sqlite.prepare_cached(&call.statement)?;
+        let changes_schema = connection.take_changes_schema();
+        let done = step(connection, &mut prepared, changes_schema);
+        if changes_schema {
+            // It won't run again soon, and only its first preparation shows what it changes.
+            prepared.discard();
+            connection.schema_changed();
+        }
+        done
+    });
+    if let (Ok(_), Some(last_row)) = (&done, &call.last_row) {
+        last_row.set(connection.sqlite.last_insert_rowid());
+    }
+    done.map_err(|failed| failed.explain(stop))
 }
 
 /// Runs a statement to its end, for the output that `call` wants.

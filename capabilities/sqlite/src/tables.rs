@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use weft_capabilities::sql::batch::{BatchResult, Statement};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::{
     Column, Dialect, Index, Kind, Reference, Schema, SqlTables, Table, TablesError, Unique, quoted, tokens,
@@ -57,6 +58,10 @@ impl<D: Sql> Sql for WithTables<D> {
 
     fn begin(&self, deadline: Option<Instant>) -> BoxFuture<'_, Result<Box<dyn SqlTransaction>, SqlError>> {
         self.0.begin(deadline)
+    }
+
+    fn batch(&self, statements: Vec<Statement>, deadline: Option<Instant>) -> BoxFuture<'_, BatchResult> {
+        self.0.batch(statements, deadline)
     }
 
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {

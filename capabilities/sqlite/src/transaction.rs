@@ -10,7 +10,7 @@ use weft_capabilities::sql::{SqlError, SqlValue, check_statement};
 use crate::connection::Connection;
 use crate::job::{Call, JobState, Reply, Step, StepTask};
 use crate::schema::Schema;
-use crate::{error, statement, writer};
+use crate::{error, statement};
 
 /// How long a transaction may hold the writer without running a statement: all other writes wait meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -154,10 +154,16 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
         }
         match step.task {
             StepTask::Call(call, reply) => {
-                let answer = writer::run(connection, &call, job_state, |connection, statement, changes| {
-                    changes_schema |= changes;
-                    statement::run(connection, statement, &call)
-                });
+                let answer = statement::prepare_and_run(
+                    connection,
+                    &call,
+                    call.deadline,
+                    job_state,
+                    |connection, statement, changes| {
+                        changes_schema |= changes;
+                        statement::run(connection, statement, &call)
+                    },
+                );
                 let deadline_exceeded = matches!(answer, Err(SqlError::DeadlineExceeded));
                 if reply.send(answer).is_err() {
                     return End::RolledBack(EndReason::LEFT, None);

@@ -1,22 +1,21 @@
 //! The writer: a thread that runs all statements but reads, one after the other.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
 
-use rusqlite::Statement;
 use tokio::sync::{mpsc, watch};
-use weft_capabilities::sql::SqlError;
-use weft_capabilities::sql::execution::Output;
 
 use crate::connection::Connection;
-use crate::job::{Call, Job, JobState, Queue, Task};
+use crate::group::{self, Write};
+use crate::job::{Job, Queue, Task};
 use crate::readers::PREPARED_MAX;
 use crate::schema::Schema;
-use crate::statement::{self, Failed};
 use crate::{script, transaction};
 
+/// The most jobs that are taken from the queue at once, and so the most writes that share a commit.
+const GROUP_LEN_MAX: usize = 128;
 /// The stack of the backend's threads: many times what the deepest statement within the limits needed.
 pub(crate) const STACK_LEN: usize = 16 << 20;
 
@@ -69,62 +68,31 @@ impl Drop for Writer {
 }
 
 fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema) {
-    while let Some(job) = jobs.blocking_recv() {
-        if !job.job_state.start() {
-            continue;
-        }
-        match job.task {
-            Task::Call(call, reply) => {
-                let answer = if Instant::now() >= call.deadline {
-                    Err(SqlError::DeadlineExceeded)
-                } else {
-                    connection.begin_caller();
-                    run(
-                        connection,
-                        &call,
-                        job.job_state,
-                        |connection, statement, changes_schema| {
-                            let mut run = || statement::run(connection, statement, &call);
-                            if changes_schema { schema.change(run) } else { run() }
-                        },
-                    )
-                };
-                drop(reply.send(answer));
+    let mut waiting = Vec::new();
+    while jobs.blocking_recv_many(&mut waiting, GROUP_LEN_MAX) > 0 {
+        // The parameters count against the queue's limit until they are dropped.
+        let (mut writes, mut permits) = (VecDeque::new(), Vec::new());
+        for Job {
+            task,
+            job_state,
+            bytes,
+        } in waiting.drain(..)
+        {
+            permits.push(bytes);
+            if !matches!(task, Task::Call(..)) {
+                group::serve(connection, schema, std::mem::take(&mut writes));
             }
-            Task::Script(script, deadline, reply) => {
-                drop(reply.send(script::run(connection, schema, &script, deadline, job.job_state)))
-            }
-            Task::Begin(deadline, reply) => {
-                transaction::serve(connection, schema, deadline, reply, job.job_state)
+            match task {
+                Task::Call(call, reply) => writes.push_back(Write::new(call, reply, job_state)),
+                _ if !job_state.start() => {}
+                Task::Script(script, deadline, reply) => {
+                    drop(reply.send(script::run(connection, schema, &script, deadline, job_state)))
+                }
+                Task::Begin(deadline, reply) => {
+                    transaction::serve(connection, schema, deadline, reply, job_state)
+                }
             }
         }
+        group::serve(connection, schema, writes);
     }
-}
-
-/// Prepares a statement and runs it with `step`, whose last argument is whether the statement changes the schema.
-pub(crate) fn run(
-    connection: &Connection,
-    call: &Call,
-    job_state: JobState,
-    step: impl FnOnce(&Connection, &mut Statement<'_>, bool) -> Result<Output, Failed>,
-) -> Result<Output, SqlError> {
-    connection.take_changes_schema();
-    if let Some(last_row) = &call.last_row {
-        connection.set_last_row(last_row.get());
-    }
-    let (done, stop) = connection.run_stoppable(Some(call.deadline), Some(job_state), |connection| {
-        let mut prepared = connection.sqlite.prepare_cached(&call.statement)?;
-        let changes_schema = connection.take_changes_schema();
-        let done = step(connection, &mut prepared, changes_schema);
-        if changes_schema {
-            // It won't run again soon, and only its first preparation shows what it changes.
-            prepared.discard();
-            connection.schema_changed();
-        }
-        done
-    });
-    if let (Ok(_), Some(last_row)) = (&done, &call.last_row) {
-        last_row.set(connection.sqlite.last_insert_rowid());
-    }
-    done.map_err(|failed| failed.explain(stop))
 }

@@ -23,6 +23,7 @@ pub mod shared;
 pub mod signature;
 mod slots;
 mod template;
+mod unused;
 pub mod wit;
 
 use std::io::Read as _;

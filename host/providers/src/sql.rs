@@ -9,6 +9,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
+use weft_capabilities::sql::batch::{self, BatchError, BatchResult, Statement};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::verb;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
@@ -130,6 +131,30 @@ impl Sql for Guarded {
                 _running: running,
             };
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
+        }
+        .boxed()
+    }
+
+    fn batch(&self, statements: Vec<Statement>, deadline: Option<Instant>) -> BoxFuture<'_, BatchResult> {
+        async move {
+            self.check_circuit()?;
+            let (mut database, mut running) = (self.0.store(), None);
+            if !batch::only_reads(&*database, &statements) {
+                drop(database);
+                for (index, statement) in statements.iter().enumerate() {
+                    Self::check_room(&self.0, &statement.text).map_err(BatchError::at(index))?;
+                }
+                running = Some(self.0.begin_write().await.map_err(paused_too_long)?);
+                database = self.0.store();
+            }
+            let (access, mut statement) = (if running.is_some() { Writes } else { Reads }, None);
+            let ran = async {
+                let ran = database.batch(statements, deadline).await;
+                ran.inspect_err(|failed| statement = failed.statement)
+                    .map_err(|failed| failed.error)
+            };
+            let served = self.0.health.serve(access, ran).await;
+            served.map_err(|error| BatchError { statement, error })
         }
         .boxed()
     }

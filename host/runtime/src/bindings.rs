@@ -108,6 +108,7 @@ pub(crate) fn add_imported(
             "weft:calls" if interface == "jobs" => jobs::add(&mut linker.to_mut().instance(name)?)?,
             "weft:keyvalue" => key_value::expiry::add(&mut linker.to_mut().instance(name)?)?,
             "weft:passwords" => passwords::add(&mut linker.to_mut().instance(name)?)?,
+            "weft:sql-batch" => sql::batch::add(&mut linker.to_mut().instance(name)?, interface)?,
             "wasmcloud:secrets" => secrets::add(&mut linker.to_mut().instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {
                 messaging::add(&mut linker.to_mut().instance(name)?, interface)?

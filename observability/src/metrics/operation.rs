@@ -75,6 +75,7 @@ operations! {
     JobEnqueue => ("jobs", "enqueue"),
     SqlQuery => ("sql", "query"),
     SqlExecute => ("sql", "execute"),
+    SqlBatch => ("sql", "batch"),
     SqlBegin => ("sql", "begin"),
     SqlCommit => ("sql", "commit"),
     SqlRollback => ("sql", "rollback"),

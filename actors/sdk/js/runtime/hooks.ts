@@ -10,6 +10,8 @@ interface Hooks {
   warmers: (() => void)[];
   /** Functions that run at the end of the build. */
   finishers: (() => void)[];
+  /** Sends the queries that were started and have not reached the host yet. The bindings call it before each import. */
+  sendStarted?: () => void;
   describe(value: unknown): string;
   errorOf(thrown: unknown, acceptsText: boolean): unknown;
   refuseImport(name: string): Error;

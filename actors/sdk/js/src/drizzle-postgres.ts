@@ -11,7 +11,7 @@ export function drizzle<Schema extends Record<string, unknown> = Record<string, 
   return withTransactions(open(config.link), (on) =>
     proxy(
       async (statement, params, method) => ({
-        rows: method === "all" ? on.table(statement, params).rows : on.query(statement, params),
+        rows: method === "all" ? (await on.tableAsync(statement, params)).rows : await on.queryAsync(statement, params),
       }),
       config,
     ),

@@ -5,6 +5,8 @@ export class StoreError extends Error {
   readonly code: string;
   /** For the code `constraint`: `unique`, `not-null`, `foreign-key`, `check` or `other`. */
   readonly constraint: string | undefined;
+  /** For a batch: the index of the statement that failed, unless the batch failed as a whole. */
+  declare readonly statement?: number;
 
   constructor(message: string, code = "other", constraint?: string) {
     super(message);

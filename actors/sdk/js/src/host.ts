@@ -29,7 +29,8 @@ export function release(handle: object): void {
   (handle as Disposable)[Symbol.dispose]();
 }
 
-type Payload = string | { tag: string; val?: string | { kind: string; message: string } };
+type Payload =
+  string | { tag: string; val?: string | { kind: string; message: string } } | { statement?: number; cause: Payload };
 
 const MESSAGES: Record<string, string> = {
   busy: "the database is busy, or the transaction conflicts with another transaction",
@@ -39,8 +40,14 @@ const MESSAGES: Record<string, string> = {
   "access-denied": "the actor may not use this store",
 };
 
-function errorOf(payload: Payload): StoreError {
+export function errorOf(payload: Payload): StoreError {
   if (typeof payload === "string") return new StoreError(payload);
+  if ("cause" in payload) {
+    const { statement } = payload;
+    const { message, code, constraint } = errorOf(payload.cause);
+    const place = statement === undefined ? "" : `the statement at index ${statement} of the batch failed: `;
+    return Object.assign(new StoreError(place + message, code, constraint), { statement });
+  }
   const { tag, val } = payload;
   if (typeof val === "object" && "message" in val) return new StoreError(val.message, tag, val.kind);
   const detail = typeof val === "object" ? (val as { toDebugString(): string }).toDebugString() : val;

@@ -16,7 +16,7 @@ class Connection implements kysely.DatabaseConnection {
     if (isChange && !("returning" in query && query.returning) && !("explain" in query && query.explain)) {
       return { rows: [], numAffectedRows: BigInt(on.execute(sql, params)) };
     }
-    const rows = on.query<Row>(sql, params);
+    const rows = await on.queryAsync<Row>(sql, params);
     return isChange ? { rows, numAffectedRows: BigInt(rows.length) } : { rows };
   }
 

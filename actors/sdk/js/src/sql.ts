@@ -1,69 +1,51 @@
 import * as database from "weft:sql/database@0.1.0";
-import type { Value as Tagged } from "weft:sql/types@0.1.0";
 import { StoreError } from "./errors.ts";
-import { call, toBytes, warm } from "./host.ts";
+import { call, warm } from "./host.ts";
 import type { Link } from "./links.ts";
+import * as rows from "./sql/rows.ts";
+import { INTERFACES, start } from "./sql/started.ts";
+import { type Parameter, type Query, type Row, type Table, tagged } from "./sql/values.ts";
 
-const INTERFACES = ["weft:sql/database"];
+export type { Parameter, Row, Table, Value } from "./sql/values.ts";
 
-/** An integer is a `bigint` only if a `number` cannot hold it exactly. */
-export type Value = null | boolean | number | bigint | string | Uint8Array;
-/** A `Date` is sent as a string in the format of ISO 8601. */
-export type Parameter = Value | Date | ArrayBuffer;
-export type Row = Record<string, Value>;
+/** A statement of a batch. The outcome of a `query` is its rows, and that of an `execute` is the number of changed rows. */
+export type Statement = ({ query: string } | { execute: string }) & { params?: readonly Parameter[] };
+type Outcome<Of> = Of extends { query: string } ? Row[] : number;
 
-function tagged(value: Parameter, at: number): Tagged {
-  switch (typeof value) {
-    case "string":
-      return { tag: "text", val: value };
-    case "boolean":
-      return { tag: "boolean", val: value };
-    case "number":
-      return Number.isSafeInteger(value) ? { tag: "integer", val: BigInt(value) } : { tag: "real", val: value };
-    case "bigint":
-      if (BigInt.asIntN(64, value) !== value) throw new RangeError(`parameter ${at + 1} does not fit into 64 bits`);
-      return { tag: "integer", val: value };
-  }
-  if (value === null) return { tag: "null" };
-  if (value instanceof Date) return { tag: "text", val: value.toISOString() };
-  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return { tag: "blob", val: toBytes(value) };
-  const remedy = value === undefined ? "pass null" : "convert it, for example with JSON.stringify";
-  throw new TypeError(`parameter ${at + 1} has the type ${typeof value}, which SQL does not have: ${remedy}`);
-}
-
-function plain(value: Tagged): Value {
-  if (value.tag === "null") return null;
-  return value.tag === "integer" && Number.isSafeInteger(Number(value.val)) ? Number(value.val) : value.val;
-}
-
-/** Copies an array of the bindings into the app's realm. `Array.from` is much slower in an interpreter. */
-function copied<T, U>(items: T[], convert: (item: T) => U): U[] {
-  const copy: U[] = [];
-  for (let at = 0, length = items.length; at < length; at++) copy[at] = convert(items[at]);
-  return copy;
-}
-
-type Target = Pick<typeof database, "query" | "execute">;
+/** Other statements never wait for company. The host decides which of these only read. */
+const MAY_BE_READ = /^[\s(]*(select|with)\b/i;
 
 /** Runs statements, whose parameters are written `$1`, `$2` and so on. */
 export abstract class Statements {
-  protected abstract run<T>(action: (target: Target) => T): T;
+  protected abstract run<T>(action: (within?: database.Transaction) => T): T;
+
+  protected start(query: Query): Row[] | Table | Promise<Row[] | Table> {
+    return this.run((within) => rows.query(query, within));
+  }
 
   /** Returns the names of the columns, and each row as an array. */
-  table(statement: string, params: readonly Parameter[] = []): { columns: string[]; rows: Value[][] } {
-    const { columns, rows } = this.run((target) => target.query(statement, params.map(tagged)));
-    return { columns: Array.from(columns), rows: copied(rows, (row) => copied(row, plain)) };
+  table(statement: string, params: readonly Parameter[] = []): Table {
+    return this.run((within) => rows.query([statement, params.map(tagged), false], within)) as Table;
   }
 
   /** Returns each row as an object. Give columns with the same name an alias, or use `table`. */
   query<T = Row>(statement: string, params: readonly Parameter[] = []): T[] {
-    const { columns, rows } = this.table(statement, params);
-    return rows.map((row) => Object.fromEntries(columns.map((column, at) => [column, row[at]])) as T);
+    return this.run((within) => rows.query([statement, params.map(tagged), true], within)) as T[];
+  }
+
+  /** Like `table`. Reads outside transactions overlap if they are started together, as in `Promise.all`. */
+  async tableAsync(statement: string, params: readonly Parameter[] = []): Promise<Table> {
+    return (await this.start([statement, params.map(tagged), false])) as Table;
+  }
+
+  /** Like `query`. Reads outside transactions overlap if they are started together, as in `Promise.all`. */
+  async queryAsync<T = Row>(statement: string, params: readonly Parameter[] = []): Promise<T[]> {
+    return (await this.start([statement, params.map(tagged), true])) as T[];
   }
 
   /** Returns the number of rows that the statement has changed. */
   execute(statement: string, params: readonly Parameter[] = []): number {
-    return Number(this.run((target) => target.execute(statement, params.map(tagged))));
+    return Number(this.run((within) => (within ?? database).execute(statement, params.map(tagged))));
   }
 }
 
@@ -100,8 +82,28 @@ export class Database extends Statements {
     this.link = link;
   }
 
-  protected run<T>(action: (target: Target) => T): T {
-    return call(() => action(database), this.link, INTERFACES);
+  protected run<T>(action: () => T): T {
+    return call(action, this.link, INTERFACES);
+  }
+
+  protected override start(query: Query): Row[] | Table | Promise<Row[] | Table> {
+    if (typeof query[0] !== "string" || !MAY_BE_READ.test(query[0])) return super.start(query);
+    // The caller may reuse its buffers before the query is sent.
+    for (const param of query[1]) if (param.tag === "blob") param.val = param.val.slice();
+    return start(query, this.link);
+  }
+
+  /** Sends statements together, and runs them as one transaction. An error has the index of its `statement`. */
+  batch<const All extends readonly Statement[]>(statements: All): { -readonly [At in keyof All]: Outcome<All[At]> } {
+    const converted = statements.map((statement, at) => {
+      const { query, execute, params = [] } = statement as Statement & { query?: string; execute?: string };
+      const text = query ?? execute;
+      if (typeof text !== "string" || (query !== undefined && execute !== undefined)) {
+        throw new TypeError(`expected { query, params } or { execute, params } at index ${at} of the batch`);
+      }
+      return { text, params: params.map(tagged), returnsRows: execute === undefined };
+    });
+    return this.run(() => rows.batch(converted)) as never;
   }
 
   begin(): Transaction {
@@ -136,9 +138,13 @@ export const open = (link?: Link): Database => new Database(link);
 const main = open();
 export const query: Database["query"] = (statement, params) => main.query(statement, params);
 export const execute: Database["execute"] = (statement, params) => main.execute(statement, params);
+export const queryAsync: Database["queryAsync"] = (statement, params) => main.queryAsync(statement, params);
+export const batch: Database["batch"] = (statements) => main.batch(statements);
 export const transaction: Database["transaction"] = (work) => main.transaction(work);
 
 warm(() => {
   query("statement", ["text", 1, null]);
   execute("statement", ["text", 1, null]);
+  rows.overlap([["statement", [], true]]);
+  MAY_BE_READ.test("select");
 });

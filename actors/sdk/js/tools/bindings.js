@@ -61,6 +61,8 @@ export function corrected(bindings, lines) {
   const code = bindings
     // These calls allocate their arguments even if nothing is logged.
     .replace(/^\s*_debugLog\('\s?\[Instruction::[^]*?\);$/gm, "")
+    // No call of the host may overtake a query that was started before it.
+    .replace(/^(function import_[\w$]+| {2}(static )?[\w$]+)\((arg\d+(, )?)*\) \{$/gm, "$& $weft.sendStarted?.();")
     // A string may begin with U+FEFF, which the decoder would remove.
     .replace("UTF8 = new TextDecoder()", 'UTF8 = new TextDecoder("utf-8", { ignoreBOM: true })')
     .replace("`${String(value)} (see error.payload)`", "$weft.describe(value)")

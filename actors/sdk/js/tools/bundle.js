@@ -35,6 +35,16 @@ const weft = (actor) => ({
   },
 });
 
+/** @type {import("esbuild").Plugin} */
+const portable = {
+  name: "portable",
+  setup(esbuild) {
+    esbuild.onLoad({ filter: /src\/sql\/rows\.ts$/ }, ({ path }) =>
+      path.startsWith(SDK) ? { contents: 'export * from "./portable-rows.ts";' } : null,
+    );
+  },
+};
+
 /**
  * @param {string} actor
  * @param {string} entry The code of the first module.
@@ -50,7 +60,6 @@ async function run(actor, entry, options) {
       define: { "process.env.NODE_ENV": '"production"', global: "globalThis" },
       sourcemap: "external",
       sourcesContent: false,
-      plugins: [nodeModules, weft(actor)],
       ...options,
       metafile: true,
       write: false,
@@ -63,8 +72,9 @@ async function run(actor, entry, options) {
   }
 }
 
-/** @type {(actor: string, custom: string[]) => Promise<Script>} */
-export async function bundle(actor, custom) {
+/** @type {(actor: string, custom: string[], isPortable: boolean) => Promise<Script>} */
+export async function bundle(actor, custom, isPortable) {
+  const plugins = [nodeModules, weft(actor), ...(isPortable ? [portable] : [])];
   const conditions = ["worker", "module", ...custom];
   const app = ["ts", "tsx", "js", "jsx", "mjs"].map((extension) => `./${actor}/app.${extension}`).find(existsSync);
   if (!app) throw new BuildError(`${actor}/app.js or ${actor}/app.ts is missing`);
@@ -75,6 +85,7 @@ export async function bundle(actor, custom) {
     // The bundle's own comments are removed, but those of a license could name a feature.
     legalComments: "none",
     conditions,
+    plugins,
   });
   reportGaps(actor, plain);
   const { imports, supported } = polyfillsFor(actor, plain);
@@ -86,7 +97,12 @@ export async function bundle(actor, custom) {
     // The engine runs all pending promise jobs before it takes the snapshot.
     "finish(app).catch(console.error);",
   ];
-  const { code, map, output } = await run(actor, entry.join("\n"), { conditions, supported, logLevel: "error" });
+  const { code, map, output } = await run(actor, entry.join("\n"), {
+    conditions,
+    plugins,
+    supported,
+    logLevel: "error",
+  });
   writeFileSync(`build/${actor}.js`, code);
   return {
     code,

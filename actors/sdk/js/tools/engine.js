@@ -19,11 +19,12 @@ import { WORLD, worldFiles, writeWorld } from "./world.js";
 /**
  * @param {string} actor
  * @param {import("./bundle.js").Script} script
+ * @param {string[]} spare Further interfaces to import.
  * @returns {Promise<Engine>}
  */
-export async function engineFor(actor, script) {
+export async function engineFor(actor, script, spare) {
   const folder = `build/.cache/${actor}`;
-  const files = worldFiles(actor, script.imports);
+  const files = worldFiles(actor, [...script.imports, ...spare]);
   // An actor that exports the handler of wasi:http itself does not get fetch events.
   const events = script.exports.includes("incomingHandler") ? [] : ["fetch-event"];
   const features = ["stdio", "random", "clocks", "http", ...events];

@@ -1,6 +1,6 @@
-// Edits the sections of WebAssembly binaries: removes exports, and replaces the initial memory.
+// Edits the sections of WebAssembly binaries: removes exports, lists unused imports, and replaces the initial memory.
 
-const [CORE_MODULE, MEMORY, EXPORT, CODE, DATA, DATA_COUNT] = [1, 5, 7, 10, 11, 12];
+const [CUSTOM, CORE_MODULE, MEMORY, EXPORT, CODE, DATA, DATA_COUNT] = [0, 1, 5, 7, 10, 11, 12];
 const HEADER_LEN = 8;
 const PAGE_LEN = 65536;
 /** The memory grows in steps of this many pages, so that a host can reuse the machine code of the previous build. */
@@ -106,4 +106,14 @@ export function withMemory(component, memory) {
   });
   engine.body = join(engine.body, parts);
   return join(component, sections);
+}
+
+/**
+ * Tells the host which imports the component never calls, so that they need no link.
+ * @type {(component: Uint8Array, names: string[]) => Uint8Array}
+ */
+export function withUnusedImports(component, names) {
+  const section = "weft:unused-imports";
+  const body = Buffer.concat([number(section.length), Buffer.from(section + names.join("\n"))]);
+  return Buffer.concat([component, Uint8Array.of(CUSTOM), number(body.length), body]);
 }

@@ -8,7 +8,7 @@ import { BuildError, SDK, digest, read } from "./project.js";
 
 export const WORLD = "weft-actor";
 
-/** The interfaces that the SDK's modules import. A build adds those that the bundle uses to the actor's world. */
+/** The interfaces that the SDK's modules import. A build adds them to the actor's world. */
 const INTERFACES = [
   "wasi:blobstore/blobstore@0.2.0-draft",
   "wasi:blobstore/types@0.2.0-draft",
@@ -26,7 +26,14 @@ const INTERFACES = [
   "weft:keyvalue/expiry@0.1.0",
   "weft:passwords/hashing@0.1.0",
   "weft:sql/database@0.1.0",
+  "weft:sql-batch/json-rows@0.1.0",
 ];
+
+/** @type {Record<string, string>} */
+const IMPLIED = {
+  "wasi:blobstore/blobstore@0.2.0-draft": "wasi:blobstore/container@0.2.0-draft",
+  "weft:sql-batch/json-rows@0.1.0": "weft:sql-batch/batches@0.1.0",
+};
 
 /** @type {(folder: string) => [string, string][]} */
 const witFiles = (folder) =>
@@ -98,6 +105,23 @@ export function worldFiles(actor, imports) {
     ["weft-sdk.wit", `world ${WORLD} { include ${actor}-actor; ${lines.join(" ")} }`],
   ];
 }
+
+/**
+ * Returns the SDK's interfaces that an actor imports only so that its engine equals that of other actors. A package
+ * that the project's own WIT names is left out, because the project may use another version of it.
+ * @param {string[]} imports The interfaces that the bundle imports.
+ */
+export function spareImports(imports) {
+  const own = witFiles("wit").flatMap(([file, text]) => (file.startsWith("deps") ? [] : text.replace(/\/\/.*|%/g, "")));
+  const isNamed = (/** @type {string} */ name) => own.some((text) => text.includes(`${name.split("/")[0]}/`));
+  return INTERFACES.filter((name) => !imports.includes(name) && !isNamed(name));
+}
+
+/**
+ * Adds the interfaces that a world imports only because `spare` use their types.
+ * @type {(spare: string[]) => string[]}
+ */
+export const withImplied = (spare) => spare.flatMap((name) => [name, ...(IMPLIED[name] ? [IMPLIED[name]] : [])]);
 
 /**
  * Replaces the contents of `folder`, and returns its absolute path.

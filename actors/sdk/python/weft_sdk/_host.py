@@ -56,6 +56,12 @@ def case_of(variant: object) -> str:
 def _error_of(value: Any) -> StoreError:
     if isinstance(value, str):
         return StoreError(value)
+    if hasattr(value, "cause"):
+        error = _error_of(value.cause)
+        if value.statement is not None:
+            error.statement = value.statement
+            error.args = (f"the statement at index {value.statement} of the batch failed: {error}",)
+        return error
     code = case_of(value)
     detail: Any = getattr(value, "value", None)
     if hasattr(detail, "message"):

@@ -10,3 +10,5 @@ class StoreError(Exception):
         """The kind of failure, such as `constraint`, `busy` or `unavailable`."""
         self.constraint = constraint
         """For the code `constraint`: `unique`, `not-null`, `foreign-key`, `check` or `other`."""
+        self.statement: int | None = None
+        """For a batch: the index of the statement that failed, unless the batch failed as a whole."""

@@ -25,7 +25,7 @@ from sqlalchemy import orm
 from wit_world.imports import ts
 
 import weft_sdk.sqlalchemy  # noqa: F401 (registers the dialects)
-from weft_sdk import StoreError, blobs, config, dbapi, jobs, kv, messages, passwords, push, secrets, sql
+from weft_sdk import StoreError, blobs, config, dbapi, jobs, kv, messages, passwords, push, secrets, sql, sql_batch
 from weft_sdk.http import Request, Response, fetch
 from weft_sdk.links import Link
 
@@ -100,6 +100,16 @@ def check_sql(_: Request) -> None:
         )
         connection.rollback()
         assert db.table("SELECT id FROM py").rows == [(1,)]
+
+
+def check_sql_batches(_: Request) -> None:
+    one, two = (sql_batch.Execute("INSERT INTO py_batched VALUES ($1)", [number]) for number in (1, 2))
+    read = sql_batch.Query("SELECT id, NULL AS none FROM py_batched")
+    for link in (None, POSTGRES):
+        sql.open(link).execute("CREATE TABLE py_batched (id int PRIMARY KEY)")
+        twice = raised(lambda link=link: sql_batch.run([one, two, one], link))
+        assert (twice.statement, twice.constraint) == (2, "unique")
+        assert sql_batch.run([one, read], link) == [1, [{"id": 1, "none": None}]]
 
 
 class Base(orm.DeclarativeBase):

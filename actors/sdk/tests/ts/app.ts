@@ -21,6 +21,7 @@ import * as lite from "drizzle-orm/sqlite-core";
 import { Hono } from "hono";
 import { env } from "hono/adapter";
 import { Kysely } from "kysely";
+import * as database from "weft:sql/database@0.1.0";
 
 function same(found: unknown, expected: unknown): void {
   const [a, b] = [found, expected].map((value) =>
@@ -99,6 +100,54 @@ const checks: Record<string, () => unknown> = {
         2,
       );
       same(db.query("SELECT * FROM ts"), []);
+    }
+  },
+  async batches() {
+    for (const db of [sql.open(), sql.open(postgres)]) {
+      const insert = (id: number) => ({ execute: "INSERT INTO batched VALUES ($1)", params: [id] });
+      const all = { query: "SELECT id FROM batched" };
+      same(db.batch([{ execute: "CREATE TABLE batched (id int PRIMARY KEY)" }, insert(1), all]), [0, 1, [{ id: 1 }]]);
+      const twice = await thrown(() => db.batch([insert(2), insert(1), insert(3)]));
+      same([twice.statement, twice.constraint, db.batch([all])], [1, "unique", [[{ id: 1 }]]]);
+    }
+  },
+  valuesStayExact() {
+    const echo = (type: string, value: sql.Parameter) =>
+      sql.open(postgres).query(`SELECT 1 AS a, $1::${type} AS "__proto__"`, [value])[0]["__proto__"];
+    for (const value of [0.1, 5e-324, 1e308, NaN, -Infinity]) same(Object.is(echo("float8", value), value), true);
+    for (const value of [2 ** 53 - 1, 2n ** 53n + 1n, -(2n ** 63n)]) same(echo("int8", value), value);
+    same([Object.is(echo("float8", "-0"), -0), echo("bytea", Uint8Array.of(0, 255))], [true, Uint8Array.of(0, 255)]);
+    same(sql.query("SELECT x'01' AS a, 2 AS a"), [{ a: 2 }]);
+  },
+  async fiveReadsOfDrizzleAreInFlightAtOnce() {
+    const db = onPostgres({ link: postgres });
+    const read = "SELECT extract(epoch FROM now())::float8 AS start FROM pg_sleep(2)";
+    const starts = (await Promise.all([1, 2, 3, 4, 5].map(() => db.execute(read)))).map(([row]) => Number(row.start));
+    same(starts.filter((start) => start < Math.min(...starts) + 2).length, 5);
+  },
+  async startedReadComesBeforeAnyOtherImport() {
+    sql.execute("CREATE TABLE overtaken (n)");
+    const before = sql.queryAsync("SELECT * FROM overtaken");
+    database.execute("INSERT INTO overtaken VALUES (1)", []);
+    const transaction = database.begin();
+    transaction.execute("DELETE FROM overtaken", []);
+    const uncommitted = sql.queryAsync("SELECT * FROM overtaken");
+    database.Transaction.commit(transaction);
+    same([await before, await uncommitted], [[], [{ n: 1 }]]);
+  },
+  async startedStatementsKeepTheirOrder() {
+    for (const db of [sql.open(), sql.open(postgres)]) {
+      db.execute("CREATE TABLE started AS SELECT 0 AS n");
+      const [read, write] = ["SELECT n FROM started", "UPDATE started SET n = n + 1 RETURNING n"];
+      const statements = [read, "SELECT missing", read, `WITH one AS (SELECT 1) ${write}`, read, write, read];
+      const all = statements.map((text) =>
+        db.queryAsync(text).then(
+          ([{ n }]) => n,
+          (error) => error.code,
+        ),
+      );
+      db.execute(write);
+      same(await Promise.all(all), [0, "syntax", 0, 1, 1, 2, 2]);
     }
   },
   stringsStayUnchanged() {

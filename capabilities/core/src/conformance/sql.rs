@@ -1,5 +1,7 @@
 //! The rules for [`Sql`], in SQL that both SQLite and Postgres support.
 
+mod batch;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -50,6 +52,7 @@ pub async fn sql(open: impl Fn() -> Arc<dyn Sql>, dialect: SqlDialect) {
     a_dropped_query_stops(&*open()).await;
     a_transaction_ends_at_its_deadline(&*open()).await;
     statements_can_not_begin_transactions_by_themselves(&*open()).await;
+    batch::check(&*open()).await;
     refuses_all_but_closing_once_closed(&*open()).await;
 }
 

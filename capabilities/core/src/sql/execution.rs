@@ -28,7 +28,7 @@ pub enum Effect {
 }
 
 /// The output of a statement.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub enum Output {
     /// The output for [`Effect::Rows`].
     Rows(Rows),

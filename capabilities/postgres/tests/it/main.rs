@@ -62,6 +62,7 @@ mod addresses;
 mod faults;
 mod pooler;
 mod replication;
+mod round_trips;
 mod schema_changes;
 mod sessions;
 mod standalone;

@@ -11,7 +11,7 @@ use super::sessions::{BorrowError, BorrowGuard, Session};
 use super::{Called, Shared};
 use crate::cbor::encode;
 use crate::shape::IDLE;
-use crate::{SQL, WITH_LAST_ROW};
+use crate::{BATCH, SQL, WITH_LAST_ROW};
 
 /// A statement, its parameters, and its time limit in milliseconds.
 type Statement = (String, Vec<SqlValue>, Option<u64>);
@@ -49,6 +49,10 @@ async fn run_function(shared: &Shared, database: &dyn Sql, called: &Called<'_>) 
             let (statement, params, within): Statement = called.args()?;
             let done = database.execute(&statement, params, called.until(within)).await;
             encode(&(done.map(|done| done.rows_affected),))
+        }
+        BATCH => {
+            let (statements, within) = called.args()?;
+            encode(&(database.batch(statements, called.until(within)).await,))
         }
         "begin" => {
             let (id, within): (Bytes, Option<u64>) = called.args()?;

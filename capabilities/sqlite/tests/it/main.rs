@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod full;
+mod group;
 mod kill;
 mod stack;
 

@@ -104,7 +104,10 @@ pub(crate) fn manifest(
     let imports = inspection
         .map(|inspection| inspection.imports)
         .unwrap_or_default();
-    for (package, capability) in imports.iter().filter_map(|import| default_of(&import.name)) {
+    for (package, capability) in imports
+        .iter()
+        .filter_map(|import| default_of(weft_compose::platform::linked_as(&import.name)))
+    {
         let name = ProviderName::new(DEFAULT_NAMESPACE, &label, embedded(capability).0)?;
         let target = LinkTarget::Provider {
             name: name.clone(),

@@ -35,6 +35,7 @@ pub(crate) mod secrets;
 mod servers;
 pub(crate) mod shop;
 mod sql;
+mod sql_batch;
 mod watches;
 
 use std::cell::Cell;

@@ -103,7 +103,7 @@ fn contents(folder: &Path) -> String {
 }
 
 /// Replays a folder without a host, and checks that each replay equals its original. Returns the replays.
-fn assert_all_same(folder: &Path) -> Vec<Value> {
+pub(crate) fn assert_all_same(folder: &Path) -> Vec<Value> {
     let output = command()
         .arg("replay")
         .arg(folder)

@@ -77,6 +77,7 @@ pub(crate) mod guests {
     pub(crate) const SPIN_ASYNC: &str = "spin-async";
     pub(crate) const SPIN_SYNC: &str = "spin-sync";
     pub(crate) const SQL: &str = "sql";
+    pub(crate) const SQL_BATCH: &str = "sql-batch";
     pub(crate) const TRACED: &str = "traced";
     pub(crate) const WATCHER: &str = "watcher";
 }

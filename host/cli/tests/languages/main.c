@@ -40,6 +40,11 @@ static void sql(void) {
     weft_rows rows;
     check(weft_sql_begin() && weft_sql_execute(insert, &path, 1, NULL) && weft_sql_rollback());
     check(weft_sql_begin() && weft_sql_execute(insert, &path, 1, NULL) && weft_sql_commit());
+    weft_statement failing[] = {{insert, &path, 1, NULL, 0}, {"SELECT missing", NULL, 0, &rows, 0}};
+    check(!weft_sql_batch(failing, 2) && strstr(weft_error(), "index 1"));
+    weft_statement batch[] = {{"UPDATE visits SET path = $1", &path, 1, NULL, 0}, {"SELECT $1", &five, 1, &rows, 0}};
+    check(weft_sql_batch(batch, 2) && batch[0].changed == 1 && rows.values[0].real == 5);
+    weft_rows_free(&rows);
     check(weft_sql_query("SELECT max(path), count(*), $1 / 2, NULL FROM visits", &five, 1, &rows));
     weft_value *row = rows.values;
     weft_printf("%s %" PRId64 " %.1f %s", row[0].bytes.data, row[1].integer, row[2].real, row[3].kind == WEFT_NULL ? "true" : "false");

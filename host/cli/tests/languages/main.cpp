@@ -24,6 +24,8 @@ std::string use_sql() {
         weft::sql::execute(insert, {"it's"});
         if (commits) transaction.commit();
     }
+    auto outcomes = weft::sql::batch({{"UPDATE visits SET path = $1", {"it's"}}, {"SELECT $1", {5.0}, true}});
+    if (std::get<1>(outcomes[0]) != 1 || std::get<double>(std::get<0>(outcomes[1]).rows.at(0)[0]) != 5) return "wrong batch";
     auto row = weft::sql::query("SELECT max(path), count(*), $1 / 2, NULL FROM visits", {5.0}).rows.at(0);
     std::string text = std::get<std::string>(row[0]) + " " + std::to_string(std::get<int64_t>(row[1])) + " ";
     text += std::to_string(std::get<double>(row[2])).substr(0, 3) + (row[3].index() == 0 ? " true " : " false ");

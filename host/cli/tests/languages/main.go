@@ -15,7 +15,7 @@ import (
 
 	callee "weft/actors/api/app_shop_short_codes"
 	"weft/kv"
-	_ "weft/sql"
+	weftsql "weft/sql"
 )
 
 func check(err error) {
@@ -55,6 +55,12 @@ func main() {
 			transaction := must(db.Begin())
 			must(transaction.Exec("INSERT INTO visits (path) VALUES ($1)", "it's"))
 			check(end(transaction))
+		}
+		update := weftsql.Statement{Text: "UPDATE visits SET path = $1", Args: []any{"it's"}}
+		outcomes := must(weftsql.Batch(update, weftsql.Statement{Text: "SELECT $1", Args: []any{5}, ReturnsRows: true}))
+		_, failed := weftsql.Batch(weftsql.Statement{Text: "DELETE FROM visits"}, weftsql.Statement{Text: "SELECT missing"})
+		if outcomes[0].RowsAffected != 1 || outcomes[1].Rows[0][0] != int64(5) || failed.(*weftsql.BatchError).Index != 1 {
+			panic("the batches have wrong outcomes")
 		}
 		var path string
 		var count int

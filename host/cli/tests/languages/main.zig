@@ -36,6 +36,11 @@ fn handle(request: weft.Request) !void {
                 _ = try weft.sql.execute("INSERT INTO visits (path) VALUES ($1)", &.{.{ .text = "it's" }});
                 try if (commits) weft.sql.commit() else weft.sql.rollback();
             }
+            var found: weft.sql.Rows = undefined;
+            var batch = [_]weft.sql.Statement{ .{ .text = "UPDATE visits SET path = path" }, .{ .text = "SELECT $1", .values = &.{.{ .real = 5 }}, .rows = &found } };
+            try weft.sql.batch(&batch);
+            defer found.deinit();
+            if (batch[0].changed != 1 or found.get(0, 0).real != 5) return weft.write("wrong batch");
             var rows = try weft.sql.query("SELECT max(path), count(*), $1 / 2, NULL FROM visits", &.{.{ .real = 5 }});
             defer rows.deinit();
             try weft.print("{s} {d} {d} {}", .{ rows.get(0, 0).text, rows.get(0, 1).integer, rows.get(0, 2).real, rows.get(0, 3) == .null });

@@ -18,7 +18,7 @@ use super::imports::{ActorImport, exported_functions, exported_interfaces};
 use super::inspect::{FEATURES, Provision, provision, provision_of, serves_http};
 use super::preinitialize::actor::INITIALIZE;
 use super::signature::Signature;
-use super::{ComponentBytes, slots, wit};
+use super::{ComponentBytes, slots, unused, wit};
 use crate::engine::Abi;
 
 /// The interface that an actor imports to select links.
@@ -59,6 +59,9 @@ pub struct Description {
 struct Import {
     name: String,
     provision: Provision,
+    /// Whether the component says that it [never calls](unused) the import.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_unused: bool,
 }
 
 /// An interface and its functions.
@@ -134,10 +137,11 @@ fn has_exceptions(component: &[u8]) -> bool {
 impl Description {
     /// Describes a component whose file is `bytes`; `http` is whether it exports an HTTP handler of the right types.
     pub fn of(component: &Component, imports: &[ActorImport], http: bool, abi: Abi, bytes: &[u8]) -> Self {
-        let ty = component.component_type();
+        let (ty, (_, unused)) = (component.component_type(), unused::split(bytes));
         let all = ty.imports(component.engine()).map(|(name, _)| Import {
             name: original_name(name),
             provision: provision(&original_name(name)),
+            is_unused: unused.contains(&*original_name(name)),
         });
         let actor_imports = imports.iter().map(|import| {
             let functions = import.functions.iter();
@@ -211,10 +215,12 @@ impl Description {
         let is_actors = |(key, item): &(&WorldKey, &WorldItem)| {
             provision_of(&resolve, &resolve.name_world_key(key), item) == Provision::Actor
         };
+        let (_, unused) = unused::split(&component.bytes);
         let imports = world.imports.keys().map(|key| {
             let name = resolve.name_world_key(key);
             Import {
                 provision: provision(&name),
+                is_unused: unused.contains(&*name),
                 name,
             }
         });
@@ -252,10 +258,12 @@ impl Description {
 
     /// The imported interfaces that providers serve.
     pub fn provider_imports(&self) -> impl Iterator<Item = &str> {
-        self.imports
-            .iter()
-            .filter(|import| import.provision == Provision::Link && !import.name.contains("/types@"))
-            .map(|import| import.name.as_str())
+        let used = self.imports.iter().filter(|import| !import.is_unused);
+        let mut seen = std::collections::HashSet::new();
+        used.map(|import| weft_compose::platform::linked_as(&import.name))
+            .filter(move |name| {
+                provision(name) == Provision::Link && !name.contains("/types@") && seen.insert(*name)
+            })
     }
 
     /// Whether it imports an interface of Spin.
@@ -285,7 +293,9 @@ impl Description {
     /// Whether it can select links by name.
     pub fn selects_links(&self) -> bool {
         let choice = |name: &str| name.split('@').next() == Some(LINK_CHOICE);
-        self.imports.iter().any(|import| choice(&import.name))
+        self.imports
+            .iter()
+            .any(|import| !import.is_unused && choice(&import.name))
     }
 
     /// An exported function with its [position](Self::position). Versions of the interface match as they do for links.

@@ -253,10 +253,15 @@ pub fn inspect(component: &ComponentBytes) -> Result<Inspection, String> {
         return Err("the file is a binary WIT package, which holds types and no code".to_owned());
     };
     let world = &resolve.worlds[*world];
+    let (_, unused) = super::unused::split(&component.bytes);
+    // An import that is missing, or that an actor serves, matters even if it is never called.
+    let is_unused = |name: &str| {
+        unused.contains(name) && !matches!(provision(name), Provision::Missing | Provision::Actor)
+    };
     let imports: Vec<Import> = world
         .imports
         .iter()
-        .filter(|(_, item)| needs_someone(resolve, item))
+        .filter(|(key, item)| needs_someone(resolve, item) && !is_unused(&resolve_name(resolve, key)))
         .map(|(key, item)| {
             let name = resolve_name(resolve, key);
             Import {

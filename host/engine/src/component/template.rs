@@ -33,7 +33,7 @@ pub(super) fn machine_code(
     compile: impl Fn(&[u8]) -> wasmtime::Result<Vec<u8>>,
 ) -> wasmtime::Result<Vec<u8>> {
     let from_template = || {
-        let (cache, template) = (cache?, Template::of(component)?);
+        let (cache, template) = (cache?, Template::of(super::unused::split(component).0)?);
         let mut code = match cache.read(fingerprint, template.key) {
             Some(code) => code,
             None => {
@@ -277,6 +277,28 @@ mod tests {
                 (func (export "at") (param "at" u32) (result u8) (canon lift (core func $i "at"))))"#
         ))
         .unwrap()
+    }
+
+    #[test]
+    fn components_that_differ_in_their_unused_imports_are_compiled_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let cache = SharedCode::open(&folder.path().join("aot")).unwrap();
+        let (engine, compiles) = (Engine::default(), Cell::new(0));
+        for unused in ["", "a:b/c", "a:b/c\na:b/d"] {
+            let mut bytes = component("");
+            wasm_encoder::CustomSection {
+                name: "weft:unused-imports".into(),
+                data: unused.as_bytes().into(),
+            }
+            .append_to(&mut bytes);
+            assert_eq!(super::super::unused::split(&bytes).1, unused.lines().collect());
+            let compile = |bytes: &[u8]| {
+                compiles.set(compiles.get() + 1);
+                engine.precompile_component(bytes)
+            };
+            machine_code(&bytes, Some(&cache), "engine", compile).unwrap();
+        }
+        assert_eq!(compiles.get(), 1);
     }
 
     #[test]

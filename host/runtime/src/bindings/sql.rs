@@ -3,7 +3,9 @@
 //! This module converts values and errors. A transaction is a resource of the instance, and is rolled back when the
 //! guest drops it or the invocation ends.
 
+pub(super) mod batch;
 pub(super) mod control;
+mod json;
 
 use std::sync::Arc;
 
@@ -147,15 +149,24 @@ pub(super) fn database(call: &Invocation, import: Import) -> Result<Arc<dyn Sql>
     })
 }
 
+async fn rows_of(
+    call: &Invocation,
+    database: Result<Arc<dyn Sql>, SqlError>,
+    statement: &str,
+    params: Vec<Value>,
+) -> Result<Rows, SqlError> {
+    let asked = async {
+        database?
+            .query(statement, values(params), Some(call.deadline()))
+            .await
+    };
+    on_provider(call, Operation::SqlQuery, call.last_row().scope(asked)).await
+}
+
 fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, ResultSet> {
     let (call, database) = linked(&mut context);
     Box::new(async move {
-        let asked = async {
-            database?
-                .query(&statement, values(params), Some(call.deadline()))
-                .await
-        };
-        let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
+        let rows = rows_of(&call, database, &statement, params).await;
         Ok((rows.map(ResultSet::from).map_err(Error::from),))
     })
 }
@@ -197,17 +208,28 @@ fn take(
         .ok_or_else(|| wasmtime::format_err!("the SQL transaction is in use by another operation"))
 }
 
+async fn rows_within(
+    mut context: Context<'_>,
+    handle: Resource<Transaction>,
+    statement: &str,
+    params: Vec<Value>,
+) -> wasmtime::Result<Result<Rows, Error>> {
+    let call = current_call(&mut context);
+    let mut transaction = take(&mut context, &handle)?;
+    let asked = transaction.query(statement, values(params));
+    let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
+    context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
+    Ok(rows.map_err(Error::from))
+}
+
 fn query_within<'a>(
-    mut context: Context<'a>,
+    context: Context<'a>,
     (handle, statement, params): (Resource<Transaction>, String, Vec<Value>),
 ) -> Answer<'a, ResultSet> {
     Box::new(async move {
-        let call = current_call(&mut context);
-        let mut transaction = take(&mut context, &handle)?;
-        let asked = transaction.query(&statement, values(params));
-        let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
-        context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
-        Ok((rows.map(ResultSet::from).map_err(Error::from),))
+        Ok((rows_within(context, handle, &statement, params)
+            .await?
+            .map(ResultSet::from),))
     })
 }
 

@@ -152,6 +152,12 @@ impl Injectable for SqlError {
     }
 }
 
+impl Injectable for weft_capabilities::sql::batch::BatchError {
+    fn injected(failure: InjectedFailure) -> Self {
+        SqlError::injected(failure).into()
+    }
+}
+
 impl Injectable for BlobError {
     fn injected(failure: InjectedFailure) -> Self {
         match failure {

@@ -17,6 +17,10 @@ app.get('/text', (c) => c.text(Buffer.from('é'.normalize('NFD')).toString('hex'
 app.get('/later', (c) => (c.executionCtx.waitUntil(new Promise((go) => setTimeout(go, 50)).then(() => console.log('done later'))), c.text('')));
 app.post('/length', async (c) => c.json((await c.req.arrayBuffer()).byteLength));
 app.get('/broken', (c) => c.json(sql.query('SELECT * FROM nowhere')));
+app.get("/sql", async (c) => {
+  const started = await Promise.all([1, 2].map((n) => sql.queryAsync("SELECT $1 AS n", [n])));
+  return c.json([config.all(), ...started, sql.batch([{ query: "SELECT 3 AS n" }, { execute: "SELECT 4" }])]);
+});
 "#;
 
 #[tokio::test]
@@ -30,10 +34,21 @@ async fn the_typescript_template_is_built_served_and_rebuilt() {
     dev.wait_for("visit 1 of /world");
 
     let edited = template.replace("new Hono();", &format!("new Hono().basePath('/');{ROUTES}"));
-    let edited = format!("import {{ etag }} from 'hono/etag';\n{edited}");
+    let edited =
+        format!("import {{ etag }} from 'hono/etag';\nimport * as config from '@weft/sdk/config';\n{edited}");
     let line_of = |part: &str| edited.lines().position(|line| line.contains(part)).unwrap() + 1;
+    let engine = project.run("cat build/.cache/api/key");
     project.write("api/app.ts", &edited);
     dev.served();
+    assert_eq!(
+        project.run("cat build/.cache/api/key"),
+        engine,
+        "a new import of the SDK keeps the engine"
+    );
+    assert_eq!(
+        get(address, "/sql").await.text(),
+        r#"[{},[{"n":1}],[{"n":2}],[[{"n":3}],0]]"#
+    );
     let mut values = BTreeSet::new();
     for _ in 0..4 {
         values.extend(get(address, "/fresh").await.text().split(' ').map(str::to_owned));

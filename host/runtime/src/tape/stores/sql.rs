@@ -6,6 +6,8 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use serde_json::Value as Json;
 use weft_capabilities::sql::ConstraintKind;
+use weft_capabilities::sql::batch::{BatchError, BatchResult, Statement};
+use weft_capabilities::sql::execution::{self, Output};
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
 use super::{Taped, through};
@@ -13,7 +15,10 @@ use crate::tape::json::{Fields, Out, Put, Take, convert, enums, structs};
 use crate::tape::{Effect, Exchange};
 
 structs!(Rows { columns, types, rows } Executed { rows_affected });
+structs!(Statement { text, params, effect } BatchError { statement, error });
 enums! {
+    execution::Effect { Rows, Changes };
+    Output { Rows(rows), Executed(executed) };
     ConstraintKind { Unique, NotNull, ForeignKey, Check, Other };
     SqlError {
         Syntax { message }, Constraint { kind, message }, Busy, DeadlineExceeded, TooLarge { what, len_max }, Denied { what },
@@ -41,14 +46,21 @@ convert! {
 
 type Answer<'a, T> = BoxFuture<'a, Result<T, SqlError>>;
 
+/// Every other statement counts as a write.
+fn is_select(statement: &str) -> bool {
+    statement
+        .trim_start()
+        .get(..6)
+        .is_some_and(|word| word.eq_ignore_ascii_case("select"))
+}
+
 impl<T> Taped<T> {
-    /// Every statement except a `select` counts as a write.
     fn statement(&self, name: &'static str, statement: &str, params: &[SqlValue]) -> Option<Exchange> {
-        let is_select = statement
-            .trim_start()
-            .get(..6)
-            .is_some_and(|word| word.eq_ignore_ascii_case("select"));
-        let effect = if is_select { Effect::Reads } else { Effect::Writes };
+        let effect = if is_select(statement) {
+            Effect::Reads
+        } else {
+            Effect::Writes
+        };
         self.exchange(name, effect, &[("statement", &statement), ("params", &params)])
     }
 }
@@ -89,6 +101,19 @@ impl Sql for Taped<Arc<dyn Sql>> {
                 link: self.link.clone(),
             }) as _)
         })
+    }
+
+    fn batch(&self, statements: Vec<Statement>, deadline: Option<Instant>) -> BoxFuture<'_, BatchResult> {
+        let only_selects = statements.iter().all(|statement| is_select(&statement.text));
+        let effect = if only_selects {
+            Effect::Reads
+        } else {
+            Effect::Writes
+        };
+        through(
+            self.exchange("sql.batch", effect, &[("statements", &statements)]),
+            self.inner.batch(statements, deadline),
+        )
     }
 
     fn only_reads(&self, statement: &str) -> bool {

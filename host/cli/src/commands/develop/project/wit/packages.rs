@@ -115,6 +115,13 @@ pub(super) const PACKAGES: &[Package] = &[
         about: "keys that expire, in the buckets of wasi:keyvalue",
     },
     Package {
+        name: "weft:sql-batch",
+        version: "0.1.0",
+        interfaces: &["batches"],
+        files: files!("weft-sql-batch", "weft-sql"),
+        about: "batches of statements, through the link of weft:sql",
+    },
+    Package {
         name: "weft:passwords",
         version: "0.1.0",
         interfaces: &["hashing"],

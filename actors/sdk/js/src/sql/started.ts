@@ -1,0 +1,60 @@
+// Collects the queries that code starts without waiting, and gives them to the host together.
+//
+// The engine cannot wait for the host in its event loop. The queries are therefore sent when no further one follows,
+// or before the actor calls any other import, so that everything takes effect in its order.
+import { hooks } from "../../runtime/hooks.ts";
+import { call } from "../host.ts";
+import type { Link } from "../links.ts";
+import { overlap, query } from "./rows.ts";
+import type { Query, Row, Table } from "./values.ts";
+
+export const INTERFACES = ["weft:sql/database"];
+/** The branches of a `Promise.all` reach their queries after different numbers of promise jobs. */
+const QUIET_JOBS = 4;
+/** The host runs no more queries at once. */
+const OVERLAPPING_MAX = 8;
+
+interface Started {
+  query: Query;
+  link: Link | undefined;
+  resolve(rows: Row[] | Table): void;
+  reject(error: unknown): void;
+}
+
+let started: Started[] = [];
+let jobsLeft = 0;
+
+function send(): void {
+  const all = started;
+  started = [];
+  hooks.sendStarted = undefined;
+  for (let next = 0; next < all.length;) {
+    const { link } = all[next];
+    const queries: Query[] = [];
+    for (let at = next; at < all.length && at < next + OVERLAPPING_MAX && all[at].link?.name === link?.name; at++) {
+      queries.push(all[at].query);
+    }
+    try {
+      const outcomes = call(() => (queries.length > 1 ? overlap(queries) : [query(queries[0])]), link, INTERFACES);
+      for (const outcome of outcomes) {
+        if (outcome instanceof Error) all[next++].reject(outcome);
+        else all[next++].resolve(outcome);
+      }
+    } catch (error) {
+      all[next++].reject(error);
+    }
+  }
+}
+
+async function sendWhenQuiet(): Promise<void> {
+  while (jobsLeft-- > 0) await undefined;
+  send();
+}
+
+export function start(query: Query, link: Link | undefined): Promise<Row[] | Table> {
+  return new Promise((resolve, reject) => {
+    jobsLeft = QUIET_JOBS;
+    hooks.sendStarted = send;
+    if (started.push({ query, link, resolve, reject }) === 1) void sendWhenQuiet();
+  });
+}
