@@ -1,10 +1,11 @@
-# Checks the examples Conduit and teams, and the scripts of the web benchmark. The copies find this folder's packages.
+# Checks the examples Conduit and teams, and the scripts of two benchmarks. The copies find this folder's packages.
 set -e
 trap 'rm -rf .apps' EXIT
 rm -rf .apps && mkdir -p .apps/node_modules/@weft .apps/wit
 ln -s ../../../js .apps/node_modules/@weft/sdk
 for part in api db mailer tests web package.json; do cp -r ../examples/conduit/$part .apps/; done
 cp ../../xtask/bench/web/*.js .apps/tests/
+cp -r ../../xtask/bench/workloads/api .apps/workloads && cp ../../xtask/bench/workloads/node.js .apps/tests/
 grep -v wasi:http ../examples/conduit/wit/actors.wit >.apps/wit/actors.wit
 jco guest-types .apps/wit --world-name api-actor --out-dir .apps/node_modules/types --quiet
 mkdir .apps/booking .apps/payments && cp ../examples/teams/booking/api/app.ts .apps/booking/

@@ -31,6 +31,7 @@ mod telemetry;
 mod types;
 mod wasi_0_3;
 mod web;
+mod workloads;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -62,7 +63,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy`, `types` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy`, `types`, `workloads` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -100,6 +101,8 @@ enum Part {
     Copy,
     /// Static files against nginx, WebSockets against Pushpin, and Conduit against Node
     Web,
+    /// Services on Postgres as a Rust actor and as a Hono actor, against Node.js and axum
+    Workloads,
     /// Thumbnails and text classification, compared with native code
     Compute,
     /// Where the instructions and the time of an HTTP hello go
@@ -247,6 +250,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
             Part::Types => types::measure(&subjects, &mut rows),
             Part::Copy => copy::measure(&subjects, &mut rows),
             Part::Web => web::measure(project, &subjects, &mut rows),
+            Part::Workloads => workloads::measure(project, &subjects, &mut rows),
             Part::Compute => compute::measure(project, &subjects, &mut rows),
             Part::Instructions => instructions::measure(&subjects, &mut rows),
             Part::Growth => growth::measure(&subjects, &mut rows),
@@ -304,9 +308,16 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
             valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
         };
-        if [Part::Objects, Part::Servers, Part::Jobs, Part::Copy, Part::Web]
-            .iter()
-            .any(|part| parts.contains(part))
+        if [
+            Part::Objects,
+            Part::Servers,
+            Part::Jobs,
+            Part::Copy,
+            Part::Web,
+            Part::Workloads,
+        ]
+        .iter()
+        .any(|part| parts.contains(part))
         {
             setup::servers(&cache)?;
         }
@@ -376,11 +387,14 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
     }
-    if [Part::Jobs, Part::Copy, Part::Web]
+    if [Part::Jobs, Part::Copy, Part::Web, Part::Workloads]
         .iter()
         .any(|part| parts.contains(part))
     {
         programs.push("postgres-server");
+    }
+    if parts.contains(&Part::Workloads) {
+        programs.push("native-workloads");
     }
     project.release(profile, &programs)
 }

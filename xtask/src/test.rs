@@ -253,11 +253,12 @@ fn guest_tests(project: &Project) -> Command {
 
 /// The example of two teams is a project of its own.
 const PAYMENTS: &str = "actors/examples/teams/payments/Cargo.toml";
+const WORKLOADS: &str = "xtask/bench/workloads/rust/Cargo.toml";
 
-fn payments_clippy(project: &Project) -> Command {
+fn separate_clippy(project: &Project, manifest: &str) -> Command {
     let mut clippy = check_of(
         project,
-        &["clippy", "--quiet", "--manifest-path", PAYMENTS],
+        &["clippy", "--quiet", "--manifest-path", manifest],
         &["--", "-Dwarnings"],
     );
     clippy.env("CARGO_TARGET_DIR", project.guest_tests());
@@ -276,7 +277,9 @@ pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
             &["--manifest-path", "actors/examples/search/Cargo.toml"],
         ),
         check_of(project, &["fmt", "--check"], &["--manifest-path", PAYMENTS]),
-        payments_clippy(project),
+        separate_clippy(project, PAYMENTS),
+        check_of(project, &["fmt", "--check"], &["--manifest-path", WORKLOADS]),
+        separate_clippy(project, WORKLOADS),
         host_clippy(project),
         doctests(project),
         // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from

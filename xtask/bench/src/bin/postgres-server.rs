@@ -5,7 +5,8 @@
 use std::io;
 
 fn main() -> io::Result<()> {
-    let server = weft_servers::Postgres::start_with(&["fsync=on", "synchronous_commit=on"]);
+    let server =
+        weft_servers::Postgres::start_with(&["fsync=on", "synchronous_commit=on", "max_connections=100"]);
     println!("{}", server.url());
     io::copy(&mut io::stdin(), &mut io::sink()).map(drop)
 }
