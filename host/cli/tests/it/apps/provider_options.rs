@@ -174,7 +174,8 @@ fn options_that_can_never_work_are_rejected_without_a_host() {
             true,
         ),
         ("blob-store, backend: s3", false),
-        ("messaging, backend: jetstream", false),
+        ("messaging, backend: jetstream", true),
+        ("messaging, backend: jetstream, config: { stream: own }", false),
     ] {
         let app = crate::support::AppFile::new(&format!(
             "{{ apiVersion: weft/v1, name: a, providers: {{ p: {{ capability: {provider} }} }} }}"

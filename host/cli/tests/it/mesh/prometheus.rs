@@ -227,8 +227,8 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
             edge.send("POST", "/api/orders", ORDER).await;
             edge.send("POST", "/post/publish/orders.new", "rug").await;
             edge.get("/trap").await;
-            // This request grows the guest's memory, so its instance is discarded.
-            edge.get("/log?n=0&len=4000000").await;
+            // This request outgrows the large reserve of memory, so its instance is discarded.
+            edge.get("/log?n=0&len=12000000").await;
             // This commits an event.
             edge.cli(&["get", "messages", "reader", "--payloads"]).await;
             tokio::time::sleep(Duration::from_millis(300)).await;
