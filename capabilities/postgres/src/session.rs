@@ -804,7 +804,7 @@ impl Drop for Lease {
 /// the pool.
 async fn clean_up_and_return(mut session: PooledSession, mut left: Cleanup, begin: Option<SentBegin>) {
     if let Some(mut begin) = begin
-        && timeout(CANCEL_INTERVAL, begin.answered()).await.is_err()
+        && timeout(END_WAIT, begin.answered()).await.is_err()
     {
         // A cancel request could still hit `BEGIN`.
         return session.driver.abort();

@@ -222,6 +222,10 @@ impl Lease {
             (Err(Failure::ResultRefused(_)), _) if !only_reads => return Err(Failure::Lost),
             // As after a refused result, the caller finds out whether a view may have written.
             (Err(Failure::Lost), _) if only_reads => return Err(Failure::ResultRefused(lost())),
+            // An interrupt has hit a request whose answer the client does not read to its end, such as a preparation.
+            (Err(Failure::Reported(SqlError::RolledBack { .. })), _) => {
+                return Err(Failure::Reported(SqlError::DeadlineExceeded));
+            }
             (Err(failure), _) => return Err(failure),
         }
         Ok(attempt.outputs.finish())
