@@ -35,6 +35,9 @@ pub(super) struct Streams {
     older_hosts: OlderHosts,
     /// The patterns of the other apps that have used the provider on this host.
     claimed: Mutex<BTreeSet<String>>,
+    /// The size and the age that the main stream last had as limits. A provider sets its own limits only once, because it may connect
+    /// again after its successor has set others.
+    limits: Mutex<Option<(u64, u64)>>,
 }
 
 impl Streams {
@@ -43,6 +46,7 @@ impl Streams {
             options,
             older_hosts,
             claimed: Mutex::default(),
+            limits: Mutex::default(),
         }
     }
 
@@ -88,6 +92,7 @@ impl Streams {
             .make(connection, &self.options.name, first, &wanted, kept)
             .await?;
 
+        *self.limits.lock() = Some((main.max_bytes.cast_unsigned(), main.max_age));
         let as_dead =
             |subjects: &[String]| Vec::from_iter(subjects.iter().map(|subject| format!("{DEAD}.{subject}")));
         let first = if main.subjects.iter().any(|subject| subject == ALL_APPS) {
@@ -139,12 +144,13 @@ impl Streams {
             found => found,
         };
         // On the lattice's servers, the provider owns its streams.
-        if let (Ok(found), Some(_)) = (&info, connection.lattice()) {
+        let known = *self.limits.lock();
+        if let (Ok(found), Some(_)) = (&info, connection.lattice())
+            && (known.is_none() || name != self.options.name)
+        {
+            let (bytes, age) = known.unwrap_or((self.options.bytes_max, nanos(self.options.age_max)));
             // A limit below the present size would remove messages.
-            let limits = (
-                jetstream::limit(Some(self.options.bytes_max.max(found.state.bytes))),
-                nanos(self.options.age_max),
-            );
+            let limits = (jetstream::limit(Some(bytes.max(found.state.bytes))), age);
             if limits != (found.config.max_bytes, found.config.max_age) {
                 let set = |config: &mut serde_json::Map<String, Value>| {
                     config.extend([
