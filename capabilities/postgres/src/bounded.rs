@@ -22,7 +22,7 @@ const MESSAGE_LEN_MAX: usize = RESULT_BYTES_MAX + (64 << 10);
 /// The header of a message: its kind, and its length, which includes itself.
 const HEAD_LEN: usize = 5;
 
-/// What a stream shares with its session.
+/// The state that a stream shares with its session.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StreamState(Arc<Shared>);
 

@@ -141,7 +141,7 @@ impl PoolSettings {
     }
 }
 
-/// Adds a random comment to a statement. PgBouncer 1.21 and later can keep prepared statements by their texts, and one that was prepared
+/// Adds a random comment to a statement. PgBouncer 1.21 and later can reuse a prepared statement with the same SQL. A statement from
 /// before a change of the schema would convert its parameters to their former types.
 pub(crate) fn unique_text(statement: &str) -> String {
     use std::hash::{BuildHasher as _, RandomState};

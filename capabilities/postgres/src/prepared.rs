@@ -78,7 +78,7 @@ impl PreparedStatements {
         is_valid.then_some(&entry.prepared)
     }
 
-    /// Returns the entry for `text` even if it is no longer valid, for the properties that depend only on the text.
+    /// Returns the entry for `text` even if it has expired, for the properties that depend only on the text.
     pub(crate) fn peek(&self, text: &str) -> Option<&Prepared> {
         Some(&self.entries.get(text)?.prepared)
     }

@@ -88,7 +88,7 @@ pub(crate) struct Step<'a> {
     pub(crate) effect: Effect,
 }
 
-/// What a caller runs outside a transaction.
+/// The statements that a caller runs outside a transaction.
 #[derive(Clone, Copy)]
 pub(crate) enum Work<'a> {
     Single(&'a Step<'a>),

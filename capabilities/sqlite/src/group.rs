@@ -43,7 +43,7 @@ impl Write {
         }
     }
 
-    /// Runs the statement until `deadline`. Returns `None` if its caller no longer waits for that.
+    /// Runs the statement until `deadline`. Returns `None` if its caller has left, or the deadline of its call has passed.
     fn run(&self, connection: &Connection, schema: &Schema, deadline: Instant) -> Option<Answer> {
         if !self.job_state.start() || Instant::now() >= self.call.deadline {
             return None;

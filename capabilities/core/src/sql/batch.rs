@@ -9,7 +9,7 @@ use super::{PARAMS_BYTES_MAX, RESULT_BYTES_MAX, Sql, SqlError, SqlValue, check_s
 pub const STATEMENTS_MAX: usize = 1_000;
 /// The name of [`STATEMENTS_MAX`] in errors.
 pub const STATEMENTS_LIMIT: &str = "number of statements in a batch";
-/// The name in errors of the limit on the texts and parameters of a batch.
+/// The name that errors give to the limit on the size of a batch's SQL and parameters.
 pub const BYTES_LIMIT: &str = "batch in bytes";
 
 /// One statement of a batch.

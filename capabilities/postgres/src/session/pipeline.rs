@@ -1,4 +1,4 @@
-//! Runs statements in a transaction of their own, and sends all that the session knows before it reads an answer.
+//! Runs statements as one transaction. The session sends all known statements before it reads an answer.
 //!
 //! After an error, the server refuses the rest of the transaction. One cancel request therefore ends all statements, and `COMMIT`
 //! can travel with them, unless the host may still refuse a result.
@@ -17,7 +17,7 @@ use crate::prepared::Prepared;
 use crate::standalone::Standalone;
 use crate::{error, script, statement};
 
-/// What has become of the commit that may travel with the last statements.
+/// The state of the commit that may travel with the last statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Commit {
     NotSent,
