@@ -2,7 +2,7 @@
 set -e
 folder=node_modules/.wit
 rm -rf $folder && mkdir -p $folder/wit/deps
-for name in blobstore cli clocks config-rc1 filesystem io keyvalue random sockets wasmcloud-bus-2 wasmcloud-messaging \
+for name in blobstore cli clocks config-rc1 filesystem http io keyvalue random sockets wasmcloud-bus-2 wasmcloud-messaging \
     wasmcloud-secrets weft-calls weft-keyvalue weft-passwords weft-sql weft-sql-batch; do
     sed 's/0\.2\.12/0.2.10/g' ../../wit/deps/$name.wit >$folder/wit/deps/$name.wit
 done

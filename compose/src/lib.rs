@@ -49,6 +49,7 @@ pub mod token;
 pub mod trigger;
 pub mod units;
 pub mod wadm;
+pub mod wrangler;
 mod yaml;
 
 pub use allow::AllowPattern;

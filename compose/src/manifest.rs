@@ -411,6 +411,7 @@ impl Provider {
             command: self.command.clone(),
             host: None,
             has_files: false,
+            database: None,
             region: self.region.clone(),
             backup: None,
             exports: self.exports.clone(),

@@ -238,6 +238,7 @@ pub const INTERFACES: &[Interface] = &[
     // See `linked_as`.
     exact("weft:sql-batch/batches", V0_4, &["0.1.0"], Service::BuiltIn),
     exact("weft:sql-batch/json-rows", V0_4, &["0.1.0"], Service::BuiltIn),
+    exact("weft:sql-timeout/timeouts", V0_4, &["0.1.0"], Service::BuiltIn),
 ];
 
 /// Package namespaces that are reserved for the platform. Actors cannot serve them to each other, except

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::call::ActorCall;
-use crate::capability::{Capability, STANDBY_PREFIX};
+use crate::capability::{Capability, STANDBY_PREFIX, standbys};
 use crate::encoding::known_version;
 use crate::exports::Exports;
 use crate::limits::Limits;
@@ -184,6 +184,10 @@ pub struct ProviderRecord {
     /// The region of its server, if the manifest declares one. An embedded store has the region of its home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// The identity of a database with standbys, as the leader has last seen it at `url`. A host that has never reached `url` accepts
+    /// only a promoted standby of this database. It outlasts a change of `url`, because a rollback may return to a dead primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
     /// Its scheduled backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::backup::BackupPolicy>,
@@ -290,6 +294,11 @@ impl ProviderRecord {
             settings.filter(|(name, _)| !TUNING.contains(&name.as_str()) && !name.starts_with(STANDBY_PREFIX))
         });
         self.backend == other.backend && own.eq(others)
+    }
+
+    /// Whether the provider lists standbys.
+    pub fn has_standbys(&self) -> bool {
+        standbys(&self.config).next().is_some()
     }
 
     /// Whether an actor of `app` may be linked to it.

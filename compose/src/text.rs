@@ -1,4 +1,4 @@
-//! Shortens and joins strings for messages.
+//! Shortens, joins and quotes strings.
 
 /// The maximum bytes of input that a fault quotes. This is enough to recognize the input, and cheap to send and log.
 const REPEATED_MAX: usize = 256;
@@ -26,4 +26,22 @@ pub(crate) fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
 pub fn one_line(text: &str, len_max: usize) -> String {
     let visible = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     visible.take(len_max).collect()
+}
+
+/// Puts `text` between single quotes for a shell.
+pub(crate) fn shell_quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Like [`shell_quoted`], but adds no quotes if a shell takes `text` as one word anyway.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_./:=@".contains(c));
+    if is_plain {
+        text.to_owned()
+    } else {
+        shell_quoted(text)
+    }
 }

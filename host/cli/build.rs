@@ -33,6 +33,13 @@ fn main() -> std::io::Result<()> {
         list(&sdk, folder, &mut files)?;
     }
     let mut files: Vec<_> = files.into_iter().map(|file| (sdk.join(&file), file)).collect();
+    let mut of_rust = Vec::new();
+    list(&sdk, "rust/", &mut of_rust)?;
+    files.extend(
+        of_rust
+            .iter()
+            .map(|file| (sdk.join(file), file.replacen("rust/", "rust-actor/", 1))),
+    );
     let root = sdk.join("../..");
     let mut of_crates = vec![
         "Cargo.lock".to_owned(),
@@ -60,7 +67,7 @@ fn main() -> std::io::Result<()> {
 fn list(sdk: &Path, folder: &str, files: &mut Vec<String>) -> std::io::Result<()> {
     for entry in std::fs::read_dir(sdk.join(folder))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        if ["node_modules", "__pycache__"].contains(&name.as_str())
+        if ["node_modules", "__pycache__", "target"].contains(&name.as_str())
             || name.starts_with('.') && name != ".npmrc"
         {
             continue;

@@ -26,7 +26,7 @@ pub(crate) use self::client::mix;
 pub use self::client::{Answer, Call, Client, ClientStats};
 pub use self::clocks::MonotonicClock;
 pub use self::route::{Candidate, Locality, Ring, Targets};
-pub use self::server::{ServeError, Server, ServerStats, report_failure, report_writes};
+pub use self::server::{ServeError, Server, ServerStats, is_failure_reported, report_failure, report_writes};
 use crate::envelope::{Failure, FailureKind, InvocationId, Trace};
 use crate::stream::Offer;
 use crate::subject::Address;

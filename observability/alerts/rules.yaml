@@ -48,7 +48,9 @@ groups:
           summary: "{{ $labels.weft_actor }} rejects calls because it is overloaded."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftactorsaturated"
       - alert: WeftNoLeader
-        expr: count by (job) (weft_lattice_connected) unless on (job) weft_controller_leader == 1
+        expr: |
+          count by (job) (weft_lattice_connected)
+          unless on (job) (weft_controller_leader == 1 and present_over_time(weft_controller_leader[3m]))
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -14,6 +14,7 @@ use std::time::Duration;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::MeterProvider;
 use opentelemetry_sdk::metrics::{ManualReader, SdkMeterProvider};
+use weft_observability::metrics::HttpRequest;
 use weft_observability::{HostMetrics, InvocationRecord, Outcome};
 
 const ROUNDS: u64 = 300_000;
@@ -38,7 +39,7 @@ fn main() {
             total: time.into(),
             peak_memory,
         });
-        actor.record_http(&http::Method::GET, 200, time);
+        actor.record_http(HttpRequest::new(&http::Method::GET, false), 200, time);
     };
 
     let provider = SdkMeterProvider::builder()

@@ -11,6 +11,10 @@ pub(crate) const HTTP_REQUEST_METHOD: &str = "http.request.method";
 pub(crate) const HTTP_RESPONSE_STATUS_CODE: &str = "http.response.status_code";
 /// The host name and path of a route.
 pub(crate) const HTTP_ROUTE: &str = "http.route";
+/// `http` or `https`.
+pub(crate) const URL_SCHEME: &str = "url.scheme";
+/// The status of a failed request, or `cancelled`.
+pub(crate) const ERROR_TYPE: &str = "error.type";
 /// Resource: an actor, or `weft`.
 pub(crate) const SERVICE_NAME: &str = "service.name";
 /// Resource: the lattice.

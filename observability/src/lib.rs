@@ -6,6 +6,7 @@
 //! Start with [`init`], then read [`metrics`] and [`trace`]. Operators read `docs/operate/monitoring.md` and `docs/reference/metrics.md`.
 
 mod attributes;
+mod b3;
 mod environment;
 pub mod init;
 pub mod logs;

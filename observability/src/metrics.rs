@@ -30,7 +30,7 @@ use std::time::Duration;
 pub use actor::{ActorMetrics, InvocationRecord};
 pub(crate) use buckets::CALL_NANOS;
 pub use host::{AppSlotsReport, HostMetrics, PoolState, StateReport};
-pub use http_series::method_name;
+pub use http_series::{HttpRequest, NO_STATUS, method_name};
 pub(crate) use instrument::BUCKETS_MAX;
 pub use instrument::Timing;
 pub use latency::Latency;
@@ -127,7 +127,11 @@ mod tests {
         Outcome::ALL
             .into_iter()
             .for_each(|outcome| actor.record(&invocation(outcome)));
-        actor.record_http(&http::Method::GET, 200, Duration::from_micros(110));
+        actor.record_http(
+            HttpRequest::new(&http::Method::GET, false),
+            200,
+            Duration::from_micros(110),
+        );
         ShedReason::ALL.into_iter().for_each(|reason| actor.shed(reason));
         for path in CallPath::ALL {
             Outcome::ALL
@@ -159,7 +163,12 @@ mod tests {
             actor.guest_span(dropped);
             actor.guest_point(dropped);
         }
-        actor.record_route(["", "/"], 200, Duration::ZERO.into());
+        actor.record_route(
+            ["", "/"],
+            HttpRequest::new(&http::Method::GET, false),
+            500,
+            Duration::ZERO.into(),
+        );
         actor.record_call("default/hello/other", false, Duration::ZERO.into());
         metrics.synced(Duration::ZERO);
         ObjectBytes::ALL
@@ -342,7 +351,12 @@ mod tests {
                 actor.record(&invocation(Outcome::Ok));
                 for name in &names[..names.len() / 50] {
                     actor.record_call(name, false, Duration::ZERO.into());
-                    actor.record_route([name, "/"], 200, Duration::ZERO.into());
+                    actor.record_route(
+                        [name, "/"],
+                        HttpRequest::new(&http::Method::GET, false),
+                        500,
+                        Duration::ZERO.into(),
+                    );
                 }
             }
             let latency = Latency::default();
@@ -415,8 +429,16 @@ mod tests {
     fn metrics_page_is_valid_prometheus_text() {
         let metrics = HostMetrics::default();
         let actor = metrics.actor("default/he\"llo\\/\n");
-        actor.record_http(&http::Method::GET, 404, Duration::from_micros(50));
-        actor.record_http(&http::Method::GET, 404, Duration::from_millis(300));
+        actor.record_http(
+            HttpRequest::new(&http::Method::GET, false),
+            404,
+            Duration::from_micros(50),
+        );
+        actor.record_http(
+            HttpRequest::new(&http::Method::GET, false),
+            404,
+            Duration::from_millis(300),
+        );
         metrics.artifact_cache(CacheResult::Hit);
         let text = prometheus_text(
             &metrics.snapshot(),
@@ -427,10 +449,11 @@ mod tests {
              # TYPE target_info gauge\n\
              target_info{service_name=\"weft\"} 1\n",
             "# HELP http_server_request_duration_seconds Time from receiving the request headers to sending the \
-             response headers. Nonstandard methods are reported as `_OTHER`.\n\
+             response headers. Nonstandard methods are reported as `_OTHER`. A request whose client has given up has no status, \
+             and its `error.type` is `cancelled`.\n\
              # TYPE http_server_request_duration_seconds histogram\n",
             "http_server_request_duration_seconds_bucket{http_request_method=\"GET\",\
-             http_response_status_code=\"404\",weft_actor=\"default/he\\\"llo\\\\/\\n\",le=\"0.00005\"} 1\n",
+             http_response_status_code=\"404\",url_scheme=\"http\",weft_actor=\"default/he\\\"llo\\\\/\\n\",le=\"0.00005\"} 1\n",
             "le=\"0.25\"} 1\n",
             "le=\"0.5\"} 2\n",
             "le=\"+Inf\"} 2\n",

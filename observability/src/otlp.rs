@@ -5,6 +5,7 @@
 //! is full, the item is dropped and counted.
 
 mod exporter;
+mod ledger;
 mod logs;
 mod queue;
 mod receiver;
@@ -25,6 +26,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::exporter::Exporter;
+use self::ledger::Ledger;
 pub(crate) use self::logs::LogQueues;
 pub(crate) use self::queue::Queue;
 use self::queue::{Item, QueueSettings, Sink};
@@ -170,7 +172,7 @@ impl Exporters {
 
 /// Exports all metrics after each `interval`, and once more after `stop`.
 async fn export_metrics(metrics: HostMetrics, sender: Sender, interval: Duration, stop: CancellationToken) {
-    let mut previous = SystemTime::UNIX_EPOCH;
+    let (mut previous, mut ledger) = (SystemTime::UNIX_EPOCH, Ledger::default());
     loop {
         let is_last = stop
             .run_until_cancelled(tokio::time::sleep(interval))
@@ -186,17 +188,28 @@ async fn export_metrics(metrics: HostMetrics, sender: Sender, interval: Duration
                     .into_iter()
                     .map(|series| series.into_otlp(&source, now)),
             );
-            requests
+            let mut requests = ledger.complete(requests, now);
+            if is_last {
+                requests.extend(ledger.end_gauges());
+            }
+            (requests, ledger)
         });
-        // After a failure, the remaining parts are dropped. The next export includes their numbers.
-        let mut failure = None;
-        for request in read.await.unwrap_or_default() {
-            let delivery = match failure {
-                Some(reason) => Err(reason),
-                None => sender.deliver(|| Export::Metrics(request.clone()), &stop).await,
+        let requests;
+        (requests, ledger) = read.await.unwrap_or_default();
+        // While the receiver is unavailable, the remaining parts are dropped. The next export includes their numbers.
+        let mut outage: Option<String> = None;
+        for request in requests {
+            let delivery = match &outage {
+                Some(reason) => Err(reason.clone()),
+                None => {
+                    let sent = sender.deliver(|| Export::Metrics(request.clone()), &stop).await;
+                    sent.map_err(|error| {
+                        outage = error.is_temporary().then(|| error.reason.clone());
+                        error.reason
+                    })
+                }
             };
             sender.report.finished(data_points(&request), &delivery);
-            failure = delivery.err();
         }
         previous = now;
         if is_last {

@@ -1,9 +1,10 @@
 //! W3C Trace Context for requests: parses and writes `traceparent` and `tracestate`.
 //!
-//! Owns the parser, which allocates nothing. The SDK's parser is not used for requests, because it accepts ids of the
+//! Owns the parser, which allocates only for a `tracestate`. The SDK's parser is not used for requests, because it accepts ids of the
 //! wrong length and drops the random flag. This module must not decide whether a trace is recorded: that is
 //! [`crate::sampling`]. [`crate::propagators`] chooses between this format and others.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -17,9 +18,10 @@ pub(crate) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
 /// The exact length of version 00: `00-<32 hex>-<16 hex>-<2 hex>`.
 const TRACEPARENT_LEN: usize = 55;
-/// The length that every participant has to forward. A longer state is dropped as a whole, which the recommendation
-/// allows.
+/// The length that every participant has to forward.
 const TRACESTATE_LEN_MAX: usize = 512;
+/// Members above this length are the first to be removed from a state that is too long.
+const TRACESTATE_LONG_MEMBER: usize = 128;
 const TRACESTATE_MEMBERS_MAX: usize = 32;
 const FLAG_SAMPLED: u8 = 1;
 const FLAG_RANDOM: u8 = 2;
@@ -35,7 +37,7 @@ pub struct TraceContext {
     pub sampled: bool,
     /// True when the sender says that the trace id is random. The flag is forwarded unchanged.
     pub is_random: bool,
-    /// `tracestate`, already validated; forwarded unchanged.
+    /// `tracestate`, already validated and shortened.
     pub state: Option<HeaderValue>,
 }
 
@@ -215,49 +217,45 @@ fn extract_state(headers: &HeaderMap) -> Option<HeaderValue> {
             HeaderValue::from_bytes(&joined).ok()?
         }
     };
-    is_tracestate(whole.as_bytes()).then_some(whole)
+    let mut members = state_members(whole.to_str().ok()?)?;
+    let given = members.len();
+    let mut keys = BTreeSet::new();
+    members.retain(|(key, _)| keys.insert(*key));
+    if members.len() == given && whole.len() <= TRACESTATE_LEN_MAX {
+        return (given > 0).then(|| whole.clone());
+    }
+    shortened(members.into_iter().map(|(_, member)| member).collect())
 }
 
-/// Whether the value is a list that may be forwarded: members `key=value`, no duplicate keys, at most 32.
-fn is_tracestate(value: &[u8]) -> bool {
-    if value.len() > TRACESTATE_LEN_MAX {
-        return false;
+/// Returns the members `key=value` of a valid list, each with its key.
+fn state_members(list: &str) -> Option<Vec<(&str, &str)>> {
+    let members = list.split(',').map(str::trim).filter(|member| !member.is_empty());
+    let with_key = |(count, member): (usize, _)| {
+        let (key, value) = str::split_once(member, '=')?;
+        let is_valid = is_state_key(key.as_bytes()) && is_state_value(value.as_bytes());
+        (is_valid && count < TRACESTATE_MEMBERS_MAX).then_some((key, member))
+    };
+    members.enumerate().map(with_key).collect()
+}
+
+/// Joins members, and removes long members and then the last ones until the list fits.
+fn shortened(mut members: Vec<&str>) -> Option<HeaderValue> {
+    while members.iter().map(|member| member.len() + 1).sum::<usize>() > TRACESTATE_LEN_MAX + 1 {
+        let long = members
+            .iter()
+            .rposition(|member| member.len() > TRACESTATE_LONG_MEMBER);
+        members.remove(long.unwrap_or(members.len() - 1));
     }
-    let mut keys: [&[u8]; TRACESTATE_MEMBERS_MAX] = [&[]; TRACESTATE_MEMBERS_MAX];
-    let mut count = 0;
-    for member in value.split(|byte| *byte == b',') {
-        let member = member.trim_ascii();
-        if member.is_empty() {
-            continue;
-        }
-        let Some(equals) = member.iter().position(|byte| *byte == b'=') else {
-            return false;
-        };
-        let (key, value) = (&member[..equals], &member[equals + 1..]);
-        if count == keys.len() || !is_state_key(key) || !is_state_value(value) || keys[..count].contains(&key)
-        {
-            return false;
-        }
-        keys[count] = key;
-        count += 1;
-    }
-    count > 0
+    HeaderValue::try_from(members.join(","))
+        .ok()
+        .filter(|list| !list.is_empty())
 }
 
 fn is_state_key(key: &[u8]) -> bool {
-    let is_name = |name: &[u8], len_max: usize, may_start_with_digit: bool| {
-        name.len() <= len_max
-            && name
-                .first()
-                .is_some_and(|b| b.is_ascii_lowercase() || (may_start_with_digit && b.is_ascii_digit()))
-            && name
-                .iter()
-                .all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' | b'*' | b'/'))
-    };
-    match key.iter().position(|byte| *byte == b'@') {
-        None => is_name(key, 256, false),
-        Some(at) => is_name(&key[..at], 241, true) && is_name(&key[at + 1..], 14, false),
-    }
+    let is_plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    key.len() <= 256
+        && key.first().is_some_and(is_plain)
+        && key.iter().all(|byte| is_plain(byte) || b"_-*/@".contains(byte))
 }
 
 fn is_state_value(value: &[u8]) -> bool {
@@ -354,18 +352,45 @@ mod tests {
         let member = "k=v,".repeat(33);
         let long = format!("a={}", "x".repeat(511));
         for bad in [
-            "", ",", "a", "a=", "=1", "A=1", "1a=1", "a=1,a=2", "a=1=2", "a\tb=1", "a@=1", "a@1=1", &member,
-            &long,
+            "", ",", "a", "a=", "=1", "A=1", "@a=1", "a=1=2", "a\tb=1", "a=1,b=", &member, &long,
         ] {
             let headers = headers(&[(TRACEPARENT, VALID), (TRACESTATE, bad)]);
             assert_eq!(TraceContext::extract(&headers).unwrap().state, None, "{bad:?}");
         }
-        for good in ["a=1", "a=1, b=2 ,,c=3", "0t@sys=x y", "a_-*/0=!~"] {
+        for good in [
+            "a=1",
+            "a=1, b=2 ,,c=3",
+            "0t@sys=x y",
+            "a_-*/0=!~",
+            "1a@=1",
+            "a@fifteen-letters@1=1",
+        ] {
             let headers = headers(&[(TRACEPARENT, VALID), (TRACESTATE, good)]);
             assert_eq!(TraceContext::extract(&headers).unwrap().state.unwrap(), good);
         }
         let no_parent = headers(&[(TRACESTATE, "a=1")]);
         assert_eq!(TraceContext::extract(&no_parent), None);
+    }
+
+    #[test]
+    fn tracestate_loses_only_repeated_keys_and_whole_members() {
+        let [long, a, b, c, d, e] = [
+            ("l", 200),
+            ("a", 120),
+            ("b", 120),
+            ("c", 120),
+            ("d", 120),
+            ("e", 120),
+        ]
+        .map(|(key, len)| format!("{key}={}", "x".repeat(len)));
+        for (given, kept) in [
+            ("a=1, b=2,a=3".to_owned(), "a=1,b=2".to_owned()),
+            (format!("{long},{a},{b},{c}"), format!("{a},{b},{c}")),
+            (format!("{a},{b},{c},{d},{e}"), format!("{a},{b},{c},{d}")),
+        ] {
+            let headers = headers(&[(TRACEPARENT, VALID), (TRACESTATE, &given)]);
+            assert_eq!(TraceContext::extract(&headers).unwrap().state.unwrap(), kept);
+        }
     }
 
     #[test]
@@ -413,7 +438,6 @@ mod tests {
             }
             let _ = TraceContext::parse(&parent);
             let _ = TraceContext::extract(&headers);
-            let _ = is_tracestate(&state);
         }
 
         /// Almost valid values reach further into the parser than random bytes do.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use opentelemetry::Context;
 use opentelemetry::propagation::TextMapPropagator as _;
-use opentelemetry_http::{HeaderExtractor, HeaderInjector};
+use opentelemetry_http::HeaderInjector;
 use opentelemetry_propagator_b3::{B3Encoding, Propagator as B3};
 
 use crate::environment::Environment;
-use crate::trace::Parent;
-use crate::{InitError, TraceContext};
+use crate::propagation::TRACEPARENT;
+use crate::trace::{Parent, Sampling};
+use crate::{InitError, TraceContext, b3};
 
 const BAGGAGE: HeaderName = HeaderName::from_static("baggage");
 /// The length of baggage that W3C requires every participant to forward.
@@ -62,13 +62,13 @@ impl Propagators {
             .trace_context
             .then(|| TraceContext::extract(headers))
             .flatten();
-        let b3 = || {
-            TraceContext::from_sdk(
-                &B3::new().extract_with_context(&Context::new(), &HeaderExtractor(headers)),
-            )
+        let (trace, sampling) = match w3c {
+            None if self.b3 || self.b3_multi => b3::extract(headers),
+            w3c => (w3c, Sampling::ByContext),
         };
         Parent {
-            trace: w3c.or_else(|| (self.b3 || self.b3_multi).then(b3).flatten()),
+            trace,
+            sampling,
             baggage: (self.baggage && headers.contains_key(BAGGAGE))
                 .then(|| joined_baggage(headers))
                 .flatten(),
@@ -93,6 +93,11 @@ impl Propagators {
             B3::with_encoding(encoding).inject_context(&trace.to_sdk(), &mut HeaderInjector(headers));
         }
     }
+}
+
+/// Whether a request has a trace context in any format.
+pub(crate) fn has_context(headers: &HeaderMap) -> bool {
+    headers.contains_key(TRACEPARENT) || b3::ID_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
 fn joined_baggage(headers: &HeaderMap) -> Option<Arc<str>> {

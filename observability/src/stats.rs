@@ -12,9 +12,12 @@ use crate::metrics::{BUCKETS_MAX, CALL_NANOS};
 pub const STEP_S: u64 = 10;
 /// How many seconds are retained.
 pub const RETAINED_S: u64 = 3_600;
-/// The most counts in all samples, some 7 MB: an hour of 90 series that are in constant use. With more, older samples are
+/// The most counts in all samples, some 9 MB: an hour of 90 series that are in constant use. With more, older samples are
 /// merged, so they get coarser but lose no call.
 const COUNTS_MAX: usize = 32_768;
+
+/// The number of buckets in the admin API's field `buckets`. The last of them has all durations above 10 s.
+const SHORT_BUCKETS: usize = 18;
 
 /// Identifies the calls that a series counts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +80,24 @@ impl Counts {
     pub fn add_buckets(&mut self, buckets: &[u64]) {
         for (sum, count) in self.buckets.iter_mut().zip(buckets) {
             *sum = sum.saturating_add(*count);
+        }
+    }
+
+    /// Returns the admin API's `buckets`, and its `long_buckets`, which divide the last of those.
+    pub fn split_buckets(&self) -> (Vec<u64>, Vec<u64>) {
+        let (short, long) = self.buckets.split_at(SHORT_BUCKETS - 1);
+        let above = long.iter().copied().fold(0, u64::saturating_add);
+        (
+            [short, &[above]].concat(),
+            if above > 0 { long.into() } else { Vec::new() },
+        )
+    }
+
+    /// Adds the result of [`Self::split_buckets`]. Older hosts send no `long` buckets, so their long calls count as the shortest of those.
+    pub fn add_split_buckets(&mut self, short: &[u64], long: &[u64]) {
+        match short.get(..SHORT_BUCKETS - 1) {
+            Some(below) if !long.is_empty() => self.add_buckets(&[below, long].concat()),
+            _ => self.add_buckets(short),
         }
     }
 
@@ -267,6 +288,16 @@ mod tests {
         }
         let counts = latency.total().counts;
         assert_eq!(counts.quantile(0.4), Some(Duration::from_micros(7_500)));
-        assert_eq!(counts.quantile(0.99), Some(Duration::from_secs(10)));
+        assert_eq!(counts.quantile(0.99), Some(Duration::from_millis(58_500)));
+
+        let (short, long) = counts.split_buckets();
+        assert_eq!(
+            (short.len(), short[17]),
+            (18, 1),
+            "older hosts add these by position"
+        );
+        let mut merged = Counts::default();
+        merged.add_split_buckets(&short, &long);
+        assert_eq!(merged.buckets, counts.buckets);
     }
 }

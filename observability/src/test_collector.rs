@@ -23,6 +23,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::metrics::v1::Metric;
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
@@ -88,6 +89,16 @@ struct Collected {
     /// Only the latest export of each metric is kept, because the numbers are cumulative.
     metrics: BTreeMap<String, Metric>,
     resource: BTreeMap<String, String>,
+}
+
+/// Whether the points of a metric only end their series.
+fn is_ending(metric: &Metric) -> bool {
+    match &metric.data {
+        Some(Data::Gauge(gauge)) => gauge.data_points.iter().any(|point| point.flags != 0),
+        Some(Data::Sum(sum)) => sum.data_points.iter().any(|point| point.flags != 0),
+        Some(Data::Histogram(histogram)) => histogram.data_points.iter().any(|point| point.flags != 0),
+        _ => false,
+    }
 }
 
 impl TestCollector {
@@ -234,7 +245,9 @@ impl MetricsService for Received {
                 .into_iter()
                 .flat_map(|scope| scope.metrics)
             {
-                collected.metrics.insert(metric.name.clone(), metric);
+                if !is_ending(&metric) {
+                    collected.metrics.insert(metric.name.clone(), metric);
+                }
             }
         }
         self.changed.send_replace(());

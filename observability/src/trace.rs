@@ -27,7 +27,7 @@ pub use self::peer::{Location, Peer};
 pub use self::record::{Kind, Name, SpanRecord, service_name};
 use self::retention::Retention;
 use self::ring::Ring;
-pub use self::span::{Current, Entered, Parent, Span, current};
+pub use self::span::{Current, Entered, Parent, Sampling, Span, current};
 use crate::otlp::Queue;
 use crate::propagators::Propagators;
 use crate::sampling::Sampler;

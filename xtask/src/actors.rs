@@ -175,6 +175,7 @@ fn rust_guests(project: &Project) -> anyhow::Result<Vec<String>> {
 fn shared_folders(project: &Project, guests: &[Guest]) -> anyhow::Result<Vec<PathBuf>> {
     let mut folders = source_folders(project)?;
     folders.retain(|folder| guests.iter().all(|guest| guest.folder != *folder));
+    folders.push(project.actors().join("sdk/rust"));
     Ok(folders)
 }
 

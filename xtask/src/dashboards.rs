@@ -56,6 +56,25 @@ fn expanded(query: &str) -> String {
     })
 }
 
+/// Makes a query ignore the last values of a host that has died. A store keeps pushed values for five minutes.
+fn only_recent(query: &str) -> String {
+    let of_piece = |piece: &str, rest: &str| {
+        let (before, labels) = piece.rsplit_once('{').filter(|_| !rest.starts_with('['))?;
+        let start = before.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        let selector = format!("{}{{{labels}", &before[start.len()..]);
+        Some(format!(
+            "{start}({selector} and present_over_time({selector}[3m]))"
+        ))
+    };
+    let (mut whole, mut rest) = (String::new(), query);
+    while let Some(end) = rest.find('}') {
+        let piece;
+        (piece, rest) = rest.split_at(end + 1);
+        whole += of_piece(piece, rest).as_deref().unwrap_or(piece);
+    }
+    whole + rest
+}
+
 impl Panel {
     fn json(&self, id: usize, position: &Value) -> Value {
         let is_graph = matches!(self.kind, Kind::Graph);
@@ -67,7 +86,7 @@ impl Panel {
                 json!({
                     "refId": letter,
                     "datasource": datasource(),
-                    "expr": expanded(query),
+                    "expr": only_recent(&expanded(query)),
                     "legendFormat": legend,
                     "exemplar": is_graph && query.starts_with("histogram_quantile"),
                     "format": if matches!(self.kind, Kind::Table) { "table" } else { "time_series" },
@@ -251,6 +270,14 @@ pub(crate) fn run(project: &Project) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_selectors_without_a_range_get_a_limit_of_age() {
+        assert_eq!(
+            only_recent("max(a_b{x}) / rate(c{y}[5m])"),
+            "max((a_b{x} and present_over_time(a_b{x}[3m]))) / rate(c{y}[5m])"
+        );
+    }
 
     #[test]
     fn dashboards_are_up_to_date() {

@@ -161,9 +161,12 @@ pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
     )
 }
 
-/// Runs the long test of the SDKs for JavaScript and Python.
+/// Runs the long tests of the SDKs for JavaScript and Python, and the suite that all SDKs pass.
 pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
-    run(project, &["--", "--ignored", "project::sdk::"].map(str::to_owned))
+    run(
+        project,
+        &["--", "--ignored", "project::sdk::", "project::reports::"].map(str::to_owned),
+    )
 }
 
 /// Compares 10,000 exchanges on one host and on two, and makes sparse calls for 15 minutes.
@@ -240,11 +243,11 @@ fn lattice_tests(project: &Project, seeds: u64, part: &str, args: &[String]) -> 
     Ok(sh::exit_code(sh::foreground(LIMIT, &mut cargo)?))
 }
 
-/// The unit tests of the shop's actors. They call no host functions, so they run natively without a host.
+/// The unit tests of the shop's actors and of the SDK for Rust, and the SDK's examples. They run natively without a host.
 fn guest_tests(project: &Project) -> Command {
     let mut cargo = guest_cargo(project);
     cargo.env("CARGO_TARGET_DIR", project.guest_tests());
-    cargo.args(["test", "--locked", "--quiet", "--lib"]);
+    cargo.args(["test", "--locked", "--quiet", "--package", "weft-sdk"]);
     for name in actors::SHOP {
         cargo.args(["--package", name]);
     }
@@ -388,7 +391,8 @@ fn npm_check(folder: &Path) -> Command {
 /// Checks the format of all Go code. `go vet` needs generated bindings, so the test of the SDK for Go runs it.
 fn go_format(project: &Project) -> anyhow::Result<Command> {
     let gofmt = setup::compilers::ensure(project, &Cache::open()?)?.join("gofmt");
-    let folders = "actors/sdk/go actors/examples/polyglot/in-go host/cli/tests/languages";
+    let folders =
+        "actors/sdk/go actors/examples/polyglot/in-go host/cli/tests/languages host/cli/tests/reports";
     let mut check = Command::new("sh");
     check.current_dir(project.root()).env("GOFMT", gofmt);
     check.args([
@@ -406,7 +410,7 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
         format!(
             "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
              ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
-             ../../../capabilities/provider/tests"
+             ../../../capabilities/provider/tests ../../../host/cli/tests/reports"
         )
     };
     Ok([

@@ -1,30 +1,34 @@
 #!/usr/bin/env node
-// Usage: `node .weft-sdk/js/build.js ACTOR [--condition NAME] [--portable]`, in the project's folder.
+// Usage: `node .weft-sdk/js/build.js ACTOR [OPTION...]`, in the project's folder.
 //
 // Builds build/ACTOR.wasm from ACTOR/app.js or ACTOR/app.ts. The slow steps depend only on the actor's WIT world, so
 // they produce an engine that is kept in build/.cache. Each later build runs the top-level code in that engine, and
 // stores the resulting memory in the component. With a condition, the build resolves the `imports` and `exports` of
 // packages under that condition, and writes build/ACTOR-NAME.wasm. With `--portable`, the component imports only what
-// it uses, and only interfaces that Weft 0.3 has.
+// it uses, and only interfaces that Weft 0.3 has. `--main FILE` names another first module, and `weft import` writes the
+// options for a Cloudflare Worker.
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
-import { BuildError, installPackages } from "./tools/project.js";
+import { targetOf } from "./tools/options.js";
+import { installPackages } from "./tools/packages.js";
+import { BuildError } from "./tools/project.js";
 
-/** @param {string} actor @param {string[]} conditions @param {boolean} isPortable */
-async function build(actor, conditions, isPortable) {
+/** @param {import("./tools/options.js").Target} target */
+async function build(target) {
+  const { actor, conditions, isPortable } = target;
   installPackages();
   // These modules need the packages that were just installed.
   const { bundle } = await import("./tools/bundle.js");
   const { engineFor } = await import("./tools/engine.js");
-  const { initialize } = await import("./tools/initialize.js");
+  const { initialize } = await import("./tools/top-level.js");
   const { checkTypes, spareImports, withImplied } = await import("./tools/world.js");
   const { withMemory, withUnusedImports } = await import("./tools/wasm.js");
 
   mkdirSync(`build/.cache/${actor}`, { recursive: true });
-  const typeCheck = checkTypes(actor, conditions);
+  const typeCheck = checkTypes(target);
   try {
-    const script = await bundle(actor, conditions, isPortable);
+    const script = await bundle(target);
     const spare = isPortable ? [] : spareImports(script.imports);
-    const engine = await engineFor(actor, script, spare);
+    const engine = await engineFor(target, script, spare);
     const component = withUnusedImports(withMemory(engine.component, initialize(engine, script)), withImplied(spare));
     if (!(await typeCheck)) throw new BuildError(`${actor} has type errors`);
     const file = `build/${[actor, ...conditions].join("-")}.wasm`;
@@ -36,12 +40,7 @@ async function build(actor, conditions, isPortable) {
 }
 
 try {
-  const [, , actor, ...options] = process.argv.filter((word) => word !== "--portable");
-  if (!actor) throw new BuildError("name the actor to build, as in `node .weft-sdk/js/build.js api`");
-  const condition = options.join(" ").match(/^--condition[ =]([\w-]+)$/);
-  if (options.length && !condition)
-    throw new BuildError("the only options after the actor are `--condition NAME` and `--portable`");
-  await build(actor, condition?.slice(1) ?? [], process.argv.includes("--portable"));
+  await build(targetOf(process.argv.slice(2)));
 } catch (error) {
   console.error(error instanceof BuildError ? `error: ${error.message}` : error);
   process.exitCode = 1;

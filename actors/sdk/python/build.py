@@ -26,6 +26,7 @@ FILES_LEN_MAX = 32 << 20
 # The names in wit_world.imports. By default, a name changes when another package has an interface of that name.
 NAMES = {
     "wasi:blobstore/types@0.2.0-draft": "blobstore_types",
+    "wasi:cli/stderr@0.2.10": "wasi_stderr",
     "wasi:config/store@0.2.0-rc.1": "config",
     "wasi:http/types@0.2.10": "http_types",
     "wasi:keyvalue/store@0.2.0-draft": "store",
@@ -38,7 +39,7 @@ NAMES = {
 }
 # The interfaces that each module of the SDK adds to the actor's world.
 INTERFACES = {
-    "": ["wasi:cli/environment@0.2.10", "wasi:http/outgoing-handler@0.2.10"],
+    "": ["wasi:cli/environment@0.2.10", "wasi:cli/stderr@0.2.10", "wasi:http/outgoing-handler@0.2.10"],
     "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
     "config": ["wasi:config/store@0.2.0-rc.1"],
     "dbapi": ["weft:sql/database@0.1.0"],
@@ -50,10 +51,10 @@ INTERFACES = {
     "secrets": ["wasmcloud:secrets/store@0.1.0-draft", "wasmcloud:secrets/reveal@0.1.0-draft"],
     "sql": ["weft:sql/database@0.1.0"],
     "sql_batch": ["weft:sql/database@0.1.0", "weft:sql-batch/batches@0.1.0"],
-    "sqlalchemy": ["weft:sql/database@0.1.0"],
+    "sqlalchemy": ["weft:sql/database@0.1.0", "wasi:config/store@0.2.0-rc.1"],
 }
 # Code with these words needs the host's password hashes, which hashlib then uses.
-HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib")
+HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib|django\.contrib\.auth")
 
 
 class Import(NamedTuple):
@@ -191,10 +192,19 @@ def build_interpreter(actor: str, cache: Path, wit: dict[str, bytes], modules: l
     (cache / "interpreter.wasm").write_bytes(before + b"\x00\x09weft-load\x01" + after)
 
 
+def main_module(actor: str) -> str:
+    """Returns `app`, or else the WSGI module of a Django project."""
+    if Path(actor, "app.py").exists():
+        return "app"
+    found = list(Path(actor).glob("*/wsgi.py"))
+    if len(found) != 1:
+        fail(f"{actor}/app.py is missing")
+    return f"{found[0].parent.name}.wsgi"
+
+
 def build(actor: str) -> None:
     program = os.environ.get("WEFT_PROGRAM") or shutil.which("weft") or fail("`weft` is missing: run `weft build`")
-    if not Path(actor, "app.py").exists():
-        fail(f"{actor}/app.py is missing")
+    main = main_module(actor)
     installed, files = install(), files_in(Path(actor), Path("lib"))
     if sum(map(len, files.values())) > FILES_LEN_MAX:
         fail(f"{actor}/ and lib/ have more than {FILES_LEN_MAX >> 20} MiB: list large data in the actor's `files`")
@@ -218,7 +228,8 @@ def build(actor: str) -> None:
     late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
     late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]
     times = {f"/{file}": file.stat().st_mtime for file in files if file not in sources}
-    app = {"actor": actor, "files": {f"/{file}": text for file, text in files.items()}, "times": times, "late": late}
+    contents = {f"/{file}": text for file, text in files.items()}
+    app = {"actor": actor, "main": main, "files": contents, "times": times, "late": late}
     (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
     run(program, "preinitialize", str(cache / "interpreter.wasm"), str(cache / "app.pickle"), f"build/{actor}.wasm")
 

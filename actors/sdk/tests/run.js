@@ -9,14 +9,17 @@ import { after, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { gzipSync } from "node:zlib";
+import { getRequestListener } from "@hono/node-server";
 import { drizzle } from "drizzle-orm/sqlite-proxy";
 import { SqliteDialect } from "kysely";
 import initSqlite from "sql.js";
 import { WebSocket } from "ws";
+import { middleware } from "./npm/middleware.js";
 import { packages } from "./npm/packages.js";
 import { web } from "./npm/web.js";
 
 const WEFT = process.env.WEFT_URL;
+const OF_SERVER = /^(connection|content-length|date|keep-alive|transfer-encoding|x-request-id)$/;
 const PYPI =
   "beautifulsoup4 Django Flask httpx Jinja2 Markdown marshmallow pydantic PyJWT python-dateutil PyYAML requests SQLAlchemy Starlette Werkzeug";
 /** The packages that are known to fail, each with what a user sees. */
@@ -129,9 +132,37 @@ function compare(name, registry, version, found, expected) {
   else assert.deepEqual(found, expected);
 }
 
-for (const [name, use] of Object.entries(packages)) {
+const { app, requests } = await middleware();
+const hono = await listening(getRequestListener(app.fetch, { overrideGlobalObjects: false }));
+after(() => (hono.closeAllConnections(), hono.close()));
+
+/** `fetch` checks the framing of each body, which a server may choose. */
+async function useHono(base) {
+  const answers = {};
+  for (const [path, init] of requests) {
+    const response = await fetch(base + path, { ...init, redirect: "manual" });
+    const headers = new Headers(response.headers);
+    // Hono's server for Node.js gives a type even to a response without a body.
+    if (response.status === 204) headers.delete("content-type");
+    const own = [...headers].filter(
+      ([name]) => !OF_SERVER.test(name) || (path.endsWith("requestId") && name === "x-request-id"),
+    );
+    answers[path] = [response.status, own.map((pair) => pair.join(": ").replace(base, "")), await response.text()];
+  }
+  return answers;
+}
+
+for (const name of [...Object.keys(packages), "hono"].sort()) {
   test(`npm: ${name}`, async () => {
-    const { version } = JSON.parse(readFileSync(`node_modules/${name}/package.json`));
+    const [use, { version }] = [packages[name], JSON.parse(readFileSync(`node_modules/${name}/package.json`))];
+    if (!use)
+      return compare(
+        name,
+        "npm",
+        version,
+        await useHono(WEFT),
+        await useHono(`http://127.0.0.1:${hono.address().port}`),
+      );
     const answer = await ask(WEFT, `/npm/${name}`);
     compare(
       name,

@@ -4,6 +4,7 @@
 //! keys are deleted, and [`list`] how they are listed. Increments and swaps read the value, and write the new one if the subject still has the
 //! same last message.
 
+mod backup;
 mod expiry;
 mod list;
 mod markers;
@@ -34,6 +35,7 @@ use weft_capabilities::{
     Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
 };
 
+pub use self::backup::{BackupFile, NOTES_NAMESPACE};
 use self::expiry::Due;
 use self::name::Names;
 use self::stream::{Last, Stream};
@@ -121,8 +123,8 @@ pub struct NatsKeyValue {
     hasher: RandomState,
     /// Set when the server has denied the consumer of a listing.
     lists_subjects: AtomicBool,
-    /// Whether the time that a key has left includes the TTL of the bucket.
-    reports_bucket_ttl: bool,
+    /// The file to or from which the keys are being copied.
+    backup: Option<BackupFile>,
     /// Runs the tasks of watches.
     runtime: Handle,
     watch_slots: WatchSlots,
@@ -162,7 +164,7 @@ impl NatsKeyValue {
             prefix,
             stripes: std::array::from_fn(|_| Mutex::default()),
             hasher: RandomState::new(),
-            reports_bucket_ttl: false,
+            backup: None,
             lists_subjects: AtomicBool::new(false),
             runtime: Handle::current(),
             watch_slots: WatchSlots::new(watch::WATCHES_MAX),

@@ -1,11 +1,12 @@
 //! Stores on the NATS servers of the lattice itself.
 //!
 //! All such stores share one NATS account, so the host derives every name and subject from the provider, and a manifest chooses none.
-//! [`catalog`] records which stores exist, [`election`] repeats requests while a stream has no leader, and [`survey`] watches the
-//! replicas.
+//! [`catalog`] records which stores exist, [`election`] repeats requests while a stream has no leader, [`room`] checks that streams fit,
+//! and [`survey`] watches the replicas.
 
 pub(crate) mod catalog;
 pub(crate) mod election;
+mod room;
 mod survey;
 
 use std::sync::{Arc, Weak};
@@ -79,6 +80,7 @@ pub struct LatticeServers {
     login: Arc<LatticeLogin>,
     survey: Mutex<Option<Arc<Survey>>>,
     surveys: Mutex<Weak<AbortOnDropHandle<()>>>,
+    room_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl LatticeServers {
@@ -88,6 +90,7 @@ impl LatticeServers {
             login: Arc::new(login),
             survey: Mutex::default(),
             surveys: Mutex::default(),
+            room_turn: Arc::default(),
         })
     }
 

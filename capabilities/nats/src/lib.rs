@@ -29,6 +29,6 @@ pub use crate::blob_store::{NatsBlobStore, ObjectOptions};
 pub use crate::connect::{Auth, NatsOptions, OlderHosts};
 pub use crate::error::OpenError;
 pub use crate::jetstream::Storage;
-pub use crate::key_value::{BucketOptions, NatsKeyValue, find_bucket};
+pub use crate::key_value::{BackupFile, BucketOptions, NOTES_NAMESPACE, NatsKeyValue, find_bucket};
 pub use crate::messaging::NatsMessaging;
 pub use crate::messaging::durable::{JetStreamMessaging, StreamOptions};

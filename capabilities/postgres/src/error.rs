@@ -102,7 +102,12 @@ fn of_server(error: &DbError) -> Option<SqlError> {
             "0A" | "20" | "21" | "22" | "25" | "26" | "2B" | "2D" | "34" | "3D" | "3F" | "42" | "44"
             | "54" | "55" => SqlError::Syntax { message },
             "08" => SqlError::Unavailable { message },
-            _ => return None,
+            "01" | "02" | "03" | "09" | "0B" | "0F" | "0L" | "0P" | "0Z" | "10" | "24" | "27" | "28"
+            | "2F" | "38" | "39" | "3B" | "40" | "53" | "57" | "58" | "72" | "F0" | "HV" | "XX" => {
+                return None;
+            }
+            // A function has raised the error with a code of PL/pgSQL or of its own.
+            _ => constraint(ConstraintKind::Other),
         },
     };
     Some(of_code)

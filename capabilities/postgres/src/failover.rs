@@ -26,6 +26,8 @@ pub(crate) struct Survey<'a> {
     /// The number of servers in the provider's address.
     pub(crate) listed: usize,
     pub(crate) target: Target,
+    /// The recorded identity of the database, which counts while no listed server has answered.
+    pub(crate) expected: Option<&'a str>,
 }
 
 impl<'a> Survey<'a> {
@@ -35,13 +37,24 @@ impl<'a> Survey<'a> {
         seen.log.as_ref().filter(|_| seen.is_in_recovery == Some(false))
     }
 
+    /// Whether `log` is known to belong to the database of the provider's address.
+    pub(crate) fn is_of_database(self, log: &Log) -> bool {
+        let mut known = self.servers[..self.listed]
+            .iter()
+            .filter_map(|seen| seen.log.as_ref())
+            .peekable();
+        if known.peek().is_none() {
+            return self.expected == Some(&log.database);
+        }
+        known.all(|other| other.database == log.database)
+    }
+
     /// Whether a server may become the primary. A standby's address may by mistake name a copy, or an unrelated database.
     fn is_candidate(self, server: usize) -> bool {
         let was_promoted = |own: &Log| {
-            let mut known = (0..self.listed).filter_map(|other| self.servers[other].log.as_ref());
             let mut written = (0..self.listed).filter_map(|other| self.written_log(other));
             own.end.timeline > 1
-                && known.all(|other| other.database == own.database)
+                && self.is_of_database(own)
                 && written.all(|other| other.end.timeline < own.end.timeline)
         };
         server < self.listed || self.written_log(server).is_some_and(was_promoted)
@@ -113,12 +126,12 @@ mod tests {
     fn observation(text: &str) -> Observation {
         let (role, state) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         let log = role[1..].parse().ok().map(|timeline| Log {
-            database: (state == "unrelated").to_string(),
+            database: state.ends_with("unrelated").to_string(),
             started: (state == "rival").to_string(),
             end: Position { timeline, lsn: 0 },
         });
         Observation {
-            reaction: if state == "silent" {
+            reaction: if state.starts_with("silent") {
                 Reaction::Silent
             } else {
                 Reaction::Answers
@@ -149,6 +162,9 @@ mod tests {
             ("? silent", "P1", None),
             ("P2 silent", "P2", None),
             ("P1 silent", "P2 unrelated", None),
+            ("? silent", "P2 unrelated", None),
+            ("? silent", "P3 unrelated, P2", Some(2)),
+            ("P1 silent unrelated", "P2", None),
         ] {
             let servers = Vec::from_iter(
                 listed
@@ -160,8 +176,16 @@ mod tests {
                 servers: &servers,
                 listed: listed.split(',').count(),
                 target: Target::Any,
+                expected: Some("false"),
             };
             assert_eq!(survey.chosen(), chosen, "{listed}; {standbys}");
+            if listed == "? silent" {
+                let unrecorded = Survey {
+                    expected: None,
+                    ..survey
+                };
+                assert_eq!(unrecorded.chosen(), None, "{standbys}");
+            }
         }
     }
 }

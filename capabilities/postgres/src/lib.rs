@@ -103,12 +103,13 @@ pub enum Isolation {
 
 impl Isolation {
     /// The commands that begin a transaction. They first discard the values of `lastval` and `currval` that an earlier user
-    /// of the connection has left. That takes a snapshot, so it needs a separate transaction if the snapshot would be kept.
+    /// of the connection has left. That takes a snapshot, after which a transaction could not choose another level,
+    /// so it runs in a separate transaction.
     fn begin(self) -> &'static str {
         match self {
             Self::Serializable => "BEGIN; DISCARD SEQUENCES; COMMIT; BEGIN ISOLATION LEVEL SERIALIZABLE",
             Self::RepeatableRead => "BEGIN; DISCARD SEQUENCES; COMMIT; BEGIN ISOLATION LEVEL REPEATABLE READ",
-            Self::ReadCommitted => "BEGIN ISOLATION LEVEL READ COMMITTED; DISCARD SEQUENCES",
+            Self::ReadCommitted => "BEGIN; DISCARD SEQUENCES; COMMIT; BEGIN ISOLATION LEVEL READ COMMITTED",
         }
     }
 }
@@ -129,6 +130,8 @@ pub struct PostgresOptions {
     pub isolation: Isolation,
     /// The address of a standby for each region that has one.
     pub standbys: BTreeMap<String, String>,
+    /// The identity that `url` had when it last answered. Until `url` answers, only a standby with this identity may take over.
+    pub database: Option<String>,
     /// The name that identifies the database in the positions of commits. It must be equal on all hosts.
     pub name: String,
 }
@@ -142,6 +145,7 @@ impl PostgresOptions {
             ca_file: None,
             isolation: Isolation::default(),
             standbys: BTreeMap::new(),
+            database: None,
             name: String::new(),
         }
     }
@@ -271,6 +275,7 @@ impl PostgresSql {
         let [pool, reserved] =
             [connections, 1].map(|len| Pool::new(Connections::new(connector.clone()), len));
         let monitor = Monitor::new(connector.clone(), [pool.clone(), reserved.clone()], standbys);
+        monitor.expect_database(options.database.as_deref());
         let digest = Sha256::digest(&options.name);
         let id = DatabaseId(u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]));
         Ok(Self {

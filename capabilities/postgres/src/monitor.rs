@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::consistency::Position;
-use weft_capabilities::sql::replication::{AnsweredBy, LAG_MAX, Replication, ReplicationFault};
+use weft_capabilities::sql::replication::{AnsweredBy, LAG_MAX, Replication, ReplicationFault, Timeline};
 
 use crate::connect::Connector;
 use crate::failover::{Survey, Verdict};
@@ -59,6 +59,8 @@ struct State {
     complete_until: Vec<Option<Instant>>,
     /// The time up to which a standby must have all commits.
     required: Instant,
+    /// The recorded identity of the database.
+    expected_database: Option<Arc<str>>,
     own_region: Option<Arc<str>>,
     declared_region: Option<Arc<str>>,
     /// The region of the standby that has become the primary.
@@ -89,6 +91,7 @@ impl Monitor {
             measured_since: Instant::now(),
             complete_until: vec![None; len],
             required: Instant::now(),
+            expected_database: None,
             own_region: None,
             declared_region: None,
             promoted_region: None,
@@ -143,11 +146,12 @@ impl Monitor {
         }
     }
 
-    fn survey<'a>(&self, servers: &'a [Observation]) -> Survey<'a> {
+    fn survey<'a>(&self, servers: &'a [Observation], expected: Option<&'a str>) -> Survey<'a> {
         Survey {
             servers,
             listed: servers.len() - self.standbys.len(),
             target: self.connector.target,
+            expected,
         }
     }
 
@@ -189,7 +193,7 @@ impl Monitor {
 
     /// Bars the servers that must not be used, and ends their sessions if another server takes over.
     fn apply_verdicts(&self, state: &mut State) {
-        let survey = self.survey(&state.seen);
+        let survey = self.survey(&state.seen, state.expected_database.as_deref());
         let (chosen, before) = (survey.chosen(), state.chosen);
         let has_successor = chosen.is_some_and(|server| state.seen[server].reaction == Reaction::Answers);
         let mut outage = None;
@@ -239,7 +243,7 @@ impl Monitor {
     }
 
     fn measure_standbys(&self, state: &mut State) {
-        let survey = self.survey(&state.seen);
+        let survey = self.survey(&state.seen, state.expected_database.as_deref());
         let primary = state.chosen.and_then(|server| survey.written_log(server));
         let mut promoted_region = None;
         for (number, standby) in self.numbered_standbys() {
@@ -320,6 +324,26 @@ impl Replication for Monitor {
         (state.own_region, state.declared_region) = (Some(own.into()), declared.map(Into::into));
     }
 
+    fn database(&self) -> Option<String> {
+        let state = self.state.lock();
+        let survey = self.survey(&state.seen, None);
+        let listed = state.chosen.filter(|server| *server < survey.listed)?;
+        Some(survey.written_log(listed)?.database.clone())
+    }
+
+    fn timeline(&self) -> Option<Timeline> {
+        let state = self.state.lock();
+        let log = self.survey(&state.seen, None).written_log(state.chosen?)?;
+        Some(Timeline {
+            database: log.database.clone(),
+            number: log.end.timeline,
+        })
+    }
+
+    fn expect_database(&self, database: Option<&str>) {
+        self.state.lock().expected_database = database.map(Into::into);
+    }
+
     fn primary_region(&self) -> Option<Arc<str>> {
         self.state.lock().primary_region().cloned()
     }
@@ -340,13 +364,16 @@ impl Replication for Monitor {
 
     fn unrelated_standby(&self) -> Option<Arc<str>> {
         let state = self.state.lock();
-        let own = &state.seen[state.chosen?].log.as_ref()?.database;
+        let own = match state.chosen.and_then(|server| state.seen[server].log.as_ref()) {
+            Some(log) => &*log.database,
+            None => state.expected_database.as_deref()?,
+        };
         let mut standbys = self.numbered_standbys();
         let (_, standby) = standbys.find(|(server, _)| {
             state.seen[*server]
                 .log
                 .as_ref()
-                .is_some_and(|log| log.database != *own)
+                .is_some_and(|log| log.database != own)
         })?;
         Some(standby.region.clone())
     }

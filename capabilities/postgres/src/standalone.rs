@@ -55,7 +55,12 @@ impl Standalone {
             Self::CommitsInParts
         } else if begins_with("SHOW") || is_query && is_plain && !(has("WITH") && WRITES.into_iter().any(has))
         {
-            Self::Reads
+            // The commit sends a notification, so the statement must not be repeated.
+            if has("pg_notify") {
+                Self::CommitsAtOnce
+            } else {
+                Self::Reads
+            }
         } else if (is_query || is_write && has("RETURNING")) && !has_small_result {
             Self::CommitsAfterResult
         } else {
@@ -90,6 +95,7 @@ mod tests {
             ("WITH a AS (SELECT 1) SELECT * FROM a", Reads),
             ("(SELECT 1)", Reads),
             ("SHOW TimeZone", Reads),
+            ("SELECT PG_NOTIFY('orders', $1)", CommitsAtOnce),
             ("insert into t values ($1) returning id", CommitsAtOnce),
             (
                 "INSERT INTO t VALUES ($1, (SELECT max(n) FROM t)) RETURNING id",

@@ -46,8 +46,8 @@ const PRAGMAS: [&str; 12] = [
     "table_xinfo",
     "user_version",
 ];
-/// Pragmas that scripts often have, for settings that the backend makes itself.
-const IGNORED_PRAGMAS: [&str; 3] = ["defer_foreign_keys", "foreign_keys", "journal_mode"];
+/// Pragmas that scripts often have, for settings that the backend makes itself, or for statistics that change no result.
+const IGNORED_PRAGMAS: [&str; 4] = ["defer_foreign_keys", "foreign_keys", "journal_mode", "optimize"];
 /// Limits on a statement's complexity, so that preparing it can't overflow a stack or take gigabytes.
 const LIMITS: [(Limit, i32); 8] = [
     (Limit::SQLITE_LIMIT_EXPR_DEPTH, 200),

@@ -61,6 +61,9 @@ pub(super) fn providers(
         let name = provider.name.value.clone();
         let backend = &provider.backend.value;
         let before = current.get(&key::provider(&name)).map(|stored| &stored.record);
+        let database = before
+            .filter(|before| before.backend == *backend)
+            .and_then(|before| before.database.clone());
         let before = before.filter(|before| is_single_host(backend) && is_single_host(&before.backend));
         let is_same =
             |before: &ProviderRecord| (before.capability, &before.backend) == (provider.capability, backend);
@@ -79,6 +82,7 @@ pub(super) fn providers(
             },
             has_files: before.is_some_and(|before| before.has_files && is_same(before)),
             region: provider.region.clone(),
+            database,
             backup: provider.backup.as_ref().map(|backup| backup.value.clone()),
             exports: provider.exports.clone(),
         };

@@ -3,13 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::source::Build;
+use crate::text::shell_quoted;
 
 pub(super) fn has_wildcard(pattern: &str) -> bool {
     pattern.contains(['*', '?', '[', '{'])
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 impl Build {
@@ -27,7 +24,7 @@ impl Build {
                     Some("cd" | "export" | "exit" | "exec" | "set" | ".")
                 );
             if affects_others && !is_alone {
-                format!("sh -c {}", quoted(command))
+                format!("sh -c {}", shell_quoted(command))
             } else {
                 command.to_owned()
             }
@@ -35,7 +32,7 @@ impl Build {
         let folder = self
             .workdir
             .as_deref()
-            .map(|folder| format!("cd {}", quoted(folder)));
+            .map(|folder| format!("cd {}", shell_quoted(folder)));
         folder.into_iter().chain(steps).collect::<Vec<_>>().join(" && ")
     }
 

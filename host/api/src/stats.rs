@@ -100,6 +100,9 @@ pub struct StatsRow {
     /// With `local`: the number of calls in each duration bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<u64>,
+    /// With `local`: the calls of the last bucket, which took more than 10 s, in buckets up to one hour.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub long_buckets: Vec<u64>,
 }
 
 /// Invocations and instances at one moment.
@@ -136,4 +139,7 @@ pub struct StatsSample {
     /// With `local`: the number of calls in each duration bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<u64>,
+    /// With `local`: the calls of the last bucket, which took more than 10 s, in buckets up to one hour.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub long_buckets: Vec<u64>,
 }

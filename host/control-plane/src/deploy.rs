@@ -343,6 +343,7 @@ impl Deployer {
         let lattice_stores = self
             .prepare_lattice_stores(&records, &desired, options.dry_run)
             .await?;
+        let room = self.reserve_room(&records, &desired).await?;
         let missing_files = self.missing_files(manifest, &homes, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
@@ -364,6 +365,7 @@ impl Deployer {
         } else {
             self.write_reviewed(&proposal, review, true, plan).await?
         };
+        drop(room);
         if migrated.affects_standbys && !deployed.changed {
             // No new revision tells the hosts to check their standbys. After this wait, a standby has the schema or is not used.
             tokio::time::sleep(weft_capabilities::sql::replication::LAG_MAX).await;

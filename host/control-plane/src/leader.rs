@@ -4,6 +4,7 @@
 //! its durable state in the control store, and each write is conditional on the values that it read. Another controller
 //! can therefore take over at any moment.
 
+mod databases;
 mod evidence;
 mod faults;
 mod groups;
@@ -59,6 +60,7 @@ impl Leader {
             self.drive_rollouts(),
             self.tick_schedules(),
             self.record_stores(),
+            self.record_databases(),
             self.record_outages(),
             self.end_faults(),
             self.retire_groups(),

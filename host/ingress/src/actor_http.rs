@@ -12,6 +12,7 @@ use http_body_util::BodyExt as _;
 use tokio_util::task::AbortOnDropHandle;
 use wasmtime_wasi_http::WasiBody;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_observability::metrics::HttpRequest;
 use weft_observability::trace::{Name, Span};
 use weft_runtime::actor_http::ActorHttp;
 use weft_runtime::callee::Callee;
@@ -48,6 +49,7 @@ impl ActorHttp for ActorRequests {
                 Ok(response) => CallEnding::of_status(response.status()),
                 Err(_) => CallEnding::Failed,
             });
+            let response = response.map_err(|error| error.shown_to(caller.actor.name.app_prefix(), name));
             Ok(response?.map(|body| body.boxed_unsync()))
         }
         .boxed()
@@ -117,12 +119,12 @@ impl ActorRequests {
         );
         // The callee runs in its own task, because it must not be polled inside the caller's store.
         let answered = self.tasks.tracker.spawn(async move {
-            let method = request.method().clone();
+            let measured = HttpRequest::new(request.method(), secure);
             let response = answer(&tasks, &call, scheme, Box::new(request)).await?;
             let status = response.status().as_u16();
             call.actor
                 .metrics
-                .record_http(&method, status, call.span.respond(status, Instant::now()));
+                .record_http(measured, status, call.span.respond(status, Instant::now()));
             Ok(response)
         });
         AbortOnDropHandle::new(answered)

@@ -94,6 +94,11 @@ impl RequestBody {
         }
     }
 
+    /// Whether the body comes from a client's connection to this host.
+    pub(super) fn is_of_client(&self) -> bool {
+        matches!(self.inner, Source::Client(_))
+    }
+
     /// Logs that the body is cut off, and returns the error that the actor gets.
     fn cut_off(&self, why: &str) -> Error {
         if self.actor.may_log_failure() {

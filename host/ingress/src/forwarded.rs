@@ -101,10 +101,11 @@ impl Peer {
         Some(client)
     }
 
-    /// Whether the client uses https, to this host or to the first proxy. Must be called after [`apply`](Self::apply).
+    /// Whether the client uses https, to this host or to the first proxy.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
         let said = headers
             .get(X_FORWARDED_PROTO)
+            .filter(|_| self.trusted)
             .and_then(|value| value.to_str().ok());
         // Each proxy may have added its own scheme; the first one is the client's.
         let first = said.and_then(|list| list.split(',').next());

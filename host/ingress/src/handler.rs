@@ -11,12 +11,12 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use futures::future::Either;
 use http::header::{CONTENT_LENGTH, HOST, UPGRADE};
-use http::uri::Authority;
+use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_capabilities::sql::consistency::Consistency;
-use weft_observability::metrics::{Timing, Value};
+use weft_observability::metrics::{HttpRequest, NO_STATUS, Timing, Value};
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{ActorMetrics, HostMetrics, Outcome};
 use weft_runtime::actor_info::ActorInfo;
@@ -103,19 +103,56 @@ impl<'s> Routed<'s> {
     pub(super) fn finish(
         self,
         metrics: &ActorMetrics,
-        method: &Method,
         response: &mut Response<ResponseBody>,
-        timing: Timing,
+        (request, timing): Measured,
     ) {
         if let Some(choice) = self.choice {
             choice.finish(response);
         }
-        let status = response.status().as_u16();
-        metrics.record_http(method, status, timing);
+        metrics.record_route(name_of(self.route), request, response.status().as_u16(), timing);
+    }
+}
+
+/// What the metrics record of a request, apart from its route and its status.
+pub(super) type Measured = (HttpRequest, Timing);
+
+fn name_of(route: &Route) -> [&str; 2] {
+    [route.host.as_deref().unwrap_or_default(), &route.path]
+}
+
+/// A request whose actor has been called.
+struct Asked<'a> {
+    route: &'a Route,
+    path: Option<PathAndQuery>,
+    request: HttpRequest,
+}
+
+impl Asked<'_> {
+    fn attributes(&self) -> [(&'static str, Value); 3] {
+        [
+            (
+                "url.path",
+                self.path.as_ref().map_or("/", |path| path.path()).into(),
+            ),
+            ("url.scheme", Value::Static(self.request.scheme())),
+            ("http.route", self.route.path.as_str().into()),
+        ]
+    }
+}
+
+/// Records a request when it is dropped, which happens if the client gives up. Forget it when the response is there.
+struct Unanswered<'a>(&'a Asked<'a>, &'a Span, &'a ActorMetrics);
+
+impl Drop for Unanswered<'_> {
+    #[cold]
+    fn drop(&mut self) {
+        let Self(asked, span, metrics) = self;
+        span.set_attributes(asked.attributes());
         metrics.record_route(
-            [self.route.host.as_deref().unwrap_or_default(), &self.route.path],
-            status,
-            timing,
+            name_of(asked.route),
+            asked.request,
+            NO_STATUS,
+            span.started().elapsed().into(),
         );
     }
 }
@@ -183,8 +220,8 @@ impl Client {
                 return finish(response);
             }
             if let (Some(target), None) = (route.target, &route.web) {
-                let (mut response, timing) = handler.invoke(&state, route, target, peer, request).await;
-                routed.finish(&state.info(target).metrics, &method, &mut response, timing);
+                let (mut response, measured) = handler.invoke(&state, route, target, peer, request).await;
+                routed.finish(&state.info(target).metrics, &mut response, measured);
                 return finish(response);
             }
             finish(match &route.web {
@@ -292,9 +329,8 @@ impl Handler {
         let Some(target) = routed.route.target else {
             return self.reject(NO_ROUTE);
         };
-        let method = request.method().clone();
-        let (mut response, timing) = self.invoke(state, routed.route, target, peer, request).await;
-        routed.finish(&state.info(target).metrics, &method, &mut response, timing);
+        let (mut response, measured) = self.invoke(state, routed.route, target, peer, request).await;
+        routed.finish(&state.info(target).metrics, &mut response, measured);
         response
     }
 
@@ -306,7 +342,7 @@ impl Handler {
         target: Callee,
         peer: &Peer,
         request: Request<B>,
-    ) -> impl Future<Output = (Response<ResponseBody>, Timing)> + use<'a, B> {
+    ) -> impl Future<Output = (Response<ResponseBody>, Measured)> + use<'a, B> {
         let arrived = Instant::now();
         let (mut head, body) = request.into_parts();
         peer.apply(&mut head.headers);
@@ -332,21 +368,19 @@ impl Handler {
             // The guest passes these headers on, so the trace continues through it.
             span.inject(&mut head.headers);
         }
-        let path = head.uri.path_and_query().cloned();
+        let asked = Asked {
+            route,
+            path: head.uri.path_and_query().cloned(),
+            request: HttpRequest::new(&head.method, secure),
+        };
         let of_response = consistency.clone();
-        let respond = move |span: &Span, mut response: Response<ResponseBody>| {
+        let respond = move |asked: &Asked<'_>, span: &Span, mut response: Response<ResponseBody>| {
             if let Some(positions) = of_response.and_then(|consistency| consistency.for_client()) {
                 position::add_to_response(&positions, secure, response.headers_mut());
             }
             let timing = span.respond(response.status().as_u16(), Instant::now());
-            span.describe(|| {
-                [
-                    ("url.path", path.as_ref().map_or("/", |path| path.path()).into()),
-                    ("url.scheme", Value::Static(if secure { "https" } else { "http" })),
-                    ("http.route", route.path.as_str().into()),
-                ]
-            });
-            (response, timing)
+            span.describe(|| asked.attributes());
+            (response, (asked.request, timing))
         };
         let mut body = body.into_request_body(info.clone(), &self.limits, head.version);
         body.stream = head.extensions.remove();
@@ -359,8 +393,11 @@ impl Handler {
                 }
                 Either::Left(async move {
                     let scheme = if secure { Scheme::Https } else { Scheme::Http };
+                    let unanswered = Unanswered(&asked, &call.span, &call.actor.metrics);
                     let answered = answer(&self.tasks, &call, scheme, request).await;
+                    std::mem::forget(unanswered);
                     respond(
+                        &asked,
                         &call.span,
                         answered.unwrap_or_else(|error| failed(&error, call.id)),
                     )
@@ -369,18 +406,11 @@ impl Handler {
             // Boxed, because the future is large and few requests need it.
             RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
                 span.set_revision(remote.app_revision);
-                respond(
-                    &span,
-                    forwarded(
-                        &self.tasks,
-                        remote,
-                        &span,
-                        Sender::client(consistency.as_ref()),
-                        secure,
-                        request,
-                    )
-                    .await,
-                )
+                let unanswered = Unanswered(&asked, &span, &remote.info.metrics);
+                let sender = Sender::client(consistency.as_ref());
+                let response = forwarded(&self.tasks, remote, &span, sender, secure, request).await;
+                std::mem::forget(unanswered);
+                respond(&asked, &span, response)
             })),
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! The guest runs in the connection's task until it produces the response head, so that a simple request wakes no other
 //! thread. A CPU-bound guest is moved to separate threads ([`super::busy`]). After the head, the guest continues in a
-//! separate task on the work-stealing threads, for example to write the body. That task ends when the guest returns,
-//! the stream's deadline passes, the client disconnects or the host stops.
+//! separate task, for example to write the body. For a client's request, that task stays on the connection's thread.
+//! It ends when the guest returns, the stream's deadline passes, the client disconnects or the host stops.
 
 use std::fmt::Debug;
 use std::future::poll_fn;
@@ -56,10 +56,12 @@ pub struct GuestTasks {
 impl GuestTasks {
     /// Lets a guest continue after its response's head, until `client_gone` or `end`.
     fn finish(&self, guest: Guest, end: Instant, client_gone: CancellationToken) {
+        // On another thread than its connection's, each piece of a body would wake both threads.
+        let current = guest.is_of_client.then(Handle::current);
         let threads = if guest.in_turn {
             self.busy.for_guest()
         } else {
-            &self.shared
+            current.as_ref().unwrap_or(&self.shared)
         };
         let task = finish(self.clone(), guest, end, client_gone);
         self.tracker.spawn_on(task, threads);
@@ -142,8 +144,8 @@ struct CellState {
     response: Option<GuestResponse>,
     /// Whether the guest has given a response, even if that was taken since.
     answered: bool,
-    /// Whether its response has a 5xx status.
-    is_server_error: bool,
+    /// The status of its response, or 0.
+    status: u16,
     /// Why the guest's answer is not a valid response.
     refusal: Option<String>,
 }
@@ -173,9 +175,7 @@ impl ResponseCell {
         };
         let mut state = self.0.lock();
         state.answered = refusal.is_none();
-        state.is_server_error = response
-            .as_ref()
-            .is_ok_and(|response| response.status().as_u16() >= 500);
+        state.status = response.as_ref().map_or(0, |response| response.status().as_u16());
         state.refusal = refusal;
         state.response = Some(response.ok());
     }
@@ -195,10 +195,10 @@ impl ResponseCell {
     }
 
     fn answer(&self) -> Answer {
-        if self.0.lock().is_server_error {
-            Answer::Failure
-        } else {
-            Answer::Other
+        match self.0.lock().status {
+            500.. => Answer::Failure,
+            400.. => Answer::Rejection,
+            _ => Answer::Other,
         }
     }
 
@@ -212,6 +212,8 @@ struct Guest {
     future: GuestFuture<Result<(), CallError>>,
     /// Whether it waits for its turn before each poll, because it computed for long.
     in_turn: bool,
+    /// Whether its request came on a client's connection.
+    is_of_client: bool,
     call: Arc<Invocation>,
     cell: ResponseCell,
     /// The deadline timer. It is created lazily, because most guests finish in the first poll.
@@ -318,7 +320,7 @@ async fn invoke(
     };
 
     call.expect_stream();
-    let method = request.method().clone();
+    let (method, is_of_client) = (request.method().clone(), request.body().is_of_client());
     let cell = ResponseCell::default();
     let sharing = shared::is_shared(call).then(|| Box::new(tasks.clone()));
     let guest = run_guest(sharing, record, slot, cell.clone(), scheme, request);
@@ -326,6 +328,7 @@ async fn invoke(
     let guest = Guest {
         future: Box::pin(guest),
         in_turn: false,
+        is_of_client,
         call: call.clone(),
         cell,
         timer: None,
@@ -567,6 +570,7 @@ async fn run_shared(
             Guest {
                 future,
                 in_turn: false,
+                is_of_client: false,
                 call,
                 cell: ResponseCell::default(),
                 timer: None,

@@ -169,6 +169,9 @@ impl Invoker {
             ..Parent::default()
         };
         let call = own_call(self.tracer, parent, state, at, name);
+        if matches!(purpose, Purpose::Schedule) {
+            call.causes.set_unattended();
+        }
         let result = match what {
             ActorCall::Http { method, path } => self.request(&call, (method, path), name).await,
             ActorCall::Function { interface, .. }

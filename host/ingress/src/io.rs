@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
 
@@ -34,6 +34,8 @@ pub struct TimedIo<S> {
     compared: usize,
     /// Whether the bytes so far match the HTTP/2 preface.
     is_http2: bool,
+    /// The bytes that were read to find the version, and that the next read returns.
+    peeked: Vec<u8>,
     /// How long the preface may take, and each head of HTTP/1.1.
     head_timeout: Duration,
     /// Runs until the preface has arrived, or a byte that is not part of it.
@@ -65,6 +67,7 @@ impl<S> TimedIo<S> {
             inner,
             compared: 0,
             is_http2: true,
+            peeked: Vec::new(),
             head_timeout,
             preface_timer: Some(Box::pin(tokio::time::sleep(head_timeout))),
             head: None,
@@ -174,6 +177,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.peeked.is_empty() {
+            let len = self.peeked.len().min(buf.remaining());
+            buf.put_slice(self.peeked.drain(..len).as_slice());
+            return Poll::Ready(Ok(()));
+        }
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
         let timed_out = |why| Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)));
@@ -205,6 +213,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedIo<S> {
 }
 
 impl<S: AsyncRead + Unpin> TimedIo<S> {
+    /// Waits until the first bytes show whether the client speaks HTTP/2. Later reads return those bytes again.
+    pub(super) async fn speaks_http2(&mut self) -> io::Result<bool> {
+        let (mut first, mut len) = ([0; PREFACE.len()], 0);
+        while self.is_http2 && len < first.len() {
+            match self.read(&mut first[len..]).await? {
+                0 => self.is_http2 = false,
+                received => len += received,
+            }
+        }
+        self.peeked = first[..len].to_vec();
+        Ok(self.is_http2)
+    }
+
     /// Discards what the client still sends. Closing a socket with unread data would reset the connection, and the client
     /// would lose the part of the response that it has not read yet (RFC 9112, section 9.6).
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -12,9 +13,9 @@ use std::time::Duration;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::rt::Executor;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -30,6 +31,8 @@ use super::tls::TlsAcceptor;
 use super::workers::Workers;
 use crate::panics;
 
+/// The most bytes that an HTTP/1.1 connection reads at once, or buffers for a write. A large body needs fewer system calls with more.
+const H1_BUFFER_MAX: usize = 256 << 10;
 /// Most open streams of one HTTP/2 connection. The default of most servers.
 const H2_STREAMS_MAX: u32 = 250;
 /// Longest headers of an HTTP/2 request, in bytes as counted by RFC 9113.
@@ -58,7 +61,8 @@ retry-after: 1\r\nconnection: close\r\ncontent-length: 92\r\n\r\n\
 pub struct Ingress {
     handler: Arc<Handler>,
     proxies: TrustedProxies,
-    builder: Builder<Tasks>,
+    http1: http1::Builder,
+    http2: http2::Builder<Tasks>,
     workers: Arc<Workers>,
     tasks: TaskTracker,
     /// Cancelled to stop accepting and to end idle connections.
@@ -94,15 +98,15 @@ impl Ingress {
         drain: CancellationToken,
         abort: CancellationToken,
     ) -> Arc<Self> {
-        let mut builder = Builder::new(Tasks(tasks.clone()));
-        builder
-            .http1()
+        let mut http1 = http1::Builder::new();
+        http1
             .timer(TokioTimer::new())
             // hyper's timer starts when the previous request ends. `TimedIo` limits a head from its first byte.
             .header_read_timeout(handler.limits.idle_timeout + handler.limits.head_timeout)
-            .max_buf_size(handler.limits.head_bytes);
-        builder
-            .http2()
+            .max_header_size(handler.limits.head_bytes)
+            .max_buf_size(H1_BUFFER_MAX.max(handler.limits.head_bytes));
+        let mut http2 = http2::Builder::new(Tasks(tasks.clone()));
+        http2
             .timer(TokioTimer::new())
             .max_concurrent_streams(H2_STREAMS_MAX)
             .max_header_list_size(H2_HEADER_LIST_MAX)
@@ -112,7 +116,8 @@ impl Ingress {
             spare: Shares::new(0, (handler.limits.connections / CONNECTIONS_PER_SPARE) as usize),
             handler,
             proxies,
-            builder,
+            http1,
+            http2,
             workers,
             tasks,
             drain,
@@ -217,7 +222,7 @@ impl Ingress {
             limits.head_timeout,
             limits.write_stall,
         );
-        let io = TokioIo::new(io.with_streams(streams.clone(), limits.idle_timeout));
+        let mut io = io.with_streams(streams.clone(), limits.idle_timeout);
         let handler = self.handler.clone();
         let client = Arc::new(Client {
             handler,
@@ -230,32 +235,52 @@ impl Ingress {
         });
         // Polling a token takes its lock, so each connection uses a child token to avoid contention.
         let drain = self.drain.child_token();
-        let connection = self.builder.serve_connection(io, service);
-        tokio::pin!(connection);
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = drain.cancelled() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
+        let ended = match drain.run_until_cancelled(io.speaks_http2()).await {
+            None => return,
+            Some(Err(error)) => Err(error.to_string()),
+            Some(Ok(true)) => {
+                let connection = pin!(self.http2.serve_connection(TokioIo::new(io), service));
+                self.until_closed(connection, http2::Connection::graceful_shutdown, &streams, &drain)
+                    .await
             }
-            () = streams.idle(limits.idle_timeout, READ_RATE_MIN) => {
-                connection.as_mut().graceful_shutdown();
-                tokio::select! {
-                    ended = connection => ended,
-                    // The client reads neither the GOAWAY nor the remaining data of its streams.
-                    () = streams.idle(limits.write_stall, READ_RATE_MIN) => return,
-                }
+            Some(Ok(false)) => {
+                let connection = pin!(self.http1.serve_connection(TokioIo::new(io), service));
+                self.until_closed(connection, http1::Connection::graceful_shutdown, &streams, &drain)
+                    .await
             }
         };
         if let Err(error) = ended
             && !client.handover.is_armed()
         {
-            tracing::debug!(
-                address = client.peer.address(),
-                error = error.to_string(),
-                "a connection ended early"
-            );
+            tracing::debug!(address = client.peer.address(), error, "a connection ended early");
         }
+    }
+
+    /// Drives a connection to its end. Calls `shut_down` when the host drains, or when the connection is idle.
+    async fn until_closed<C: Future<Output = hyper::Result<()>>>(
+        &self,
+        mut connection: Pin<&mut C>,
+        shut_down: impl FnOnce(Pin<&mut C>),
+        streams: &Streams,
+        drain: &CancellationToken,
+    ) -> Result<(), String> {
+        let limits = &self.handler.limits;
+        let ended = tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = drain.cancelled() => {
+                shut_down(connection.as_mut());
+                connection.await
+            }
+            () = streams.idle(limits.idle_timeout, READ_RATE_MIN) => {
+                shut_down(connection.as_mut());
+                tokio::select! {
+                    ended = connection => ended,
+                    // The client reads neither the GOAWAY nor the remaining data of its streams.
+                    () = streams.idle(limits.write_stall, READ_RATE_MIN) => Ok(()),
+                }
+            }
+        };
+        ended.map_err(|error| error.to_string())
     }
 }
 
@@ -353,7 +378,7 @@ mod tests {
             let body = ResponseBody::full(Bytes::from_static(&[b'x'; 100]));
             Ok::<_, Infallible>(Response::new(body))
         });
-        let builder = Builder::new(Tasks(tasks.clone()));
+        let builder = http2::Builder::new(Tasks(tasks.clone()));
         tasks.spawn(async move { drop(builder.serve_connection(TokioIo::new(near), service).await) });
         let started = Instant::now();
         let opening = [

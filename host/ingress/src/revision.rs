@@ -85,7 +85,7 @@ impl<'s> Choice<'s> {
             entry.finish(ending);
             if ending == CallEnding::Served && self.route.is_some() {
                 let stats = self.split.stats.clone();
-                response.body_mut().on_error(move || stats.body_failed());
+                response.body_mut().on_error(move || stats.add_error(true));
             }
         }
         // An immutable asset is equal in both revisions, and a shared cache would give its cookie to all clients.

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use weft_compose::RouteRecord;
 use weft_compose::trigger::route::guards::LimitKey;
 use weft_observability::Outcome;
+use weft_observability::metrics::HttpRequest;
 use weft_observability::trace::{Kind, Name};
 use weft_runtime::routes::Route;
 use weft_runtime::snapshot::Snapshot;
@@ -322,9 +323,11 @@ impl Exchange<'_> {
             },
             now,
         );
+        let measured = HttpRequest::new(request.method(), self.client.peer.is_secure(request.headers()));
         span.describe(|| {
             [
                 ("url.path", request.uri().path().into()),
+                ("url.scheme", measured.scheme().into()),
                 ("http.route", route.path.as_str().into()),
             ]
         });
@@ -334,7 +337,7 @@ impl Exchange<'_> {
         } else {
             self.routed.uncounted()
         };
-        routed.finish(&self.web.metrics, request.method(), &mut response, timing);
+        routed.finish(&self.web.metrics, &mut response, (measured, timing));
         response
     }
 }

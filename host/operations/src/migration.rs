@@ -499,6 +499,7 @@ impl Migrator {
                     host: put.to.host.clone(),
                     has_files: has_files(&put.to.backend),
                     region: put.region.clone(),
+                    database: None,
                     backup: provider
                         .backup
                         .clone()

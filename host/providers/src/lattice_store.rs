@@ -13,7 +13,7 @@ use weft_compose::{Capability, ProviderRecord};
 pub use weft_nats::lattice::{
     Admission, Catalog, CatalogEntry, LatticeLogin, LatticeServers, REPLICAS, STORES_CREDENTIALS,
 };
-use weft_nats::{NatsBlobStore, NatsKeyValue, NatsOptions, find_bucket};
+use weft_nats::{BackupFile, NOTES_NAMESPACE, NatsBlobStore, NatsKeyValue, NatsOptions, find_bucket};
 use weft_redb::{RedbKeyValue, RedbOptions};
 
 use super::options::{number, ttl};
@@ -133,7 +133,8 @@ impl<'a> LatticeStore<'a> {
         }
     }
 
-    /// Opens the store for a backup or a restore, and lists the apps that have data in it. `folder` may get temporary files.
+    /// Opens the store for a backup into `file` or a restore from it, and lists the apps that have data in the store. `folder` may get
+    /// temporary files.
     ///
     /// # Errors
     /// The store is unavailable.
@@ -141,12 +142,17 @@ impl<'a> LatticeStore<'a> {
         &self,
         admission: Admission,
         folder: &Path,
+        file: &Backend,
         is_backup: bool,
     ) -> Result<(Backend, BTreeSet<(String, String)>), Box<dyn std::error::Error + Send + Sync>> {
         let (options, mut record) = (self.options(admission)?, self.named_record());
-        if record.capability == Capability::KeyValue {
-            let store = NatsKeyValue::open(&options, nats::bucket(&record)?)?;
-            let store = Arc::new(if is_backup { store.for_backup() } else { store });
+        if let Backend::KeyValue(file) = file.clone() {
+            let file = if is_backup {
+                BackupFile::Written(file)
+            } else {
+                BackupFile::Restored(file)
+            };
+            let store = Arc::new(NatsKeyValue::open(&options, nats::bucket(&record)?)?.for_backup(file));
             return Ok((Backend::KeyValue(store.clone()), store.apps().await?));
         }
         // The objects may be older than the limit.
@@ -187,10 +193,9 @@ pub fn reserved_bytes(record: &ProviderRecord) -> u64 {
 pub fn open_file(capability: Capability, path: &Path) -> io::Result<(Backend, BTreeSet<(String, String)>)> {
     if capability == Capability::KeyValue {
         let store = Arc::new(RedbKeyValue::open(path, RedbOptions::default()).map_err(io::Error::other)?);
-        return Ok((
-            Backend::KeyValue(store.clone()),
-            store.apps().map_err(io::Error::other)?,
-        ));
+        let mut apps = store.apps().map_err(io::Error::other)?;
+        apps.retain(|(namespace, _)| namespace != NOTES_NAMESPACE);
+        return Ok((Backend::KeyValue(store), apps));
     }
     let store = FsBlobStore::open(path, FsOptions::default()).map_err(io::Error::other)?;
     Ok((Backend::BlobStore(Arc::new(store)), weft_blob::fs::apps(path)?))

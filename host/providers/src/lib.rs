@@ -100,6 +100,8 @@ pub struct Provider {
     pub name: ProviderName,
     /// The revision of its record.
     pub revision: u64,
+    /// The name of its backend, such as `postgres`.
+    pub backend_name: String,
     /// The open backend.
     pub backend: Backend,
     /// The values of the secrets in its configuration.
@@ -459,6 +461,7 @@ impl Provider {
         Self {
             name,
             revision: record.revision,
+            backend_name: record.backend.clone(),
             backend,
             secrets: SecretValues::new(),
             provided: None,
@@ -539,6 +542,7 @@ impl Provider {
         Self {
             name: self.name.clone(),
             revision,
+            backend_name: self.backend_name.clone(),
             backend: self.backend.clone(),
             secrets: self.secrets.clone(),
             provided: self.provided.clone(),
@@ -559,6 +563,7 @@ impl Provider {
         self.guard.health.set_custody(target.guard.health.custody());
         let health_checks = gate.health_checks(&self.name, &self.guard.health, target.check_interval);
         let switched = Self {
+            backend_name: target.backend_name.clone(),
             health_checks: Some(spawned(health_checks)),
             check_interval: target.check_interval,
             secrets: target.secrets.clone(),

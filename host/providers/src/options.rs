@@ -58,6 +58,7 @@ pub(super) fn postgres_options(record: &ProviderRecord) -> Result<PostgresOption
     options.standbys = standbys(&record.config)
         .map(|(region, url)| (region.to_owned(), url.to_owned()))
         .collect();
+    options.database.clone_from(&record.database);
     options.ca_file = text(record, "caFile").map(PathBuf::from);
     if let Some(len) = connections_len(record)? {
         options.connections = len;

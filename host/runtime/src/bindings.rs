@@ -20,6 +20,7 @@ pub mod operation;
 pub(crate) mod otel;
 mod passwords;
 pub mod postgres;
+mod random;
 pub(crate) mod request_parts;
 pub mod secrets;
 mod sockets;
@@ -59,6 +60,7 @@ pub fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceStat
     sockets::add_to_linker(&mut linker)?;
     descriptors::add_to_linker(&mut linker)?;
     directories::add_to_linker(&mut linker)?;
+    random::add_to_linker(&mut linker)?;
     request_parts::add_to_linker(&mut linker)?;
     waits::add_to_linker(&mut linker)?;
     linker.allow_shadowing(false);
@@ -109,6 +111,7 @@ pub(crate) fn add_imported(
             "weft:keyvalue" => key_value::expiry::add(&mut linker.to_mut().instance(name)?)?,
             "weft:passwords" => passwords::add(&mut linker.to_mut().instance(name)?)?,
             "weft:sql-batch" => sql::batch::add(&mut linker.to_mut().instance(name)?, interface)?,
+            "weft:sql-timeout" => sql::timeout::add(&mut linker.to_mut().instance(name)?)?,
             "wasmcloud:secrets" => secrets::add(&mut linker.to_mut().instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {
                 messaging::add(&mut linker.to_mut().instance(name)?, interface)?

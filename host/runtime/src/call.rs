@@ -222,6 +222,7 @@ async fn resolve_and_run<'a>(
             }
         }
     }
+    let mut reports_failure = false;
     let ran = match (other_hosts, callee) {
         (Some(remote), _) => {
             let function = &import.functions[at.function].name;
@@ -240,7 +241,8 @@ async fn resolve_and_run<'a>(
             let called = called.inspect_err(|error| remote.record_if_unreached(error, &observed.span));
             called.map(|(output, answer)| {
                 observed.path = remote::path(answer.ring);
-                if answer.reports_failure {
+                reports_failure = answer.reports_failure;
+                if reports_failure {
                     observed.answer_failed(None);
                 }
                 output
@@ -252,14 +254,16 @@ async fn resolve_and_run<'a>(
             let call = caller.child(target, &observed.span, observed.name, Some(due))?;
             let step = ValueStep::new(plan.export(types), args);
             let ran = within_deadline(caller, &call, plan.position, step, permit).await;
-            if call.causes.reports_failure() {
+            reports_failure = call.causes.reports_failure();
+            if reports_failure {
                 observed.answer_failed(call.causes.dependency());
             }
-            ran.and_then(|result| plan.convert_result(types, result, &caller.actor.metrics))
+            ran.map_err(|error| error.shown_to(caller.actor.name.app_prefix(), &info.name))
+                .and_then(|result| plan.convert_result(types, result, &caller.actor.metrics))
         }
         (None, Callee::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
-    entry.finish(CallEnding::of_call(&ran));
+    entry.finish(CallEnding::of_call(&ran).or_reported(reports_failure));
     ran
 }
 

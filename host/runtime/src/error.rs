@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Instant;
 
+use weft_compose::ActorName;
 use weft_lattice::codec::CodecError;
 use weft_observability::metrics::{Outcome, ShedReason, Timing};
 use weft_observability::trace::Span;
@@ -151,6 +152,19 @@ impl CallError {
             may_have_started: true,
             source: None,
         }
+    }
+
+    /// The failure as `app` may see it. The cause of a guest's failure may quote data, so only the app of `callee` gets it.
+    #[must_use]
+    pub fn shown_to(mut self, app: &str, callee: &ActorName) -> Self {
+        use ErrorKind::{CpuExhausted, MemoryExhausted, RefusedByGuest, Trap};
+        let is_of_guest = matches!(self.kind, Trap | CpuExhausted | MemoryExhausted | RefusedByGuest);
+        if is_of_guest && self.type_mismatch().is_none() && app != callee.app_prefix() {
+            self.source = Some(wasmtime::format_err!(
+                "the actor {callee} failed, and its log has the cause"
+            ));
+        }
+        self
     }
 
     /// The difference of types that has caused the failure, if any.

@@ -282,7 +282,7 @@ fn report_refused_reuse(call: &Invocation, reason: DiscardReason, is_explained: 
         DiscardReason::Grown => "the instance used too much memory",
         DiscardReason::Full => "the host has no room for more reused instances",
         _ => {
-            "the guest left a request, a body, a transaction or other handles open, as the JavaScript engine always does"
+            "the guest left a request, a body, a transaction or other handles open, as a JavaScript actor always does"
         }
     };
     tracing::warn!(

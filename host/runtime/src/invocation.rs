@@ -9,6 +9,7 @@ mod guest_spans;
 mod jobs;
 mod log;
 mod nested;
+mod report;
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -117,6 +118,8 @@ pub struct Invocation {
     pub(crate) guest_spans: OnceLock<Box<GuestSpans>>,
     /// The row that its statements have inserted last.
     last_row: OnceLock<LastRow>,
+    /// The deadline that its guest has set for the next SQL operation.
+    pub(crate) next_sql_deadline: parking_lot::Mutex<Option<Instant>>,
     /// The invocation that runs the instance, if this request shares its instance with other requests.
     instance: OnceLock<Arc<Invocation>>,
     new_calls: NewCalls,
@@ -351,6 +354,7 @@ impl Invocation {
             consistency: OnceLock::new(),
             guest_spans: OnceLock::new(),
             last_row: OnceLock::new(),
+            next_sql_deadline: parking_lot::Mutex::new(None),
             instance: OnceLock::new(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
@@ -383,6 +387,21 @@ impl Invocation {
         }
     }
 
+    /// Counts an exception for a rollout, if the source of the call cannot see it in the answer.
+    pub(crate) fn count_exception_for_rollout(&self, is_in_answer: bool) {
+        let app = self.actor.name.app_prefix();
+        let caller = self.caller.as_ref().map(Caller::as_str);
+        if !is_in_answer {
+            if let Some(split) = self.state.split(&self.actor.name) {
+                split
+                    .stats
+                    .add_error(self.target().app_revision == split.revision);
+            }
+        } else if caller.is_some_and(|caller| caller.starts_with(app)) {
+            self.count_for_rollout(app);
+        }
+    }
+
     /// Records that the invocation is about to be dropped because of its deadline, not because its caller left.
     pub fn expire(&self) {
         self.expired.store(true, Ordering::Relaxed);
@@ -412,7 +431,8 @@ impl Invocation {
         if !logs::shows_guest_level(line.level) && !self.actor.is_replayed {
             return self.actor.metrics.log_lines(1, false);
         }
-        let cost = line.message.len() as u64 + line.context.map_or(0, str::len) as u64 + LOG_LINE_OVERHEAD;
+        let len = line.message.len() + line.context.map_or(0, str::len) + line.attributes.map_or(0, str::len);
+        let cost = len as u64 + LOG_LINE_OVERHEAD;
         let used = self.log_bytes.fetch_add(cost, Ordering::Relaxed) + cost;
         let within = used <= self.actor.limits.log_bytes;
         // Lines over an invocation's budget don't count against the rate of its actor.
@@ -439,6 +459,7 @@ impl Invocation {
             level: tracing::Level::WARN,
             source: "weft",
             context: None,
+            attributes: None,
             message: message.as_bytes(),
         };
         cut.emit(self);

@@ -408,7 +408,7 @@ impl LinkTable {
                 .collect(),
             links: resolve(name),
         });
-        let named = named.collect();
+        let named: Vec<_> = named.collect();
         // The actor's own configuration can't replace the entries about its links.
         let mut config: Vec<_> = config
             .into_iter()
@@ -423,6 +423,13 @@ impl LinkTable {
                     format!("{}@{}", name.name(), provider.revision),
                 ));
             }
+        }
+        let suffixed = named
+            .iter()
+            .map(|named| (format!("#{}", named.name), &named.links));
+        for (suffix, links) in suffixed.chain([(String::new(), &default)]) {
+            let backend = links.sql.as_ref().map(|link| link.provider.backend_name.clone());
+            config.extend(backend.map(|backend| (format!("{LINK_KEYS}sql-backend{suffix}"), backend)));
         }
         config.sort();
         let is_label = |link: &LinkRecord| {

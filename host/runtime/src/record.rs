@@ -38,9 +38,11 @@ pub struct Record {
 /// The kind of answer that an invocation gave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// A value, a response with a status below 500, or no answer at all.
+    /// A value, a response with a status below 400, or no answer at all.
     Other,
-    /// An error, which is a failure only if a provider or a callee failed during the invocation.
+    /// A response with a 4xx status, which is a failure only if nobody handles it.
+    Rejection,
+    /// An error, which is a failure only if nobody handles it, after an uncaught exception, or if a provider or a callee failed during the invocation.
     Error,
     /// A response with a 5xx status, or another answer that always reports a failure.
     Failure,
@@ -109,20 +111,32 @@ impl Record {
     }
 
     /// Decides what the caller experienced. If the answer reports a failure, the span becomes an error.
-    fn judge(&self, outcome: Outcome) -> CallResult {
+    fn judge(&self, outcome: Outcome, uncaught: Option<&String>) -> CallResult {
         match (outcome, self.answer) {
             (Outcome::Overloaded, _) => return CallResult::Shed,
             _ if outcome.is_failure() => return CallResult::Failed,
-            (_, Answer::Other) => return CallResult::Ok,
-            (_, Answer::Error | Answer::Failure) => {}
+            _ if self.call.jobs.has_failed() => {
+                self.call.span.set_failed();
+                return CallResult::Failed;
+            }
+            (_, Answer::Other) if uncaught.is_none() => return CallResult::Ok,
+            _ => {}
         }
-        let cause = self.call.causes.dependency();
-        if cause.is_none() && self.answer == Answer::Error {
+        let call = &self.call;
+        let cause = uncaught.cloned().or_else(|| call.causes.dependency());
+        if cause.is_none() && self.answer == Answer::Error && !call.causes.is_unattended() {
             return CallResult::Ok;
         }
-        cause.inspect(|cause| self.call.span.set_cause(cause));
-        self.call.span.set_failed();
-        self.call.causes.set_reports_failure();
+        if let Some(cause) = cause.or_else(|| call.causes.logged_exception()) {
+            call.span.set_cause(&cause);
+        }
+        call.span.set_failed();
+        if self.answer != Answer::Other {
+            call.causes.set_reports_failure();
+        }
+        if uncaught.is_some() && self.answer != Answer::Failure && !call.span.is_probe() {
+            call.count_exception_for_rollout(self.answer == Answer::Error);
+        }
         CallResult::Failed
     }
 
@@ -130,7 +144,15 @@ impl Record {
         self.written = true;
         let now = Instant::now();
         let call = &self.call;
-        let result = self.judge(outcome);
+        let uncaught = call.causes.uncaught();
+        if self.answer == Answer::Rejection {
+            self.answer = if call.causes.is_unattended() {
+                Answer::Failure
+            } else {
+                Answer::Other
+            };
+        }
+        let result = self.judge(outcome, uncaught.as_ref());
         if !call.span.is_probe() {
             call.actor.metrics.count_result(result);
         }
@@ -158,9 +180,18 @@ impl Record {
             let returned_error = self.answer == Answer::Error;
             let ending = Ending {
                 outcome: outcome.as_str().into(),
-                failed: outcome.is_failure() || self.answer == Answer::Failure || job_failure.is_some(),
+                failed: outcome.is_failure()
+                    || self.answer == Answer::Failure
+                    || job_failure.is_some()
+                    || uncaught.is_some(),
                 returned_error,
-                cause: self.detail.take().map(String::from).or(job_failure).into(),
+                cause: self
+                    .detail
+                    .take()
+                    .map(String::from)
+                    .or(job_failure)
+                    .or(uncaught)
+                    .into(),
                 duration_us: nanos(total.duration) / 1_000,
                 job,
             };

@@ -129,9 +129,10 @@ impl CanaryStats {
         }
     }
 
-    /// Counts a failure for a call that was counted as successful when the head of its response was sent.
-    pub fn body_failed(&self) {
-        self.new.errors.fetch_add(1, Relaxed);
+    /// Counts a failure for a call whose answer counts as successful, for example because its body broke off later.
+    pub fn add_error(&self, is_new: bool) {
+        let counters = if is_new { &self.new } else { &self.current };
+        counters.errors.fetch_add(1, Relaxed);
     }
 
     /// The calls of the new revision that have ended.

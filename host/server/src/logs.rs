@@ -174,7 +174,12 @@ impl Fields {
 
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.put(field, value);
+        // The fields of a guest's log record arrive as JSON, and keep their types.
+        let object = (field.name() == "attributes").then(|| serde_json::from_str(value).ok());
+        self.put(
+            field,
+            object.flatten().map_or_else(|| value.into(), Value::Object),
+        );
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {

@@ -331,9 +331,7 @@ impl Server {
             clock_ms,
             batches: clock_ms.is_some(),
             leaving: self.is_draining(),
-            reports_failure: NOTES
-                .try_with(|notes| notes.reports_failure.get())
-                .unwrap_or_default(),
+            reports_failure: is_failure_reported(),
             wrote: NOTES.try_with(|notes| notes.wrote.take()).unwrap_or_default(),
         }
     }
@@ -619,6 +617,13 @@ tokio::task_local! {
 /// returned for the call.
 pub fn report_failure() {
     let _ = NOTES.try_with(|notes| notes.reports_failure.set(true));
+}
+
+/// Whether [`report_failure`] was called for the call that is being handled.
+pub fn is_failure_reported() -> bool {
+    NOTES
+        .try_with(|notes| notes.reports_failure.get())
+        .unwrap_or_default()
 }
 
 /// Like [`report_failure`], for [`Reply::wrote`].

@@ -11,7 +11,7 @@ use super::buckets::*;
 use super::catalog::*;
 use super::guest::GuestMetrics;
 use super::guest::export::GuestSeries;
-use super::http_series::HttpSeries;
+use super::http_series::{HttpKey, HttpRequest, HttpSeries, NO_STATUS};
 use super::instrument::{Counter, Histogram, Timing};
 use super::latency::{LastError, Latencies, Latency};
 use super::nanos;
@@ -75,7 +75,10 @@ pub struct ActorMetrics {
 
 /// The histograms of an actor: some 120 lines of text, twenty times as much as its counters.
 struct Measures {
-    request_duration: HttpSeries,
+    /// Requests by their routes. When this table is full, further requests lose only their routes.
+    routed_requests: HttpSeries,
+    other_requests: HttpSeries,
+    request_overflow: Histogram,
     routes: Latencies,
     callees: Latencies,
     far_providers: Latencies,
@@ -169,18 +172,34 @@ impl ActorMetrics {
 
     /// Records an HTTP request that this actor answered, or that failed before it got there. `duration` is from the
     /// head of the request to the head of the response.
-    pub fn record_http(&self, method: &http::Method, status: u16, duration: impl Into<Timing>) {
-        let series = self.measures().request_duration.of(method, status);
-        series.record_time(duration.into());
+    pub fn record_http(&self, request: HttpRequest, status: u16, duration: impl Into<Timing>) {
+        let own = self.measures();
+        let series = own.other_requests.of(HttpKey {
+            request,
+            status,
+            route: 0,
+        });
+        series
+            .unwrap_or(&own.request_overflow)
+            .record_time(duration.into());
     }
 
-    /// Records the duration of an HTTP request under the host name and path of its route.
-    pub fn record_route(&self, route: [&str; 2], status: u16, duration: Timing) {
+    /// Like [`Self::record_http`], for a request that has matched the route with this host name and path.
+    pub fn record_route(&self, route: [&str; 2], request: HttpRequest, status: u16, duration: Timing) {
         self.requests[usize::from(status >= 500)].add(1);
-        self.measures()
-            .routes
-            .of(route, self.names())
-            .record(status >= 500, duration);
+        let own = self.measures();
+        let (position, latency) = own.routes.with_position(route, self.names());
+        latency.record(status >= 500, duration);
+        match position.and_then(|route| {
+            own.routed_requests.of(HttpKey {
+                request,
+                status,
+                route,
+            })
+        }) {
+            Some(series) => series.record_time(duration),
+            None => self.record_http(request, status, duration),
+        }
     }
 
     /// Records how long this actor waited for `callee`.
@@ -526,21 +545,38 @@ impl ActorMetrics {
     }
 
     fn http_points(&self) -> Vec<Point> {
+        let Some(own) = self.own() else { return Vec::new() };
         let mut points = vec![];
-        let series = self.own().map(|own| own.request_duration.series());
-        for (key, histogram) in series.into_iter().flatten() {
-            let attributes = match key {
-                Some((method, status)) => vec![
-                    (HTTP_REQUEST_METHOD, Value::Static(method)),
-                    (HTTP_RESPONSE_STATUS_CODE, Value::Int(i64::from(status))),
-                ],
-                None if self.name.is_some() => vec![(OTEL_METRIC_OVERFLOW, Value::Bool(true))],
-                None => vec![],
-            };
-            points.extend(self.measured(|_| histogram, attributes));
+        for (table, has_routes) in [(&own.routed_requests, true), (&own.other_requests, false)] {
+            for (key, histogram) in table.series() {
+                let mut attributes = http_attributes(key);
+                let route = own.routes.all().nth(key.route.into()).filter(|_| has_routes);
+                attributes
+                    .extend(route.and_then(|(name, _)| Some((HTTP_ROUTE, Value::Shared(name?.clone())))));
+                points.extend(self.measured(|_| histogram, attributes));
+            }
         }
+        let overflow = self
+            .name
+            .iter()
+            .map(|_| (OTEL_METRIC_OVERFLOW, Value::Bool(true)));
+        points.extend(self.measured(|own| &own.request_overflow, overflow.collect()));
         points
     }
+}
+
+fn http_attributes(HttpKey { request, status, .. }: HttpKey) -> Vec<(&'static str, Value)> {
+    let mut attributes = vec![(HTTP_REQUEST_METHOD, Value::Static(request.method()))];
+    if status != NO_STATUS {
+        attributes.push((HTTP_RESPONSE_STATUS_CODE, Value::Int(status.into())));
+    }
+    attributes.push((URL_SCHEME, Value::Static(request.scheme())));
+    match status {
+        NO_STATUS => attributes.push((ERROR_TYPE, Value::Static("cancelled"))),
+        500.. => attributes.push((ERROR_TYPE, status.to_string().as_str().into())),
+        _ => {}
+    }
+    attributes
 }
 
 impl Drop for ActorMetrics {
@@ -568,7 +604,9 @@ impl SharedMeasures {
 impl Default for Measures {
     fn default() -> Self {
         Self {
-            request_duration: HttpSeries::default(),
+            routed_requests: HttpSeries::default(),
+            other_requests: HttpSeries::default(),
+            request_overflow: Histogram::new(CALL_NANOS),
             routes: Latencies::default(),
             callees: Latencies::default(),
             far_providers: Latencies::default(),
@@ -711,7 +749,11 @@ pub(super) mod tests {
         let metrics = HostMetrics::default();
         let actor = metrics.actor("default/wild/wild");
         for status in 100..=999 {
-            actor.record_http(&http::Method::POST, status, Duration::from_millis(1));
+            actor.record_http(
+                HttpRequest::new(&http::Method::POST, false),
+                status,
+                Duration::from_millis(1),
+            );
         }
         let points = actor.http_points();
         assert_eq!(points.len(), HTTP_SERIES_PER_ACTOR_MAX + 1);
@@ -732,11 +774,46 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn requests_keep_their_status_when_too_many_have_routes() {
+        let metrics = HostMetrics::default();
+        let actor = metrics.actor("default/wide/wide");
+        for number in 0..40 {
+            for status in [200, 503, NO_STATUS] {
+                let request = HttpRequest::new(&http::Method::PUT, true);
+                actor.record_route(
+                    ["", &format!("/{number}")],
+                    request,
+                    status,
+                    Duration::ZERO.into(),
+                );
+            }
+        }
+        let text = super::super::text::prometheus_text(&metrics.snapshot(), &[]);
+        let count = |part: &str| -> u64 {
+            let lines = text
+                .lines()
+                .filter(|line| line.starts_with("http_server_request_duration_seconds_count"));
+            let counts = lines
+                .filter(|line| line.contains(part))
+                .map(|line| line.rsplit(' ').next().unwrap());
+            counts.map(|count| count.parse::<u64>().unwrap()).sum()
+        };
+        let parts = [
+            r#"scheme="https""#,
+            r#"route="/1""#,
+            r#"code="200""#,
+            r#"type="503""#,
+            r#"type="cancelled""#,
+        ];
+        assert_eq!(parts.map(count), [120, 3, 40, 40, 40]);
+    }
+
+    #[test]
     fn unknown_http_methods_share_one_series() {
         let actor = alone("default/hello/hello");
         for method in ["BREW", "PROPFIND", "get"] {
             actor.record_http(
-                &http::Method::from_bytes(method.as_bytes()).unwrap(),
+                HttpRequest::new(&http::Method::from_bytes(method.as_bytes()).unwrap(), false),
                 200,
                 Duration::ZERO,
             );
@@ -757,7 +834,11 @@ pub(super) mod tests {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for round in 0..1_000 {
-                        actor.record_http(&http::Method::GET, 200 + round % 50, Duration::ZERO);
+                        actor.record_http(
+                            HttpRequest::new(&http::Method::GET, false),
+                            200 + round % 50,
+                            Duration::ZERO,
+                        );
                     }
                 });
             }
@@ -804,7 +885,7 @@ pub(super) mod tests {
             .collect();
         for actor in &actors {
             actor.record(&invocation(Outcome::Ok));
-            actor.record_http(&http::Method::GET, 200, Duration::ZERO);
+            actor.record_http(HttpRequest::new(&http::Method::GET, false), 200, Duration::ZERO);
         }
         let counts = |actor: &str| {
             format!("weft_invocation_count_total{{weft_outcome=\"ok\",weft_actor=\"{actor}\"}} 1\n")

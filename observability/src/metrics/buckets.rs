@@ -2,7 +2,7 @@
 
 use super::instrument::Bounds;
 
-/// From 50 us, about the time of a local call, to 10 s, the length of a generous deadline.
+/// From 50 us, about the time of a local call, to one hour, the length of a long job.
 pub(crate) const CALL_NANOS: Bounds = &[
     50_000,
     100_000,
@@ -21,6 +21,13 @@ pub(crate) const CALL_NANOS: Bounds = &[
     2_500_000_000,
     5_000_000_000,
     10_000_000_000,
+    20_000_000_000,
+    30_000_000_000,
+    60_000_000_000,
+    120_000_000_000,
+    300_000_000_000,
+    900_000_000_000,
+    3_600_000_000_000,
 ];
 /// From 1 us to 1 s: an instance starts within microseconds, and a slice of CPU time may be as short.
 pub(super) const SHORT_NANOS: Bounds = &[
@@ -42,7 +49,7 @@ pub(super) const SHORT_NANOS: Bounds = &[
     500_000_000,
     1_000_000_000,
 ];
-/// From 1 us, about the time of a look-up in memory, to 10 s, the length of a generous deadline for a remote service.
+/// From 1 us, about the time of a look-up in memory, to one hour.
 pub(super) const OPERATION_NANOS: Bounds = &[
     1_000,
     5_000,
@@ -61,6 +68,10 @@ pub(super) const OPERATION_NANOS: Bounds = &[
     1_000_000_000,
     2_500_000_000,
     10_000_000_000,
+    30_000_000_000,
+    120_000_000_000,
+    900_000_000_000,
+    3_600_000_000_000,
 ];
 /// Reconciling ranges from swapping a table to compiling components.
 pub(super) const RECONCILE_NANOS: Bounds = &[

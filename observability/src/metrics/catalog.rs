@@ -37,9 +37,9 @@ macro_rules! catalog {
 catalog! {
     "Requests" {
         HTTP_REQUEST_DURATION: Histogram, SECONDS, "http.server.request.duration",
-            [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_RESPONSE_STATUS_CODE],
+            [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_RESPONSE_STATUS_CODE, URL_SCHEME, HTTP_ROUTE, ERROR_TYPE],
             "Time from receiving the request headers to sending the response headers. Nonstandard methods are \
-             reported as `_OTHER`.";
+             reported as `_OTHER`. A request whose client has given up has no status, and its `error.type` is `cancelled`.";
         HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
             "Time from the request headers to the response headers, by route. The outcome is `failed` for a status of \
              500 or higher, and otherwise `ok`.";
@@ -97,8 +97,8 @@ catalog! {
         ACTOR_RESULTS: Counter, count("{call}"), "weft.actor.results", [WEFT_ACTOR, WEFT_OUTCOME],
             "Calls to an actor as its callers experience them, without probes: `ok`, `shed` because of overload, or \
              `failed`. A call has failed if the invocation did not finish, if it responded with a 5xx status, if it \
-             returned an error after a provider or a callee had failed, or if no host runs the actor. All three \
-             series exist as soon as the actor is deployed.";
+             returned an error after a provider or a callee had failed, or if no host runs the actor. A job also \
+             fails if it says so, and a schedule if it gets any error or a 4xx status. All three series exist as soon as the actor is deployed.";
         CALL_ERRORS: Counter, count("{call}"), "weft.call.errors", [WEFT_ACTOR, WEFT_CALLEE],
             "Calls to another actor that failed or were shed, as `weft.actor.results` defines it.";
         CALL_COUNT: Counter, count("{call}"), "weft.call.count", [WEFT_ACTOR, WEFT_CALL_PATH, WEFT_OUTCOME],

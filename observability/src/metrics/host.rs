@@ -90,6 +90,8 @@ struct Host {
     since: SystemTime,
     /// Actors whose metrics are still held elsewhere. The series of others are dropped.
     actors: Mutex<BTreeMap<String, Weak<ActorMetrics>>>,
+    /// The actors of a host that is stopping.
+    kept: Mutex<Vec<Arc<ActorMetrics>>>,
     overflow: Arc<ActorMetrics>,
     measures: Arc<SharedMeasures>,
     compile_duration: [Histogram; CompileOutcome::ALL.len()],
@@ -154,6 +156,7 @@ impl Default for HostMetrics {
         Self(Arc::new(Host {
             since: SystemTime::now(),
             actors: Mutex::default(),
+            kept: Mutex::default(),
             overflow: Arc::new(ActorMetrics::new(None, measures.clone())),
             measures,
             compile_duration: [const { Histogram::new(COMPILE_NANOS) }; CompileOutcome::ALL.len()],
@@ -213,6 +216,11 @@ impl HostMetrics {
         let actor = Arc::new(ActorMetrics::new(Some(name), self.0.measures.clone()));
         actors.insert(name.to_owned(), Arc::downgrade(&actor));
         actor
+    }
+
+    /// Keeps the series of the present actors. A host calls this before it drops its actors, so that its last export has them.
+    pub fn keep_actors(&self) {
+        *self.0.kept.lock() = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
     }
 
     /// Records an attempt to compile a component.

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 
 /// One more than the longest list of bounds.
-pub(crate) const BUCKETS_MAX: usize = 18;
+pub(crate) const BUCKETS_MAX: usize = 25;
 /// The most copies of a histogram, so that threads seldom share a cache line. More would cost memory per actor.
 const SHARDS_MAX: usize = 8;
 

@@ -10,7 +10,7 @@ use crate::stats::{Counts, Total};
 
 /// The maximum number of callees of one actor that have series. The same limit applies to its routes.
 const NAMES_PER_ACTOR_MAX: usize = 64;
-/// The maximum number of callees and routes with series on a host, which render to about 6 MB of text.
+/// The maximum number of callees and routes with series on a host, which render to about 8 MB of text.
 pub(super) const NAMES_MAX: usize = 1_024;
 
 /// The durations of calls that succeeded, and of those that failed.
@@ -116,9 +116,20 @@ impl Default for Latencies {
 impl Latencies {
     /// Returns the latency for the name that joins `start` and `end`, or the overflow latency if a limit is reached.
     /// `used` counts the names on the whole host. If it is `None`, the result is always the overflow latency.
-    pub(super) fn of(&self, [start, end]: [&str; 2], used: Option<&AtomicUsize>) -> &Latency {
-        let Some(used) = used else { return &self.overflow };
-        for entry in &self.named {
+    pub(super) fn of(&self, name: [&str; 2], used: Option<&AtomicUsize>) -> &Latency {
+        self.with_position(name, used).1
+    }
+
+    /// Like [`Self::of`], but also returns the position of the name in [`Self::all`].
+    pub(super) fn with_position(
+        &self,
+        [start, end]: [&str; 2],
+        used: Option<&AtomicUsize>,
+    ) -> (Option<u8>, &Latency) {
+        let Some(used) = used else {
+            return (None, &self.overflow);
+        };
+        for (entry, position) in self.named.iter().zip(0..) {
             if entry.get().is_none() && used.load(Relaxed) >= NAMES_MAX {
                 break;
             }
@@ -127,10 +138,10 @@ impl Latencies {
                 Box::new(([start, end].concat().into(), Latency::default()))
             });
             if name.strip_prefix(start) == Some(end) {
-                return latency;
+                return (Some(position), latency);
             }
         }
-        &self.overflow
+        (None, &self.overflow)
     }
 
     /// Each with its name; `None` for the overflow.

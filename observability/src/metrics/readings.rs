@@ -8,7 +8,7 @@ use super::snapshot::{Description, Family, Point, PointValue};
 
 /// The most series of a metric: the first that are reported.
 const SERIES_MAX: usize = 2_048;
-/// The maximum number of series of a histogram. It is lower because each series renders to twenty lines.
+/// The maximum number of series of a histogram. It is lower because each series renders to 27 lines.
 const HISTOGRAMS_MAX: usize = 512;
 
 /// The numbers of one collection.

@@ -118,7 +118,7 @@ pub(crate) enum PointValue {
 }
 
 /// The most series in one request, which keeps it well below the 4 MiB that a gRPC receiver accepts: a histogram with
-/// its attributes is some 500 bytes.
+/// its attributes is some 700 bytes.
 const POINTS_PER_REQUEST_MAX: usize = 4_000;
 
 /// The OTLP requests, with cumulative numbers and the exemplars of the `interval` since the last export. There is

@@ -38,6 +38,8 @@ const BATCH_TIMEOUT: Duration = Duration::from_mins(3);
 /// The crate's error for a gRPC connection that broke during a request contains this text, followed by the cause. The
 /// crate does not retry in this case, although the receiver may only be restarting.
 const CONNECTION_BROKE: &str = "gRPC code: Unknown: ";
+/// The start of the error of an export that has not ended by itself.
+const UNAVAILABLE: &str = "the OTLP receiver is unavailable";
 
 /// An exporter of `opentelemetry-otlp`.
 pub(crate) struct Exporter<E> {
@@ -114,16 +116,18 @@ impl<E> Exporter<E> {
         }
     }
 
-    /// Runs `export`, and runs it once more if the connection broke.
+    /// Runs `export`, and runs it once more if the connection broke, or if `stop` has ended a pause between retries.
     async fn deliver<F>(&self, export: impl Fn() -> F, stop: &CancellationToken) -> Delivery
     where
         F: Future<Output = OTelSdkResult>,
     {
+        let was_stopped = stop.is_cancelled();
         let delivery = self.attempt(export(), stop).await;
-        let has_broken = delivery
-            .as_ref()
-            .is_err_and(|reason| reason.contains(CONNECTION_BROKE));
-        if has_broken && stop.run_until_cancelled(sleep(RETRY_PAUSE_MIN)).await.is_some() {
+        let may_succeed = |reason: &String| {
+            reason.contains(CONNECTION_BROKE) || stop.is_cancelled() && reason.starts_with(UNAVAILABLE)
+        };
+        if !was_stopped && delivery.as_ref().is_err_and(may_succeed) {
+            stop.run_until_cancelled(sleep(RETRY_PAUSE_MIN)).await;
             return self.attempt(export(), stop).await;
         }
         delivery
@@ -148,9 +152,7 @@ impl<E> Exporter<E> {
         match exported {
             Some(Ok(())) => Ok(heard.accepted),
             Some(Err(error)) => Err(format!("{error} {}", heard.reason).trim_end().to_owned()),
-            None => Err(format!("the OTLP receiver is unavailable {}", heard.reason)
-                .trim_end()
-                .to_owned()),
+            None => Err(format!("{UNAVAILABLE} {}", heard.reason).trim_end().to_owned()),
         }
     }
 }

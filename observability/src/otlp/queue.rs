@@ -28,7 +28,7 @@ pub(crate) trait Item: Send + Sync + 'static {
 
 /// Sends batches to a receiver.
 pub(super) trait Sink<T> {
-    /// Sends a batch, and retries after temporary failures. After `stop`, it makes no further attempt.
+    /// Sends a batch, and retries after temporary failures. `stop` ends a pause, and allows one last attempt.
     fn send(&self, batch: Vec<T>, stop: &CancellationToken) -> impl Future<Output = Delivery> + Send;
 }
 
@@ -112,8 +112,8 @@ impl<T: Item> Queue<T> {
             let len = batch.len() as u64;
             let delivery = sink.send(batch, &stop).await;
             self.report.finished(len, &delivery);
-            if delivery.is_err() && stop.run_until_cancelled(sleep(FAILURE_PAUSE)).await.is_none() {
-                return;
+            if delivery.is_err() {
+                stop.run_until_cancelled(sleep(FAILURE_PAUSE)).await;
             }
         }
     }

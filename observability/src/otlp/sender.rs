@@ -57,13 +57,18 @@ pub(super) struct Sender {
 }
 
 /// A failed attempt.
-struct SendError {
-    reason: String,
+pub(super) struct SendError {
+    pub(super) reason: String,
     /// The shortest pause before the next attempt, or `None` if the request must not be sent again.
     retry_after: Option<Duration>,
 }
 
 impl SendError {
+    /// Whether the receiver is unavailable, as opposed to having refused this one request.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.retry_after.is_some()
+    }
+
     fn temporary(reason: String) -> Self {
         Self {
             reason,
@@ -74,28 +79,32 @@ impl SendError {
 
 impl<T: Encode> Sink<T> for Sender {
     async fn send(&self, batch: Vec<T>, stop: &CancellationToken) -> Delivery {
-        self.deliver(|| T::encode(&batch, &self.source), stop).await
+        let sent = self.deliver(|| T::encode(&batch, &self.source), stop).await;
+        sent.map_err(|error| error.reason)
     }
 }
 
 impl Sender {
-    /// Sends the request that `export` builds, and retries after temporary failures until `stop` is cancelled.
-    pub(super) async fn deliver(&self, export: impl Fn() -> Export, stop: &CancellationToken) -> Delivery {
+    /// Sends the request that `export` builds, and retries after temporary failures. `stop` ends a pause, and allows one last attempt.
+    pub(super) async fn deliver(
+        &self,
+        export: impl Fn() -> Export,
+        stop: &CancellationToken,
+    ) -> Result<Accepted, SendError> {
         let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         let mut retries = 0;
         loop {
+            let is_last = stop.is_cancelled() || retries == RETRIES_MAX;
             let error = match self.attempt(export()).await {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => error,
             };
             self.report.failed(&error.reason);
-            let Some(requested) = error.retry_after.filter(|_| retries < RETRIES_MAX) else {
-                return Err(error.reason);
+            let Some(requested) = error.retry_after.filter(|_| !is_last) else {
+                return Err(error);
             };
             let pause = requested.min(THROTTLE_MAX) + backoff.next_pause();
-            if stop.run_until_cancelled(sleep(pause)).await.is_none() {
-                return Err(error.reason);
-            }
+            stop.run_until_cancelled(sleep(pause)).await;
             retries += 1;
         }
     }

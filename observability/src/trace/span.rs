@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::guest::{GuestDetails, GuestSpan, NAME_LEN_MAX};
 use super::{Kind, Name, Peer, Position, Recorder, SpanRecord};
 use crate::metrics::{Outcome, Timing, Value};
-use crate::propagators::Propagators;
+use crate::propagators::{Propagators, has_context};
 use crate::{TraceContext, truncated};
 
 /// The longest cause and the longest text of an attribute, in bytes: guests and clients write them.
@@ -24,6 +24,8 @@ pub(super) const TEXT_LEN_MAX: usize = 512;
 pub struct Parent {
     /// Its W3C context.
     pub trace: Option<TraceContext>,
+    /// What the sender says about sampling, beyond the flag of that context.
+    pub sampling: Sampling,
     /// The sender's span, if that is a host of the lattice.
     pub at: Option<Position>,
     /// Its W3C baggage, as [`crate::baggage_of`] returns it.
@@ -32,6 +34,18 @@ pub struct Parent {
     pub is_probe: bool,
     /// The bits that identify the injected faults whose header the original request had, or 0.
     pub fault_marks: u32,
+}
+
+/// The sampling states of B3 that W3C's context cannot express.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Sampling {
+    /// The context's flag is the sender's decision. Without a context, the host decides.
+    #[default]
+    ByContext,
+    /// The sender gives a context, but leaves the decision to the host.
+    Deferred,
+    /// The sender gives only its decision.
+    Requested(bool),
 }
 
 impl From<Option<TraceContext>> for Parent {
@@ -86,6 +100,11 @@ impl Span {
             // In these two cases the sender has decided.
             None if sender_id.is_some() => false,
             Some(trace) if remote_id == sender_id => trace.sampled,
+            Some(trace) if parent.sampling == Sampling::Deferred => sampler.decide(None, trace.trace_id),
+            None if let Sampling::Requested(is_wanted) = parent.sampling => sampler.decide(
+                Some(&TraceContext::new(at.root.0, at.span_id, is_wanted)),
+                at.root.0,
+            ),
             trace => sampler.decide(trace.as_ref(), at.root.0),
         });
         let new = || TraceContext::new(at.root.0, at.span_id, true);
@@ -262,6 +281,8 @@ impl Span {
         let context = self
             .context()
             .or_else(|| self.inherited.has_sampler.then(declined));
+        // A host that exports nothing must not break the trace of an app that has its own exporter.
+        let context = context.filter(|_| self.inherited.has_sampler || !has_context(headers));
         self.inherited
             .propagators
             .inject(context.as_ref(), self.baggage(), headers);

@@ -165,3 +165,14 @@ fn records_stay_small_whatever_guests_write() {
     let text = format!("{:?}", tracer.find(1, |_| true));
     assert!((1_024..2_048).contains(&text.len()), "{text}");
 }
+
+#[test]
+fn only_a_host_that_exports_replaces_the_trace_header_of_an_actor() {
+    for (sampler, is_kept) in [(None, true), (Some("always_on"), false)] {
+        let span = start(tracer(8, sampler), Some(TraceContext::root(true)).into());
+        let (own, mut headers) = (TraceContext::root(true), http::HeaderMap::new());
+        own.inject(&mut headers);
+        span.inject(&mut headers);
+        assert_eq!(TraceContext::extract(&headers) == Some(own), is_kept);
+    }
+}

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderValue;
 use weft_observability::init::TextFormat;
+use weft_observability::metrics::HttpRequest;
 use weft_observability::metrics::{
     AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, DiscardReason, Eviction,
     LifecycleReport, MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState,
@@ -177,7 +178,7 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
         peak_memory: Some(1 << 17),
     };
     actor.record(&record);
-    actor.record_http(&http::Method::GET, 500, time);
+    actor.record_http(HttpRequest::new(&http::Method::GET, false), 500, time);
     actor.shed(ShedReason::PoolFull);
     actor.call(CallPath::Local, Outcome::Ok);
     actor.record_distance(
@@ -195,7 +196,12 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
         actor.guest_span(dropped);
         actor.guest_point(dropped);
     }
-    actor.record_route(["", "/"], 200, time.into());
+    actor.record_route(
+        ["", "/"],
+        HttpRequest::new(&http::Method::GET, false),
+        200,
+        time.into(),
+    );
     actor.record_call("default/hello/other", false, time.into());
     metrics.synced(time);
     actor.messages(1, MessageOutcome::Handled);
@@ -240,7 +246,11 @@ async fn the_metrics_of_a_thousand_actors_are_sent_in_parts_that_a_receiver_take
         .collect();
     for actor in &actors {
         for status in [200, 404, 500] {
-            actor.record_http(&http::Method::GET, status, Duration::from_millis(1));
+            actor.record_http(
+                HttpRequest::new(&http::Method::GET, false),
+                status,
+                Duration::from_millis(1),
+            );
         }
         for outcome in Outcome::ALL {
             let (queue, cpu, total) = (Duration::ZERO, Duration::ZERO, Duration::from_millis(1));
@@ -316,7 +326,7 @@ async fn exemplars_name_only_traces_that_are_exported_and_each_span_is_exported_
             TraceContext::root(is_sampled),
         );
         let timing = request(&telemetry, Some(parent.clone())).respond(status, Instant::now());
-        actor.record_http(&http::Method::GET, status, timing);
+        actor.record_http(HttpRequest::new(&http::Method::GET, false), status, timing);
         let exemplar = format!(" 1 # {{trace_id=\"{:032x}\"", parent.trace_id);
         assert_eq!(
             telemetry

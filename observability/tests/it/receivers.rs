@@ -401,6 +401,44 @@ async fn throttled_batch_is_sent_again_after_the_requested_pause() {
 }
 
 #[tokio::test]
+async fn stop_during_a_pause_sends_the_batch_once_more() {
+    for is_step in [true, false] {
+        let receiver = Receiver::start(429, None).await;
+        let (telemetry, dispatch, _) = traces_only(&receiver, "http/protobuf");
+        let _logs = tracing::dispatcher::set_default(&dispatch);
+        end_span(is_step, &telemetry);
+        eventually("the first attempt arrives", async || {
+            !receiver.requests.lock().is_empty()
+        })
+        .await;
+        receiver.status.store(200, Relaxed);
+        let scraper = telemetry.scraper();
+        telemetry.shutdown().await;
+        let text = scraper.render(weft_observability::init::TextFormat::Prometheus);
+        let is_exported = |line: &str| line.contains("\"exported\"") && line.ends_with(" 1");
+        assert!(text.lines().any(is_exported), "{is_step}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn refused_metrics_do_not_stop_the_other_requests_of_an_export() {
+    let receiver = Receiver::start(400, None).await;
+    let address = format!("http://127.0.0.1:{}/v1/metrics", receiver.port);
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", &*address),
+        (PROTOCOL, "http/protobuf"),
+    ];
+    let (telemetry, ..) = start(&variables, LogFormat::Text).unwrap();
+    telemetry.metrics().observe_active_requests(|| 1);
+    telemetry.shutdown().await;
+    assert_eq!(
+        receiver.requests.lock().len(),
+        2,
+        "the values, and the ends of the gauges"
+    );
+}
+
+#[tokio::test]
 async fn batch_is_sent_again_if_the_receiver_dies_during_the_request() {
     for is_step in [true, false] {
         export_after(is_step, "grpc", [GRPC_DIES, GRPC_ACCEPTS]).await;

@@ -91,6 +91,7 @@ pub(crate) fn open(
         command: None,
         host: None,
         has_files: false,
+        database: None,
         region: None,
         backup: None,
         exports: Default::default(),

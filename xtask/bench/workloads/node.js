@@ -25,5 +25,6 @@ app.get("/fortunes", async (c) => c.html(page(await query(FORTUNES))));
 app.get("/rows/:n", async (c) => c.json(await query(ARTICLES, [Number(c.req.param("n"))])));
 app.get("/queries", async (c) => c.json(await Promise.all(twentyIds().map(world))));
 app.get("/updates", async (c) => c.json(await Promise.all(twentyIds().map(updated))));
+app.post("/echo", (c) => new Response(c.req.raw.body));
 
 serve({ fetch: app.fetch, hostname: "127.0.0.1", port: Number(port) });

@@ -16,7 +16,7 @@ use crate::sh;
 
 pub(super) const CONNECTIONS: u32 = 32;
 const PRICES: [(&str, u32); 3] = [("scarf", 4_900), ("blanket", 12_900), ("towel", 1_500)];
-pub(super) const REQUEST: Request = Request {
+pub(super) const REQUEST: Request<'static> = Request {
     path: "/quote",
     body: r#"{"customer":"c-1042","lines":[{"product":"scarf","quantity":1},{"product":"blanket","quantity":3},{"product":"towel","quantity":12}]}"#,
 };

@@ -39,12 +39,12 @@ const SECONDS: u32 = 4;
 
 /// The request that the load generator sends. It is a POST if it has a body.
 #[derive(Clone, Copy)]
-pub(super) struct Request {
+pub(super) struct Request<'a> {
     pub(super) path: &'static str,
-    pub(super) body: &'static str,
+    pub(super) body: &'a str,
 }
 
-pub(super) const HELLO: Request = Request {
+pub(super) const HELLO: Request<'static> = Request {
     path: "/plain",
     body: "",
 };
@@ -103,7 +103,7 @@ pub(super) fn load_with(
     subjects: &Subjects,
     server: &Server,
     connections: u32,
-    request: Request,
+    request: Request<'_>,
 ) -> anyhow::Result<Load> {
     load_at(subjects, server.address, connections, request, || server.cpu())
 }
@@ -113,7 +113,7 @@ pub(super) fn load_at(
     subjects: &Subjects,
     address: SocketAddr,
     connections: u32,
-    request: Request,
+    request: Request<'_>,
     cpu: impl Fn() -> anyhow::Result<[Duration; 2]>,
 ) -> anyhow::Result<Load> {
     let seconds = if subjects.quick { 1 } else { SECONDS };
@@ -126,7 +126,7 @@ pub(super) fn load_for(
     subjects: &Subjects,
     address: SocketAddr,
     connections: u32,
-    request: Request,
+    request: Request<'_>,
     seconds: u32,
     cpu: impl Fn() -> anyhow::Result<[Duration; 2]>,
 ) -> anyhow::Result<Load> {
@@ -154,7 +154,7 @@ end\n";
 fn wrk(
     subjects: &Subjects,
     address: SocketAddr,
-    Request { path, body }: Request,
+    Request { path, body }: Request<'_>,
     connections: u32,
     seconds: u32,
 ) -> anyhow::Result<(f64, f64, f64, f64)> {

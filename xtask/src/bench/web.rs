@@ -23,7 +23,7 @@ use crate::{setup, sh};
 
 const CONNECTIONS: u32 = 32;
 const BUILD_LIMIT: Duration = Duration::from_secs(10 * 60);
-const ARTICLES: Request = Request {
+const ARTICLES: Request<'static> = Request {
     path: "/api/articles",
     body: "",
 };

@@ -28,6 +28,9 @@ const WORKLOADS: [(&str, &str, [&str; 2]); 7] = [
     ("20 queries and 20 updates", "/updates", ["", ""]),
 ];
 
+const ECHO: &str = "echo of 10 MB";
+const ECHO_LEN: usize = 10_000_000;
+
 /// A running service.
 struct Subject {
     name: String,
@@ -58,32 +61,109 @@ pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row
         };
         // The compiler of Node.js needs longer than the usual warm-up.
         load(&services[0])?;
-        let mut loads = Vec::from_iter(services.iter().map(|_| Vec::new()));
-        for _ in 0..subjects.rounds() {
-            for (service, loads) in services.iter().zip(&mut loads) {
-                loads.push(load(service)?);
-            }
-        }
+        let loads = in_turns(subjects, &services, load)?;
         for (index, (service, own)) in services.iter().zip(&loads).enumerate() {
             raw[what][&service.name] = http::rounds(own);
             let reach = service.target.map_or("", |index| targets[index]);
-            rows.extend((index > 0).then(|| row(format!("{what}: {}", service.name), own, &loads[0], reach)));
+            rows.extend((index > 0).then(|| {
+                row(
+                    format!("{what}: {}", service.name),
+                    own,
+                    ("Node.js", &loads[0]),
+                    reach,
+                )
+            }));
         }
+    }
+    raw[ECHO] = measure_echo(subjects, &services, rows)?;
+    drop(services);
+    raw["hello"] = measure_sdk(subjects, &folder, rows)?;
+    Ok(raw)
+}
+
+/// Compares an echo by the Rust actors with an echo by axum, which comes before them in `services`.
+fn measure_echo(subjects: &Subjects, services: &[Subject], rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    eprintln!("Measuring {ECHO}");
+    let (body, mut raw) = (&"x".repeat(ECHO_LEN), json!({}));
+    let services = Vec::from_iter(
+        services
+            .iter()
+            .filter(|service| service.name == "axum" || service.name.starts_with("Rust")),
+    );
+    let request = Request { path: "/echo", body };
+    let loads = in_turns(subjects, &services, |service| {
+        http::load_with(subjects, &service.server, 1, request)
+    })?;
+    for (index, (service, own)) in services.iter().zip(&loads).enumerate() {
+        raw[&service.name] = http::rounds(own);
+        let reach = service.target.map_or("", |_| "at most 3");
+        rows.extend((index > 0).then(|| {
+            row(
+                format!("{ECHO}: {}", service.name),
+                own,
+                ("axum", &loads[0]),
+                reach,
+            )
+        }));
     }
     Ok(raw)
 }
 
-fn row(what: String, own: &[Load], node: &[Load], reach: &'static str) -> Row {
+/// Compares a hello on the SDK for Rust, with and without axum, with a hello on wstd alone.
+fn measure_sdk(subjects: &Subjects, folder: &Path, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
+    const HELLOS: [(&str, &str); 3] = [("on-wstd", ""), ("on-sdk", "at most 1.1"), ("on-axum", "")];
+    eprintln!("Measuring the SDK for Rust");
+    let (mut servers, mut raw) = (Vec::new(), json!({}));
+    for (name, _) in HELLOS {
+        let (mut host, address, data) = (measured(&subjects.weft), free_address()?, folder.join(name));
+        cache::remove(&data)?;
+        host.args(["up", "--http", &address.to_string(), "--data"])
+            .arg(data);
+        host.arg(folder.join(format!("target/wasm32-wasip2/release/{name}.wasm")));
+        servers.push(Server::run(Kind::Weft, &mut host, address)?);
+    }
+    let request = Request {
+        path: "/plain",
+        body: "",
+    };
+    let loads = in_turns(subjects, &servers, |server| {
+        http::load_with(subjects, server, 16, request)
+    })?;
+    for (index, ((name, reach), own)) in HELLOS.into_iter().zip(&loads).enumerate() {
+        raw[name] = http::rounds(own);
+        rows.extend(
+            (index > 0).then(|| row(format!("hello: {name}"), own, ("wstd alone", &loads[0]), reach)),
+        );
+    }
+    Ok(raw)
+}
+
+/// Returns the rounds of each service.
+fn in_turns<S>(
+    subjects: &Subjects,
+    services: &[S],
+    load: impl Fn(&S) -> anyhow::Result<Load>,
+) -> anyhow::Result<Vec<Vec<Load>>> {
+    let mut loads = Vec::from_iter(services.iter().map(|_| Vec::new()));
+    for _ in 0..subjects.rounds() {
+        for (service, loads) in services.iter().zip(&mut loads) {
+            loads.push(load(service)?);
+        }
+    }
+    Ok(loads)
+}
+
+fn row(what: String, own: &[Load], (name, baseline): (&str, &[Load]), reach: &'static str) -> Row {
     let ratio = median(
         own.iter()
-            .zip(node)
-            .map(|(own, node)| own.cpu_us_per_request / node.cpu_us_per_request)
+            .zip(baseline)
+            .map(|(own, baseline)| own.cpu_us_per_request / baseline.cpu_us_per_request)
             .collect(),
     );
     Row {
         what,
         weft: http::figure(own),
-        baseline: format!("Node.js {}", http::figure(node)),
+        baseline: format!("{name} {}", http::figure(baseline)),
         ratio: Some(ratio),
         reach,
         met: reach

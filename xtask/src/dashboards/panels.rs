@@ -620,7 +620,7 @@ fn stores() -> Vec<Vec<Panel>> {
                 "Jobs",
                 "none",
                 "{{weft_actor}} {{weft_job_state}}",
-                "max by (weft_actor, weft_job_state) (weft_jobs_stored{JOB})",
+                "sum by (weft_actor, weft_job_state) (max by (weft_app, weft_actor, weft_provider, weft_job_state) (weft_jobs_stored{JOB}))",
                 "For `dead` jobs, `weft get jobs --dead --payloads` shows the reasons.",
             ),
             graph(

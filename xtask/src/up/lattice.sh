@@ -99,6 +99,12 @@ for _ in $(seq 300); do
 done
 [ "$applied" -eq 1 ] && [ "$amiss" -eq 0 ] || "$weft" get conditions --nats "$url" >&2 || true
 
+# The first operation on a new replicated store can time out while the NATS servers set up its stream.
+if command -v curl >/dev/null; then
+    curl --silent --fail --noproxy '*' --max-time 15 --retry 4 --retry-delay 1 "http://127.0.0.1:$first/api/products" >/dev/null ||
+        echo "The shop does not serve its goods yet: see $folder" >&2
+fi
+
 cat >&2 <<TEXT
 
 The shop is at http://127.0.0.1:$first/ and at each of the $((count - 1)) ports after it. To try in another terminal:

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"context"
 	"database/sql/driver"
 	"fmt"
 
@@ -38,6 +39,11 @@ func (e *BatchError) Unwrap() error { return e.Err }
 
 // Batch sends statements together, and runs them as one transaction.
 func Batch(statements ...Statement) ([]Outcome, error) {
+	return BatchContext(context.Background(), statements...)
+}
+
+// BatchContext is like [Batch], but the host cancels the batch at the deadline of ctx.
+func BatchContext(ctx context.Context, statements ...Statement) ([]Outcome, error) {
 	converted := make([]batches.Statement, len(statements))
 	for index, own := range statements {
 		params := make([]types.Value, len(own.Args))
@@ -51,6 +57,9 @@ func Batch(statements ...Statement) ([]Outcome, error) {
 			}
 		}
 		converted[index] = batches.Statement{Text: own.Text, Params: params, ReturnsRows: own.ReturnsRows}
+	}
+	if err := limit(ctx); err != nil {
+		return nil, err
 	}
 	ran := batches.Run(converted)
 	if ran.IsErr() {

@@ -4,7 +4,7 @@
 //	import _ "weft/sql"
 //	db, err := sql.Open("weft", "")
 //
-// Parameters are written $1, $2 and so on, for SQLite and for Postgres.
+// Parameters are written $1, $2 and so on, for SQLite and for Postgres. The host cancels a statement at the deadline of its context.
 package sql
 
 import (
@@ -13,8 +13,10 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"time"
 
 	database "weft/internal/wit/weft_sql_database"
+	timeouts "weft/internal/wit/weft_sql_timeout_timeouts"
 	types "weft/internal/wit/weft_sql_types"
 	"weft/wit"
 )
@@ -37,15 +39,49 @@ func (c *connection) Close() error { return nil }
 
 func (c *connection) Prepare(text string) (driver.Stmt, error) { return statement{c, text}, nil }
 
-func (c *connection) Ping(context.Context) error {
-	_, err := statement{c, "SELECT 1"}.Query(nil)
+func (c *connection) Ping(ctx context.Context) error {
+	_, err := statement{c, "SELECT 1"}.QueryContext(ctx, nil)
 	return err
 }
 
-// Begin is used for the default options. database/sql rejects other options, because the provider sets the isolation level.
-func (c *connection) Begin() (_ driver.Tx, err error) {
+func (c *connection) Begin() (driver.Tx, error) {
+	return c.BeginTx(context.Background(), driver.TxOptions{})
+}
+
+// BeginTx makes the host roll the transaction back at the deadline of ctx.
+func (c *connection) BeginTx(ctx context.Context, options driver.TxOptions) (_ driver.Tx, err error) {
+	if options != (driver.TxOptions{}) {
+		return nil, errors.New("sql: a transaction has no options, because the provider sets the isolation level")
+	}
+	if err := limit(ctx); err != nil {
+		return nil, err
+	}
 	c.transaction, err = unwrap(database.Begin())
-	return c, err
+	return c, orDeadline(ctx, err)
+}
+
+// limit passes the deadline of ctx to the host for the next operation, because no timer fires while a statement runs.
+func limit(ctx context.Context) error {
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	left := time.Until(deadline)
+	if left <= 0 {
+		return context.DeadlineExceeded
+	}
+	timeouts.SetNext(uint64(left.Milliseconds()) + 1)
+	return nil
+}
+
+// orDeadline reports a wait for a lock that has lasted until the deadline of ctx like any other timeout.
+func orDeadline(ctx context.Context, err error) error {
+	var failure *Error
+	deadline, hasDeadline := ctx.Deadline()
+	if errors.As(err, &failure) && failure.Kind == "busy" && hasDeadline && time.Until(deadline) <= 0 {
+		return &Error{Kind: "deadline-exceeded"}
+	}
+	return err
 }
 
 func (c *connection) Commit() error { return c.end(database.TransactionCommit) }
@@ -68,32 +104,45 @@ func (statement) Close() error { return nil }
 // NumInput leaves the check of the parameters to the database.
 func (statement) NumInput() int { return -1 }
 
-func (s statement) Exec(args []driver.Value) (driver.Result, error) {
+// Exec exists for the interface [driver.Stmt]. database/sql calls ExecContext instead.
+func (statement) Exec([]driver.Value) (driver.Result, error) { return nil, errors.ErrUnsupported }
+
+// Query exists for the interface [driver.Stmt]. database/sql calls QueryContext instead.
+func (statement) Query([]driver.Value) (driver.Rows, error) { return nil, errors.ErrUnsupported }
+
+func (s statement) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
 	execute := database.Execute
 	if s.connection.transaction != nil {
 		execute = s.connection.transaction.Execute
 	}
-	changed, err := run(execute, s.text, args)
+	changed, err := run(ctx, execute, s.text, args)
 	return result(changed), err
 }
 
-func (s statement) Query(args []driver.Value) (driver.Rows, error) {
+func (s statement) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	query := database.Query
 	if s.connection.transaction != nil {
 		query = s.connection.transaction.Query
 	}
-	found, err := run(query, s.text, args)
+	found, err := run(ctx, query, s.text, args)
 	return &rows{found}, err
 }
 
-func run[T any](call func(string, []types.Value) wit.Result[T, types.Error], text string, args []driver.Value) (value T, err error) {
+func run[T any](ctx context.Context, call func(string, []types.Value) wit.Result[T, types.Error], text string, args []driver.NamedValue) (value T, err error) {
 	params := make([]types.Value, len(args))
 	for at, arg := range args {
-		if params[at], err = toParameter(arg); err != nil {
+		if arg.Name != "" {
+			return value, errors.New("sql: parameters have no names: write them as $1, $2 and so on")
+		}
+		if params[at], err = toParameter(arg.Value); err != nil {
 			return value, err
 		}
 	}
-	return unwrap(call(text, params))
+	if err := limit(ctx); err != nil {
+		return value, err
+	}
+	value, err = unwrap(call(text, params))
+	return value, orDeadline(ctx, err)
 }
 
 type result uint64

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"context"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -86,6 +87,11 @@ func (e *Error) Error() string {
 		return "sql: " + e.Kind
 	}
 	return "sql: " + e.Kind + ": " + e.Message
+}
+
+// Is makes a timeout of the host match [context.DeadlineExceeded].
+func (e *Error) Is(target error) bool {
+	return target == context.DeadlineExceeded && e.Kind == "deadline-exceeded"
 }
 
 func unwrap[T any](result wit.Result[T, types.Error]) (value T, err error) {

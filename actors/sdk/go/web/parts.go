@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -92,6 +93,9 @@ func streamError(failure streams.StreamError, closed error) error {
 	}
 	cause := failure.LastOperationFailed()
 	defer cause.Drop()
+	if code, hasCode := types.HttpErrorCode(cause).Get(); hasCode && errors.Is(requestError(code), context.DeadlineExceeded) {
+		return context.DeadlineExceeded
+	}
 	return fmt.Errorf("%w: %s", io.ErrUnexpectedEOF, cause.ToDebugString())
 }
 

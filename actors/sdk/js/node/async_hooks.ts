@@ -1,6 +1,4 @@
-// `AsyncLocalStorage`. In a bundle that imports this module, esbuild turns each `await` into a call of `then`. The
-// context therefore follows every continuation, because `then` and the timers restore it.
-import { define } from "../runtime/hooks.ts";
+// `AsyncLocalStorage` and `AsyncResource`. polyfills/context.ts carries their context from one callback to the next.
 
 type Context = ReadonlyMap<object, unknown>;
 type Action = (...args: never[]) => unknown;
@@ -17,7 +15,8 @@ function within<T>(context: Context, action: () => T): T {
   }
 }
 
-function bound<T>(action: T): T {
+/** Returns a function that runs `action` in the current context. */
+export function bound<T>(action: T): T {
   if (typeof action !== "function") return action;
   const context = current;
   return function (this: unknown, ...args: unknown[]) {
@@ -25,19 +24,17 @@ function bound<T>(action: T): T {
   } as T;
 }
 
-const { then } = Promise.prototype;
-define(Promise.prototype, "then", function (this: Promise<unknown>, resolved?: Action, rejected?: Action) {
-  return Reflect.apply(then, this, [bound(resolved), bound(rejected)]);
-});
-for (const name of ["queueMicrotask", "setInterval", "setTimeout"] as const) {
-  const schedule = globalThis[name];
-  define(globalThis, name, (action: Action, ...rest: unknown[]) =>
-    Reflect.apply(schedule, globalThis, [bound(action), ...rest]),
-  );
-}
+/** The build adds the polyfill only if the bundle names `AsyncLocalStorage`, because it slows down every promise. */
+export const tracking = { isOn: false };
 
-export class AsyncLocalStorage<T> {
+class AsyncLocalStorage<T> {
   static bind = bound;
+  static snapshot = () => bound((action: Action, ...args: never[]) => action(...args));
+
+  constructor() {
+    if (!tracking.isOn)
+      throw new Error("the build has not seen this use of AsyncLocalStorage: import the class by its name");
+  }
 
   getStore(): T | undefined {
     return current.get(this) as T | undefined;
@@ -50,6 +47,32 @@ export class AsyncLocalStorage<T> {
   exit<Result, Args extends unknown[]>(action: (...args: Args) => Result, ...args: Args): Result {
     return this.run(undefined, action, ...args);
   }
+
+  enterWith(store: T | undefined): void {
+    current = new Map(current).set(this, store);
+  }
+
+  disable(): void {
+    this.enterWith(undefined);
+  }
 }
 
-export default { AsyncLocalStorage };
+class AsyncResource {
+  static bind = bound;
+  readonly #context = current;
+
+  runInAsyncScope(action: Action, receiver?: unknown, ...args: unknown[]): unknown {
+    return within(this.#context, () => Reflect.apply(action, receiver, args));
+  }
+
+  bind(action: Action, receiver?: unknown): Action {
+    return within(this.#context, () => bound(receiver === undefined ? action : action.bind(receiver)));
+  }
+
+  /** Only the hooks of `createHook` would see this event. */
+  emitDestroy(): this {
+    return this;
+  }
+}
+
+export default { AsyncLocalStorage, AsyncResource };

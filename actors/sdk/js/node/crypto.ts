@@ -4,6 +4,7 @@ import { md5, sha1 } from "@noble/hashes/legacy.js";
 import { sha224, sha256, sha384, sha512 } from "@noble/hashes/sha2.js";
 import type { CHash } from "@noble/hashes/utils.js";
 import { Buffer } from "./buffer.ts";
+import { withCallback } from "./callbacks.ts";
 
 type Input = string | ArrayBuffer | ArrayBufferView | KeyObject;
 
@@ -60,6 +61,10 @@ class Hash {
 
 export const getHashes = (): string[] => Object.keys(HASHES);
 export const createHash = (name: string): Hash => new Hash(name);
+export const hash = (name: string, input: Input, encoding = "hex"): Buffer | string =>
+  createHash(name)
+    .update(input)
+    .digest(encoding === "buffer" ? undefined : encoding);
 export const createHmac = (name: string, key: Input): Hash => new Hash(name, bytesOf(key));
 export function createSecretKey(key: Input, encoding?: string): KeyObject {
   const bytes = Buffer.from(bytesOf(key, encoding));
@@ -112,7 +117,6 @@ export function timingSafeEqual(first: ArrayBufferView, second: ArrayBufferView)
 }
 
 type Derive = typeof import("../src/passwords.ts").derive;
-type Callback = (error: unknown, key?: Buffer) => void;
 type ScryptOptions = Partial<Record<"N" | "r" | "p" | "cost" | "blockSize" | "parallelization", number>>;
 
 /** polyfills/derive.ts sets this, so that only actors that derive keys import `weft:passwords`. */
@@ -128,14 +132,6 @@ export function scryptSync(password: Input, salt: Input, len: number, options: S
   return Buffer.from(derive(bytesOf(password), bytesOf(salt), len, { algorithm: "scrypt", logN: Math.log2(N), r, p }));
 }
 
-const withCallback =
-  (compute: (...args: never[]) => Buffer) =>
-  (...args: unknown[]): void => {
-    const callback = args.pop() as Callback;
-    Promise.resolve()
-      .then(() => compute(...(args as never[])))
-      .then((key) => callback(null, key), callback);
-  };
 export const pbkdf2 = withCallback(pbkdf2Sync);
 export const scrypt = withCallback(scryptSync);
 
@@ -148,6 +144,7 @@ export default {
     createPublicKey,
     createSecretKey,
     getHashes,
+    hash,
     timingSafeEqual,
   },
   ...{ getRandomValues, randomBytes, randomFillSync, randomInt, randomUUID, subtle, webcrypto },

@@ -1,3 +1,4 @@
-// Only the classes of the web standard, without Node's legacy functions.
-export const { URL, URLSearchParams } = globalThis;
-export default { URL, URLSearchParams };
+// unenv's `node:url`, whose `domainToASCII` does not convert the letter case.
+import url from "unenv/node/url";
+
+export default { ...url, domainToASCII: (domain: string): string => URL.parse(`http://${domain}`)?.hostname ?? "" };

@@ -1,61 +1,33 @@
-// The first module of every actor. It reports errors, and guards against top-level code that cannot work.
+// The first module of every actor. It installs the runtime, and guards against top-level code that cannot work.
 //
 // Top-level code runs during the build, and every call starts from the state that this code left.
+import process from "../node/process.ts";
 import { define, hooks } from "./hooks.ts";
-import { caller, shown } from "./stack.ts";
+import "./logging.ts";
+import { caller, tooEarly } from "./stack.ts";
+import { tellBuild } from "./top-level.ts";
+import "./web/fetch.ts";
+import "./web/messages.ts";
+import "./web/natives.ts";
+import "./web/scope.ts";
+import "./web/timers.ts";
+import "./web/transforms.ts";
 
-hooks.warmers = [];
-hooks.finishers = [];
+define(globalThis, "process", process);
 
-/** Replaces placeholders such as `%s` in the first value with the following values. */
-function formatted([format, ...rest]: unknown[]): unknown[] {
-  const text = `${format}`.replace(/%[sdifjoOc%]/g, (mark) => {
-    if (mark === "%%") return "%";
-    if (rest.length === 0) return mark;
-    const value = rest.shift();
-    if (mark === "%c") return "";
-    if (mark === "%i") return `${parseInt(String(value))}`;
-    return typeof value === "object" || mark === "%j" ? `${hooks.describe(value)}` : String(value);
-  });
-  return [text, ...rest];
-}
+hooks.refuseWasm = () => Promise.reject(new Error("the engine has no WebAssembly: deploy that module as an actor"));
 
-for (const level of ["log", "info", "debug", "warn", "error"] as const) {
-  const write = console[level];
-  console[level] = (...values: unknown[]) => {
-    for (let at = 0; at < values.length; at++) values[at] = shown(values[at]);
-    write(...(values.length > 1 && typeof values[0] === "string" ? formatted(values) : values));
-  };
-}
-
-hooks.describe = (value) =>
-  typeof value === "string" ? value : JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}` : part));
-
-const reported = new WeakSet<object>();
-hooks.report = (thrown) => {
-  if (thrown instanceof Error) {
-    if (reported.has(thrown)) return;
-    reported.add(thrown);
+hooks.endBuild = () => {
+  try {
+    for (const finisher of hooks.finishers.splice(0)) finisher();
+    if (!hooks.hasFinished) throw new Error("the top-level code waits for a promise that nothing resolves");
+    hooks.isBuilding = false;
+    return true;
+  } catch (error) {
+    tellBuild({ failure: error instanceof Error ? error.message : hooks.describe(error) });
+    return false;
   }
-  console.error(thrown);
 };
-
-hooks.errorOf = (thrown, acceptsText) => {
-  const payload = Object.hasOwn(Object(thrown), "payload") ? (thrown as { payload: unknown }).payload : thrown;
-  if (!(payload instanceof Error) && (!acceptsText || typeof payload === "string")) return payload;
-  // `throw undefined` is how an export returns an error without a value.
-  if (payload === undefined && acceptsText) return "the call failed";
-  hooks.report(thrown);
-  if (!acceptsText) throw thrown;
-  return thrown instanceof Error ? thrown.message : `${hooks.describe(payload)}`;
-};
-
-/** Returns the error for top-level code that uses `what`. */
-export function tooEarly(what: string): Error {
-  return new Error(
-    `${caller().place}: top-level code runs during the build, so it cannot use ${what}: move that code into a handler`,
-  );
-}
 
 hooks.refuseImport = (name) => {
   const kind = name.includes("wasi_cli_env")
@@ -82,8 +54,11 @@ const refuse = (what: string) => () => {
 guard(crypto, "getRandomValues", refuse("secure random numbers, which would be the same in every call"));
 guard(crypto, "randomUUID", refuse("secure random numbers, which would be the same in every call"));
 guard(globalThis, "fetch", refuse("fetch"));
-guard(globalThis, "setTimeout", refuse("timers"));
-guard(globalThis, "setInterval", refuse("timers"));
+
+// The engine's clock starts with each instance, and traps before that.
+guard(performance, "now", () => 0);
+define(performance, "timeOrigin", Date.now());
+hooks.finishers.push(() => Reflect.deleteProperty(performance, "timeOrigin"));
 
 // Many packages take a random number for a unique name. The engine's own generator must stay unseeded until a call.
 let seed = (Date.now() % 2147483646) + 1;

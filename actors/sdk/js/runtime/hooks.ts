@@ -1,17 +1,67 @@
+/** What the manifest gives to the actor. The build learns only names. */
+interface Settings {
+  variables: string[];
+  secrets: string[];
+  hasFiles: boolean;
+}
+
 /** The object through which the bindings (tools/bindings.js) and the runtime call each other. */
 interface Hooks {
   /** Whether the top-level code is running. */
   isBuilding: boolean;
   /** Whether imports return zeros instead of throwing. */
   isWarming: boolean;
+  /** Whether the instance has answered a request before. */
+  isReused: boolean;
   /** The source map, in the format of tools/source-map.js. */
   lines: string;
   /** Functions that call imports once during the build, so that requests find their bindings initialized. */
   warmers: (() => void)[];
-  /** Functions that run at the end of the build. */
+  /** Functions that run at the end of the build, after all promise jobs of the top-level code. */
   finishers: (() => void)[];
+  /** Whether the top-level code has reached its end. */
+  hasFinished: boolean;
+  /** The core functions of WASI's interfaces for HTTP, such as `fields$entries` and `drop$fields`. */
+  wasi: Record<string, (...args: (number | bigint)[]) => number>;
+  memory: { buffer: ArrayBuffer };
+  allocate(old: 0, oldLen: 0, alignment: number, len: number): number;
+  free(address: number): void;
+  /** Handles a request of `wasi:http`, given the handles of the request and of its `response-outparam`. */
+  handle(request: number, outparam: number): Promise<void>;
   /** Sends the queries that were started and have not reached the host yet. The bindings call it before each import. */
   sendStarted?: () => void;
+  /** It is missing if the build runs without `weft build`. */
+  settings?: Settings;
+  /** Reports that top-level code reads a setting, and returns a placeholder. */
+  readEarly(what: string): string;
+  /** The number of changes that code has made to the variables. */
+  assignedVariables: number;
+  /** Throws if top-level code has missed a variable that the actor has now. */
+  checkVariables?: () => void;
+  startTrace(): void;
+  trace: { reached(statement: number): void; loader(name: string, load: () => unknown): () => unknown };
+  /** Called before the app's first statement. */
+  begin(): void;
+  /** Ends the top-level code of the build. The result resolves in the first call of an instance. */
+  pause(): Promise<void>;
+  paused: Promise<void>;
+  /** The end of top-level code that may pause. */
+  main: Promise<void>;
+  /** Runs the rest of the top-level code, if that code has paused. */
+  resume?: () => Promise<void>;
+  /** Looks up the app's exports, after the rest of the top-level code has defined them. */
+  bindExports(): void;
+  /** Runs `checkVariables` and `resume`. */
+  prepare(): Promise<void>;
+  /** Runs the finishers, and returns whether the build has succeeded. */
+  endBuild(): boolean;
+  /** The context of the running handler. */
+  context?: { waitUntil(promise: unknown): void };
+  /** The engine's `queueMicrotask`. */
+  queueJob(job: () => void): void;
+  refuseWasm(): Promise<never>;
+  /** Like `report`, after the listeners for the event `error` have run. */
+  reportUncaught(thrown: unknown): void;
   describe(value: unknown): string;
   errorOf(thrown: unknown, acceptsText: boolean): unknown;
   refuseImport(name: string): Error;

@@ -1,73 +1,45 @@
-// The last step of the top-level code: serves the app's default export, and does the work that would otherwise be
-// repeated in each request. Every request starts from the state of the build, so each is the app's first request.
-import { environment } from "./environment.ts";
+// The last step of the top-level code: serves the app's default export, or pauses the code until the first call.
+import { type App, handle, served } from "./handler.ts";
 import { hooks } from "./hooks.ts";
+import { watchRejections } from "./rejections.ts";
+import { type Routed, warm } from "./warm.ts";
+import { hasListeners } from "./web/events.ts";
 
-interface App {
-  fetch(request: Request, env: object, event?: FetchEvent): Response | Promise<Response>;
-  /** The router of a Hono app. */
-  router?: { match?(method: string, path: string): unknown; activeRouter?: object };
-  routes?: { method: string; path: string }[];
-}
+/** The events of a Cloudflare Worker, besides `fetch`. */
+const EVENTS = ["email", "queue", "scheduled", "tail"];
 
-interface Context {
-  req: { path: string; method: string; query(name: string): unknown; header(name: string): unknown };
-  text(text: string): Response;
-  json(value: unknown): Response;
-}
-
-interface Hono extends App {
-  use(path: string, middleware: (context: Context, next: () => Promise<void>) => Promise<void>): void;
-  get(path: string, handler: (context: Context) => Response | Promise<Response>): void;
-}
-
-function failed(error: unknown): Response {
-  hooks.report(error);
-  return new Response("Internal Server Error", { status: 500 });
-}
-
-function respond(app: App, request: Request, event?: FetchEvent): Response | Promise<Response> {
-  try {
-    const response = app.fetch(request, environment, event);
-    if (response instanceof Response) return response;
-    return Promise.resolve(response).then(
-      (value: unknown) => (value instanceof Response ? value : failed(new TypeError("fetch() returned no Response"))),
-      failed,
-    );
-  } catch (error) {
-    return failed(error);
+/** Warns about each handler and each listener for an event that is not among `delivered`. */
+export function warnOfUncalled(handlers: unknown, delivered: string[], reason: string): void {
+  for (const name of EVENTS.filter((name) => !delivered.includes(name))) {
+    if (typeof Object(handlers)[name] === "function" || hasListeners(globalThis, name))
+      console.warn(`warning: nothing calls the handler \`${name}\`, because ${reason}`);
   }
 }
 
-/** Builds Hono's routers, and sends requests through a separate app. None of the user's handlers run. */
-async function warm(app: App): Promise<void> {
-  for (const method of new Set(["GET", ...(app.routes ?? []).map(({ method }) => method)])) {
-    // The engine compiles a regular expression at its first use.
-    for (const path of ["/", "/weft/warm"]) app.router?.match?.(method, path);
-  }
-  // The constructor of another class could be the user's code.
-  if (!/^_?Hono\d*$/.test(app.constructor?.name)) return;
-  const spare = new (app.constructor as new () => Hono)();
-  // The result of `basePath` has Hono's base class, which creates no router.
-  const router = app.router?.activeRouter ?? app.router;
-  if (!router) return;
-  spare.router ??= new (router.constructor as new () => object)();
-  spare.use("/json", (_, next) => next());
-  spare.get("/json", async (c) => c.json([c.req.query("a"), c.req.header("accept")]));
-  spare.get("/*", (c) => c.text(`${c.req.method} ${c.req.path}`));
-  for (const path of ["/json?a=1", "/", "/text"]) await respond(spare, new Request(`http://localhost${path}`));
+/** The engine runs all pending promise jobs before it takes the snapshot, so nothing has to wait for this function. */
+async function endTopLevel(app: Routed | undefined): Promise<void> {
+  await warm(app);
+  watchRejections();
+  hooks.hasFinished = true;
 }
 
-export async function finish(module: object): Promise<void> {
-  const app = (module as { default?: App }).default;
-  if (typeof app?.fetch === "function") {
-    (self as unknown as ServiceWorkerGlobalScope).addEventListener("fetch", (event) =>
-      event.respondWith(respond(app, event.request, event)),
-    );
-    await warm(app);
-  }
-  hooks.isWarming = true;
-  for (const warmer of hooks.warmers.splice(0)) warmer();
-  hooks.isWarming = hooks.isBuilding = false;
-  for (const finisher of hooks.finishers.splice(0)) finisher();
+/** Takes the app's first module, and for a Worker also the object that passes requests to that module. */
+export function finish(module: { default?: Routed }, worker: App | undefined): void {
+  const exported = module.default;
+  const app = typeof exported?.fetch === "function" ? exported : undefined;
+  served.app = worker ?? app ?? served.app;
+  if (!worker)
+    warnOfUncalled(exported, [], "the actor is not built as a Worker: `weft import` converts a Worker's configuration");
+  if (hooks.isBuilding) endTopLevel(app ?? served.app).catch(console.error);
 }
+
+hooks.begin = () => (hooks.handle = handle);
+hooks.prepare = async () => (hooks.checkVariables?.(), await hooks.resume?.());
+
+const paused = Promise.withResolvers<void>();
+hooks.paused = paused.promise;
+hooks.pause = () =>
+  new Promise((resolve) => {
+    hooks.resume = () => (resolve(), hooks.main.then(hooks.bindExports));
+    paused.resolve(endTopLevel({ fetch() {} }));
+  });

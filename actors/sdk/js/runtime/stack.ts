@@ -8,9 +8,18 @@ interface Frame {
   place: string;
 }
 
+const BLOCK_ROWS = 64;
+/** The position of every 64th row of the source map. */
+const blockStarts = Array.from(
+  hooks.lines.matchAll(new RegExp(`(?:.*\\n?){${BLOCK_ROWS}}`, "g")),
+  ({ index }) => index,
+);
+
 /** Returns a row of the source map. Splitting the whole map would take milliseconds in a large bundle. */
 function row(index: number): string {
-  return new RegExp(`^(?:.*\\n){${index}}(.*)`).exec(hooks.lines)?.[1] ?? "";
+  const block = Math.floor(index / BLOCK_ROWS);
+  const rows = hooks.lines.slice(blockStarts[block] ?? Infinity, blockStarts[block + 1]).split("\n");
+  return rows[index % BLOCK_ROWS] ?? "";
 }
 
 function framesOf(error: unknown): Frame[] {
@@ -21,7 +30,12 @@ function framesOf(error: unknown): Frame[] {
     const [, file, sourceLine] = entry.split(",").map(Number);
     if (file !== undefined) frames.push({ name, place: `${files[file]}:${sourceLine + 1}` });
   }
-  return frames.filter(({ place }) => !/(\.weft-sdk\/js|@weft\/sdk)\/runtime\/|^\(entry\)/.test(place));
+  return frames.filter(
+    ({ place }) =>
+      !/(\.weft-sdk\/js|@weft\/sdk)\/(runtime\/|workers\/entrypoints|node\/async_hooks|polyfills\/context|node_modules\/web-streams)|^\(entry|^node(-require)?:/.test(
+        place,
+      ),
+  );
 }
 
 const files: string[] = JSON.parse(row(0));
@@ -37,11 +51,34 @@ export function caller(): { place: string; isPackage: boolean } {
   };
 }
 
+/** Returns the innermost place in the app's own code that the stack of an error has. */
+export const placeOf = (error: unknown): string | undefined =>
+  error instanceof Error
+    ? framesOf(error).find(({ place }) => !/node_modules\/|\.weft-sdk\//.test(place))?.place
+    : undefined;
+
+/** Returns the error for top-level code that uses `what`. */
+export function tooEarly(what: string): Error {
+  const own = framesOf(new Error()).find(({ place }) => !/node_modules\/|\.weft-sdk\//.test(place));
+  return new Error(
+    `${(own ?? caller()).place}: top-level code runs during the build, so it cannot use ${what}: move that code into a handler`,
+  );
+}
+
+/** Whether no JavaScript has called the function that calls this one. */
+export const isCalledByEngine = (): boolean => ofEngine.call(new Error()).trim().split("\n").length === 2;
+
+/** Below this depth, a stack shows only the app's own code. */
+const PACKAGE_FRAMES_MAX = 10;
+
 Object.defineProperty(Error.prototype, "stack", {
   configurable: true,
   get(this: Error): string {
-    const lines = framesOf(this).map(({ name, place }) => {
-      const plain = name.replace(/^.*\*|[/<]+$/g, "");
+    const frames = framesOf(this).filter(
+      ({ place }, at) => at < PACKAGE_FRAMES_MAX || !place.includes("node_modules/"),
+    );
+    const lines = frames.map(({ name, place }) => {
+      const plain = name.replace(/^(.*\*)?((\$weftMain|.*\.[cm]?[jt]sx?\b)[/<]*)?|[/<]+$/g, "");
       return `\n    at ${plain ? `${plain} (${place})` : place}`;
     });
     return Error.prototype.toString.call(this) + lines.join("");

@@ -9,6 +9,12 @@ const CHUNK_LEN = 1n << 20n;
 
 type Handle = ReturnType<typeof store.getContainer>;
 
+/** A part of an object, of at least one byte. */
+export interface Range {
+  offset: number;
+  length: number;
+}
+
 /** An object that is being written. It becomes visible when it is finished. */
 interface Upload {
   write(data: Data): void;
@@ -72,11 +78,12 @@ export class Container {
     }, true)!;
   }
 
-  put(name: string, data: Data): void {
-    const [bytes, upload] = [toBytes(data), this.#upload(name)];
+  /** Stores an object. It consists of all the parts if `data` is an array. */
+  put(name: string, data: Data | Data[]): void {
+    const [parts, upload] = [[data].flat().map(toBytes), this.#upload(name)];
     let isComplete = false;
     try {
-      upload.write(bytes);
+      parts.forEach(upload.write);
       isComplete = true;
     } finally {
       upload.end(isComplete);
@@ -95,11 +102,10 @@ export class Container {
     }
   }
 
-  #chunks(name: string): Generator<Uint8Array<ArrayBuffer>, void> | undefined {
+  #chunks(name: string, range?: Range): Generator<Uint8Array<ArrayBuffer>, void> | undefined {
+    const [first, last] = range ? [range.offset, range.offset + range.length - 1].map(BigInt) : [0n, 2n ** 64n - 1n];
     const stream = this.#call((handle) =>
-      handle.hasObject(name)
-        ? IncomingValue.incomingValueConsumeAsync(handle.getData(name, 0n, 2n ** 64n - 1n))
-        : undefined,
+      handle.hasObject(name) ? IncomingValue.incomingValueConsumeAsync(handle.getData(name, first, last)) : undefined,
     );
     function* read(from: NonNullable<typeof stream>) {
       try {
@@ -114,8 +120,8 @@ export class Container {
   }
 
   /** Returns the bytes of an object, or `undefined` if it does not exist. */
-  get(name: string): Uint8Array<ArrayBuffer> | undefined {
-    const found = this.#chunks(name);
+  get(name: string, range?: Range): Uint8Array<ArrayBuffer> | undefined {
+    const found = this.#chunks(name, range);
     if (!found) return undefined;
     const chunks = [...found];
     const bytes = new Uint8Array(chunks.reduce((len, chunk) => len + chunk.length, 0));
@@ -129,8 +135,8 @@ export class Container {
   }
 
   /** Like `get`, but returns a stream, which can be the body of a response. */
-  getStream(name: string): ReadableStream<Uint8Array> | undefined {
-    const chunks = this.#chunks(name);
+  getStream(name: string, range?: Range): ReadableStream<Uint8Array> | undefined {
+    const chunks = this.#chunks(name, range);
     if (!chunks) return undefined;
     return new ReadableStream({
       pull(controller) {

@@ -1,29 +1,6 @@
 // Reads the files that the actor's `files` in the manifest lists. A path is relative to the root of those files.
-import { getDirectories } from "wasi:filesystem/preopens@0.2.10";
-import type { Descriptor } from "wasi:filesystem/types@0.2.10";
-import { StoreError } from "./errors.ts";
-import { call, release, toText } from "./host.ts";
-
-let root: Descriptor | undefined;
-
-/** Returns `undefined` if the path does not exist. */
-function withFile<T>(path: string, action: (file: Descriptor) => T): T | undefined {
-  let file: Descriptor | undefined;
-  try {
-    root ??= getDirectories()[0]?.[0];
-    return call(() => {
-      file = root?.openAt({}, path.replace(/^\/+/, "") || ".", {}, { read: true });
-      return file && action(file);
-    });
-  } catch (error) {
-    if (!(error instanceof StoreError)) throw error;
-    // A path that leads out of the files gives `not-permitted`.
-    if (["no-entry", "not-directory", "not-permitted", "name-too-long"].includes(error.message)) return undefined;
-    throw new StoreError(`failed to read ${path}: ${error.message}`, error.message);
-  } finally {
-    if (file) release(file);
-  }
-}
+import { withFile } from "./files/descriptors.ts";
+import { release, toText } from "./host.ts";
 
 /** Returns the bytes of a file, or `undefined` if the path is not a file. */
 export function read(path: string): Uint8Array<ArrayBuffer> | undefined {

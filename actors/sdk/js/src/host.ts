@@ -40,7 +40,8 @@ const MESSAGES: Record<string, string> = {
   "access-denied": "the actor may not use this store",
 };
 
-export function errorOf(payload: Payload): StoreError {
+export function errorOf(payload: Payload | undefined): StoreError {
+  if (payload === undefined) return new StoreError("the host has refused, probably because too many objects are open");
   if (typeof payload === "string") return new StoreError(payload);
   if ("cause" in payload) {
     const { statement } = payload;

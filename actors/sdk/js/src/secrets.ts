@@ -1,9 +1,11 @@
 import { reveal } from "wasmcloud:secrets/reveal@0.1.0-draft";
 import * as store from "wasmcloud:secrets/store@0.1.0-draft";
+import { hooks } from "../runtime/hooks.ts";
 import { StoreError } from "./errors.ts";
 import { call, toBytes, toText } from "./host.ts";
 
 function value(key: string): string | Uint8Array {
+  if (hooks.isBuilding && hooks.settings?.secrets.includes(key)) return hooks.readEarly(`the secret ${key}`);
   try {
     return call(() => reveal(store.get(key))).val;
   } catch (error) {

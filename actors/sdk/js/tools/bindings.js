@@ -5,9 +5,25 @@
 /** Shares the app's classes, so that `instanceof` works on the values that imports return and throw. */
 const HEAD = `
 const { Error, TypeError, Uint8Array, $weft } = Object.assign(contentGlobal, { $weft: { isBuilding: true } });
+Object.assign($weft, { isReused: false, resume: undefined, checkVariables: undefined, sendStarted: undefined, warmers: [], finishers: [], queueJob: contentGlobal.queueMicrotask });
 // componentize-js generates no class for a resource without methods.
 globalThis.import_store_0_1_0_draft$Secret ??= class Secret {};
 `;
+
+/**
+ * Lists the natives that runtime/wasi calls, as the properties of an object. Their keys are `RESOURCE$FUNCTION`,
+ * `INTERFACE$FUNCTION` or `drop$RESOURCE`, without versions.
+ * @type {(natives: string[]) => string[]}
+ */
+function coreFunctions(natives) {
+  return natives.flatMap((native) => {
+    const [, drop] = native.match(/^\$resource_import\$(?:error|poll|streams|types)_0_2_\d+\$(drop\$\w+)$/) ?? [];
+    const [, from, name] = native.match(/^\$import_wasi_(?:cli(?=_stderr)|clocks|http|io)_(\w+?)_0_2_\d+\$(.+)$/) ?? [];
+    if (!name) return drop ? [`${drop}: ${native}`] : [];
+    const owner = from.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+    return [`${name.includes("$") ? name.replace(/\$(method|static)\$/, "$") : `${owner}$${name}`}: ${native}`];
+  });
+}
 
 /** @type {(natives: string[]) => string} */
 const tail = (natives) => `
@@ -24,17 +40,23 @@ const $encoder = new TextEncoder();
 
 // No host exists during the build. An import then throws, or returns zeros while the SDK warms its bindings.
 const $real = [${natives}];
+const $setCore = () => Object.assign($weft.wasi, { ${coreFunctions(natives)} });
+Object.assign($weft, { wasi: {}, memory: $memory, allocate: $realloc, free: $dealloc });
 [${natives}] = ${JSON.stringify(natives)}.map((name) => () => {
   if (!$weft.isWarming) throw $weft.refuseImport(name);
   const result = $realloc(0, 0, 8, 64);
-  new Uint8Array($memory.buffer, result, 64).fill(0);
+  // A stream without room would make the warm-up wait.
+  new Uint8Array($memory.buffer, result, 64).fill(0)[10] = +name.endsWith("$checkWrite");
   return result;
 });
+$setCore();
 const $bindExports = bindExports;
 bindExports = (name) => {
-  if ($weft.isBuilding) throw new Error("the top-level code has not finished");
+  if (!$weft.endBuild()) return;
   [${natives}] = $real;
-  $bindExports(name);
+  $setCore();
+  if ($weft.resume) $weft.bindExports = () => $bindExports(name);
+  else $bindExports(name);
 };
 `;
 
@@ -53,9 +75,9 @@ function withErrors(code) {
 
 /**
  * @param {string} bindings
- * @param {string} lines The source map, in the format of source-map.js.
+ * @param {import("./bundle.js").Script} script
  */
-export function corrected(bindings, lines) {
+export function corrected(bindings, { map, hasOwnHandler, settings }) {
   const natives = bindings.match(/^let \[(.*)\] = \$bindings;/m)?.[1].split(", ") ?? [];
   const exports = [...bindings.matchAll(/^async function (export_[\w$]+)\(/gm)].map(([, name]) => name);
   const code = bindings
@@ -67,17 +89,26 @@ export function corrected(bindings, lines) {
     .replace("UTF8 = new TextDecoder()", 'UTF8 = new TextDecoder("utf-8", { ignoreBOM: true })')
     .replace("`${String(value)} (see error.payload)`", "$weft.describe(value)")
     .replace(/^async function export_[^]*?^\}$/gm, withErrors);
-  const logged = exports.map(
-    (name) => `{
-      const call = ${name};
+  const isOfSdk = (/** @type {string} */ name) =>
+    !hasOwnHandler && /^export_incomingHandler_0_2_\d+\$handle$/.test(name);
+  const logged = exports.map((name) =>
+    isOfSdk(name)
+      ? `${name} = (request, outparam) => $weft.handle(request, outparam);`
+      : `{
+      const own = ${name};
+      const call = (...args) => ($weft.resume || $weft.checkVariables ? $weft.prepare().then(() => own(...args)) : own(...args));
       ${name} = (...args) => call(...args).catch((error) => {
         $weft.report(error);
-        // The host takes the cause of the trap from this line.
-        contentGlobal.console.error("uncaught exception: " + (error instanceof Error ? error : $weft.describe(error)));
         throw "the call failed";
       });
     }`,
   );
   const imports = natives.filter((name) => /^\$(resource_)?import/.test(name));
-  return [HEAD, `$weft.lines = ${JSON.stringify(lines)};`, code, tail(imports), ...logged].join("\n");
+  return [
+    HEAD,
+    `$weft.lines = ${JSON.stringify(map.compact())}; $weft.settings = ${settings};`,
+    code,
+    tail(imports),
+    ...logged,
+  ].join("\n");
 }

@@ -1,118 +1,122 @@
 // Bundles an actor with the SDK's runtime, and with the polyfills that its code needs.
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
+import { posix } from "node:path";
 import { build } from "esbuild";
-import { withFastRows } from "./drizzle.js";
 import { polyfillsFor, reportGaps } from "./gaps.js";
 import { nodeModules } from "./node-modules.js";
-import { BuildError, SDK } from "./project.js";
+import { weft } from "./plugins.js";
+import { BuildError, SDK, generated } from "./project.js";
+import { packages } from "./resolution.js";
 import { SourceMap } from "./source-map.js";
-import { withVersion } from "./world.js";
+import { BEGIN } from "./top-level.js";
+import { EXPOSE_BINDINGS, bindingsModule, workerExports } from "./worker.js";
+
+/** @typedef {import("./options.js").Target} Target */
 
 /**
  * @typedef {object} Script
  * @property {string} code
- * @property {string} lines The source map for the runtime.
+ * @property {SourceMap} map
  * @property {string[]} imports The WIT interfaces that the code imports.
- * @property {string[]} exports
- * @property {(text: string) => string} withSourceLines Replaces the positions in the bundle that a text names.
+ * @property {boolean} hasOwnHandler Whether the app exports the handler of wasi:http itself.
+ * @property {boolean} tracksContext Whether the app uses `AsyncLocalStorage`.
+ * @property {string | undefined} settings
+ * @property {import("./top-level.js").Statement[]} [statements] The statements of `code`, once it has been parsed.
  */
 
-/** @type {(actor: string) => import("esbuild").Plugin} */
-const weft = (actor) => ({
-  name: "weft",
-  setup(esbuild) {
-    // The host resolves imports such as wasi:keyvalue/store.
-    esbuild.onResolve({ filter: /^[a-z][\w-]*:[\w-]+\// }, ({ path }) =>
-      path.startsWith("node:") ? null : { path: withVersion(path, actor), external: true },
-    );
-    esbuild.onLoad({ filter: /node_modules\/drizzle-orm\/utils\.js$/ }, ({ path }) => ({
-      contents: withFastRows(readFileSync(path, "utf8")),
-    }));
-    // Hono's `env(c)` returns nothing on a platform that it does not know.
-    esbuild.onLoad({ filter: /node_modules\/hono\/dist\/(cjs\/)?helper\/adapter\/index\.js$/ }, ({ path }) => ({
-      contents: readFileSync(path, "utf8").replace("other: () => ({})", "other: () => c.env"),
-    }));
-  },
-});
-
-/** @type {import("esbuild").Plugin} */
-const portable = {
-  name: "portable",
-  setup(esbuild) {
-    esbuild.onLoad({ filter: /src\/sql\/rows\.ts$/ }, ({ path }) =>
-      path.startsWith(SDK) ? { contents: 'export * from "./portable-rows.ts";' } : null,
-    );
-  },
+const DEFINITIONS = {
+  "process.env.NODE_ENV": '"production"',
+  global: "globalThis",
+  // `withOwnPaths` replaces these names.
+  __dirname: "$weftOwn.dirname",
+  __filename: "$weftOwn.filename",
+  "import.meta": "$weftOwn",
 };
 
-/**
- * @param {string} actor
- * @param {string} entry The code of the first module.
- * @param {import("esbuild").BuildOptions} options
- */
-async function run(actor, entry, options) {
+/** @type {(target: Target, entry: string[], options: import("esbuild").BuildOptions) => Promise<import("./gaps.js").Bundle>} */
+async function run(target, entry, options) {
+  const { actor, alias, conditions, define } = target;
   try {
     const { outputFiles, metafile } = await build({
-      stdin: { contents: entry, resolveDir: process.cwd(), sourcefile: "(entry)" },
+      stdin: { contents: entry.join("\n"), resolveDir: process.cwd(), sourcefile: "(entry)" },
       outfile: `build/${actor}.js`,
       bundle: true,
       format: "esm",
-      define: { "process.env.NODE_ENV": '"production"', global: "globalThis" },
+      conditions: ["workerd", "worker", "module", ...conditions],
+      plugins: [nodeModules(alias), weft(target), packages],
+      alias,
       sourcemap: "external",
       sourcesContent: false,
       ...options,
+      define: { ...DEFINITIONS, ...define, ...options.define },
       metafile: true,
       write: false,
     });
     const [map, code] = outputFiles.map(({ text }) => text);
-    return { code, map: new SourceMap(map), metafile, output: metafile.outputs[`build/${actor}.js`] };
+    return { code, map: SourceMap.of(map), metafile, output: metafile.outputs[`build/${actor}.js`] };
   } catch (error) {
     // esbuild has printed its errors.
     throw error instanceof Error && "errors" in error ? new BuildError(`failed to bundle ${actor}`) : error;
   }
 }
 
-/** @type {(actor: string, custom: string[], isPortable: boolean) => Promise<Script>} */
-export async function bundle(actor, custom, isPortable) {
-  const plugins = [nodeModules, weft(actor), ...(isPortable ? [portable] : [])];
-  const conditions = ["worker", "module", ...custom];
-  const app = ["ts", "tsx", "js", "jsx", "mjs"].map((extension) => `./${actor}/app.${extension}`).find(existsSync);
-  if (!app) throw new BuildError(`${actor}/app.js or ${actor}/app.ts is missing`);
-  /** @type {(file: string) => string} */
-  const quoted = (file) => JSON.stringify(file);
-  // The first pass shows which features remain after unused code is removed.
-  const plain = await run(actor, `export * from ${quoted(app)}; import * as all from ${quoted(app)}; app(all);`, {
-    // The bundle's own comments are removed, but those of a license could name a feature.
-    legalComments: "none",
-    conditions,
-    plugins,
+/**
+ * Gives each module its own `import.meta`. The project's folder is the root, as it is for the actor's `files`.
+ * @type {(code: string, map: SourceMap) => string}
+ */
+const withOwnPaths = (code, map) =>
+  code.replace(/\$weftOwn\b/g, (_, offset) => {
+    const filename = posix.join("/", map.placeAt(code, offset)?.replace(/:\d+$/, "") ?? "");
+    return `(${JSON.stringify({ filename, dirname: posix.dirname(filename), url: `file://${encodeURI(filename)}` })})`;
   });
-  reportGaps(actor, plain);
-  const { imports, supported } = polyfillsFor(actor, plain);
-  const entry = [
-    ...[`${SDK}runtime/build.ts`, `${SDK}runtime/body.ts`, ...imports].map((file) => `import ${quoted(file)};`),
-    `import * as app from ${quoted(app)};`,
-    `import { finish } from ${quoted(`${SDK}runtime/serve.ts`)};`,
-    `export * from ${quoted(app)};`,
-    // The engine runs all pending promise jobs before it takes the snapshot.
-    "finish(app).catch(console.error);",
+
+/**
+ * Names no format, because a conversion would give each CommonJS script a default export.
+ * @type {(file: string | undefined) => Promise<boolean>}
+ */
+async function hasDefaultExport(file) {
+  const { metafile } = await build({
+    entryPoints: file ? [file] : [],
+    metafile: true,
+    write: false,
+    logLevel: "silent",
+  });
+  return Object.values(metafile.outputs).some(({ exports }) => exports.includes("default"));
+}
+
+/** @type {(file: string) => string} */
+const importOf = (file) => `import ${JSON.stringify(file)};`;
+
+/** @type {(target: Target) => Promise<Script>} */
+export async function bundle(target) {
+  const { actor, main, isWorker, isForeign, settings } = target;
+  const bindings = isWorker ? [importOf(generated(actor, "bindings", bindingsModule(target)))] : [];
+  const app = [
+    main ? `import * as app from ${JSON.stringify(main)};` : "const app = {};",
+    isWorker ? workerExports(target) : `export * from ${JSON.stringify(main)}; const served = undefined;`,
   ];
-  const { code, map, output } = await run(actor, entry.join("\n"), {
-    conditions,
-    plugins,
-    supported,
-    logLevel: "error",
-  });
-  writeFileSync(`build/${actor}.js`, code);
-  return {
-    code,
-    lines: map.compact(),
-    imports: output.imports.map(({ path }) => path),
-    exports: output.exports,
-    withSourceLines: (text) =>
-      text.replace(
-        /(?<![\w/])\/?app\.js:(\d+):(\d+)/g,
-        (all, line, column) => map.placeOf(line - 1, column - 1) ?? all,
-      ),
-  };
+  // The first pass shows which features remain after unused code is removed. The bundle's own comments are removed, but those
+  // of a license could name a feature.
+  const plain = await run(target, [...bindings, ...app, "use(app);"], { legalComments: "none" });
+  reportGaps(actor, plain);
+  const { imports, tracksContext, ...options } = polyfillsFor(actor, plain);
+  const hasOwnHandler = plain.output.exports.some((name) =>
+    /^(incomingHandler$|wasi:http\/incoming-handler@)/.test(name),
+  );
+  if (isForeign) imports.push(`${SDK}polyfills/function-text.ts`);
+  const entry = [
+    ...[`${SDK}runtime/build.ts`, ...imports].map(importOf),
+    `import { finish } from ${JSON.stringify(`${SDK}runtime/serve.ts`)};`,
+    ...bindings,
+    importOf(generated(actor, "begin", (isWorker && !(await hasDefaultExport(main)) ? EXPOSE_BINDINGS : "") + BEGIN)),
+    ...app,
+    // The bindings check that this export exists, and then call the SDK's handler instead.
+    hasOwnHandler ? "" : "export const incomingHandler = { handle() {} };",
+    "finish(app, served);",
+  ];
+  // Without `keepNames`, a class can get another name than it has on Node.js or under Wrangler.
+  const { code, map, output } = await run(target, entry, { ...options, keepNames: isForeign, logLevel: "error" });
+  writeFileSync(isForeign ? `build/.cache/${actor}/bundle.js` : `build/${actor}.js`, code);
+  const interfaces = output.imports.map(({ path }) => path);
+  return { code: withOwnPaths(code, map), map, imports: interfaces, hasOwnHandler, tracksContext, settings };
 }

@@ -3,34 +3,32 @@
 // These are the steps of componentize-js, except for running the top-level code, which initialize.js does. They use
 // internals of that package, so its version is pinned.
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
-import { REDIRECTION, pollablesAdapter } from "./pollables.js";
 import { BuildError, SDK, digest, read } from "./project.js";
+import { ADAPTERS } from "./timers.js";
 import { withMemory, withoutExports } from "./wasm.js";
 import { WORLD, worldFiles, writeWorld } from "./world.js";
 
 /**
  * @typedef {object} Engine
  * @property {Uint8Array} module The core module that runs the top-level code.
+ * @property {WebAssembly.Module} [compiled] That module, once a run has compiled it.
  * @property {Uint8Array} component The same module as a component, without its memory.
  * @property {string} bindings The script that implements the imports and exports of the world.
  * @property {Record<string, string>} environment The variables from which the engine learns the world.
  */
 
 /**
- * @param {string} actor
+ * @param {import("./options.js").Target} target
  * @param {import("./bundle.js").Script} script
  * @param {string[]} spare Further interfaces to import.
  * @returns {Promise<Engine>}
  */
-export async function engineFor(actor, script, spare) {
+export async function engineFor(target, script, spare) {
+  const { actor } = target;
   const folder = `build/.cache/${actor}`;
-  const files = worldFiles(actor, [...script.imports, ...spare]);
-  // An actor that exports the handler of wasi:http itself does not get fetch events.
-  const events = script.exports.includes("incomingHandler") ? [] : ["fetch-event"];
-  const features = ["stdio", "random", "clocks", "http", ...events];
-  const own = ["package.json", "tools/engine.js", "tools/pollables.js", "tools/wasm.js"].map((file) =>
-    read(SDK + file),
-  );
+  const files = worldFiles(target, [...script.imports, ...spare]);
+  const features = ["stdio", "random", "clocks", "http"];
+  const own = ["package.json", "tools/engine.js", "tools/timers.js", "tools/wasm.js"].map((file) => read(SDK + file));
   const key = digest(files, features, own);
   if (read(`${folder}/key`) !== key) {
     console.error(`preparing the engine for the imports and exports of ${actor}; later builds reuse it`);
@@ -64,17 +62,20 @@ async function splice(wit, features) {
   const { splicer } = await import(new URL("spidermonkey-embedding-splicer.js", lib).href);
   const { componentNew, metadataAdd, parse, preview1AdapterReactorPath } = await import("@bytecodealliance/jco");
   try {
-    const bare = renamed(readFileSync(new URL("starlingmonkey_embedding.wasm", lib)), ...REDIRECTION);
+    /** @type {Uint8Array} */
+    let bare = readFileSync(new URL("starlingmonkey_embedding.wasm", lib));
+    for (const { redirection } of ADAPTERS) bare = renamed(bare, redirection[0], redirection[1]);
     const { wasm, jsBindings, exports, imports } = splicer.spliceBindings(bare, features, undefined, wit, WORLD, false);
     // The component starts from the initialized memory, so nothing may initialize it again.
     const initialized = withoutExports(wasm, ["_initialize", "componentize.wizer"]);
     // This step would make `random_get` trap, although the engine's signatures need it. Another name hides it.
     const hidden = renamed(initialized, "random_get", "random-get");
     const stubbed = renamed(splicer.stubWasi(hidden, features, undefined, wit, WORLD), "random-get", "random_get");
-    const [name, text] = pollablesAdapter();
     const component = await componentNew(stubbed, [
       ["wasi_snapshot_preview1", readFileSync(preview1AdapterReactorPath())],
-      [name, await parse(text)],
+      ...(await Promise.all(
+        ADAPTERS.map(async ({ name, text }) => /** @type {[string, Uint8Array]} */ ([name, await parse(text)])),
+      )),
     ]);
     const labelled = await metadataAdd(component, [["language", [["JavaScript", ""]]]]);
     return {

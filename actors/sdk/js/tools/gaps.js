@@ -2,8 +2,8 @@
 // docs/languages/javascript.md has the same two lists.
 import { writeFileSync } from "node:fs";
 import { intlModule } from "./intl.js";
-import { MISSING } from "./node-modules.js";
-import { SDK, read, warn } from "./project.js";
+import { builtinsModule, isMissing } from "./node-modules.js";
+import { SDK, generated, read, warn } from "./project.js";
 import { propertiesIn } from "./unicode.js";
 
 /**
@@ -19,41 +19,31 @@ import { propertiesIn } from "./unicode.js";
  * way to work without the global, which is usually faster.
  * @type {(name: string) => (code: string) => boolean}
  */
-const needsGlobal = (name) => (code) =>
-  code
+const needsGlobal = (name) => (code) => {
+  const use = new RegExp(
+    `(?<![\\w$.'"])((globalThis|self)\\.)?${name}(\\.\\w|\\()|(instanceof|extends|=) ${name}\\b|[{(,:]\\s*${name}\\s*[,)}]`,
+  );
+  const check = new RegExp(`typeof ${name} |!globalThis\\.${name}\\b`);
+  return code
     .split(/^\/\/ (?=\S+$)/m)
-    .some(
-      (part) =>
-        new RegExp(`(?<![\\w$.'"])${name}[.(]`).test(part) &&
-        !(/^\S*node_modules/.test(part) && part.includes(`typeof ${name} `)),
-    );
+    .some((part) => use.test(part) && !(/^\S*node_modules/.test(part) && check.test(part)));
+};
+
+/** Matches a text that begins with the path of a module of the SDK. */
+const OF_SDK = /^(\S*(\.weft-sdk|@weft\/sdk)\/|node(-require)?:)/;
+
+/** Some packages compile a module while they load, and wait for it only in code that never runs on a server. */
+const WITHOUT_WASM = { "WebAssembly.compile": "$weft.refuseWasm", "WebAssembly.instantiate": "$weft.refuseWasm" };
 
 /** @type {(pattern: RegExp) => (code: string) => boolean} */
 const matches = (pattern) => (code) => pattern.test(code);
 
 /** @type {[string, (code: string) => boolean][]} */
 const POLYFILLS = [
-  ["polyfills/process.ts", needsGlobal("process")],
-  ["polyfills/buffer.ts", needsGlobal("Buffer")],
-  ["polyfills/immediate.ts", needsGlobal("setImmediate")],
-  ["polyfills/form-data.ts", matches(/\bformData\b/)],
-  [
-    "polyfills/response.ts",
-    matches(/\.clone\(\)|new (Readable|Transform|Text\w+|\w+ompression)Stream\b|ReadableStream\.from/),
-  ],
-  // Every Hono app has a method of this name, so only other uses count.
-  [
-    "polyfills/fetch.ts",
-    matches(
-      /(?<![\w$.'"/-])(?<!^\s*(async )?)fetch\b(?![:'"]| = )|^\s*fetch\((?![^()]*\) \{$)|\b(globalThis|self|window)\??\.fetch\b/m,
-    ),
-  ],
-  [
-    "polyfills/web.ts",
-    matches(
-      /URL\.(canParse|parse)\b|Text(De|En)coderStream|\.bytes\(\)|for await|asyncIterator|ReadableStream\.from|AbortSignal\.abort/,
-    ),
-  ],
+  ["polyfills/context.ts", matches(/AsyncLocalStorage/)],
+  ["polyfills/timer-objects.ts", matches(/\.(unref|refresh|hasRef)(\?\.)?\(/)],
+  ["polyfills/node-version.ts", matches(/\bprocess\d*\.(versions\.node|version)\.\w/)],
+  ["polyfills/caches.ts", needsGlobal("caches")],
   ["polyfills/normalize.ts", matches(/\.normalize\((\)|"NF|\w+\))/)],
   ["polyfills/collation.ts", matches(/\.localeCompare\(/)],
   [
@@ -62,7 +52,10 @@ const POLYFILLS = [
       /\.(generateKey|exportKey|(en|de)crypt|derive(Key|Bits)|(un)?wrapKey)\(|"(Ed25519|X25519|HKDF|AES-\w+|ECDH)"/,
     ),
   ],
-  ["polyfills/derive.ts", matches(/"PBKDF2"|(?<!function )\b(pbkdf2|scrypt)(Sync)?\d*\(|\(\w*\.?(pbkdf2|scrypt)\d*\)/)],
+  [
+    "polyfills/derive.ts",
+    matches(/"PBKDF2"|(?<!function )\b(pbkdf2|scrypt)(Sync)?\d*\(|\([\w$]*\.?(pbkdf2|scrypt)\d*\)/),
+  ],
   ["node_modules/urlpattern-polyfill/index.js", needsGlobal("URLPattern")],
 ];
 
@@ -73,11 +66,13 @@ const GAPS = [
   [/\.toLocale(Lower|Upper)Case\([^)]/g, "the conversion of letter case ignores the locale"],
   [/(?<![\w$.])WebAssembly\.\w+\(|new WebAssembly\./g, "WebAssembly is not available: deploy that module as an actor"],
   [
-    /new (WebSocket|EventSource|XMLHttpRequest|Worker|MessageChannel|BroadcastChannel|SharedArrayBuffer)\(/g,
+    /new (WebSocket|EventSource|XMLHttpRequest|WebSocketPair|HTMLRewriter|Worker|BroadcastChannel|SharedArrayBuffer)\(/g,
     "$1 is not available",
   ],
-  [/(?<![\w$.])caches\.(open|default|match)\b/g, "the Cache API is not available: use a key-value store"],
-  [/\bResponse\.error\(/g, "Response.error is not available"],
+  [
+    /(?<![\w$.])caches\.(open|default|match)\b/g,
+    "the Cache API stores nothing: use a key-value store for data that must stay",
+  ],
   [/"RSA-(OAEP|PSS)"/g, "crypto.subtle does not support RSA-$1"],
   [/\bmodulusLength:/g, "crypto.subtle cannot generate RSA keys: import a key instead"],
   [
@@ -105,13 +100,12 @@ export function reportGaps(actor, { code, map, metafile, output }) {
   /** @type {(place: string, text: string) => void} */
   const report = (place, text) => {
     const key = `${ownerOf(place)} ${text}`;
-    if (!reported.has(key) && !/\.weft-sdk\/|@weft\/sdk\//.test(place)) warn(place, text);
+    if (!reported.has(key) && !OF_SDK.test(place)) warn(place, text);
     reported.add(key);
   };
   for (const [pattern, text] of GAPS) {
     for (const { 0: found, index } of code.matchAll(pattern)) {
-      const before = code.slice(0, index).split("\n");
-      const place = map.placeOf(before.length - 1, before[before.length - 1].length);
+      const place = map.placeAt(code, index);
       if (place)
         report(
           place,
@@ -121,53 +115,51 @@ export function reportGaps(actor, { code, map, metafile, output }) {
   }
   for (const [file, { imports }] of Object.entries(metafile.inputs)) {
     for (const { path, original = "" } of imports) {
-      if (!path.startsWith(`${MISSING}:`) || !output.inputs[file]?.bytesInOutput) continue;
+      const [, name] = /^node(?:-require)?:(.*)/.exec(path) ?? [];
+      if (!name || !isMissing(name) || !output.inputs[file]?.bytesInOutput) continue;
       const line = read(file)
         .split("\n")
         .findIndex((line) => ["'", '"'].some((quote) => line.includes(quote + original + quote)));
-      report(
-        `${file}:${line + 1}`,
-        `Weft has no module node:${path.slice(MISSING.length + 1)}, so its functions throw`,
-      );
+      report(`${file}:${line + 1}`, `Weft has no module node:${name}, so its functions throw`);
     }
   }
   writeFileSync(file, [...reported].join("\n"));
 }
 
 /**
- * Returns the modules to run before the app, and the syntax that esbuild must convert.
+ * Returns the modules to run before the app, and what esbuild must convert.
  * @param {string} actor
  * @param {Bundle} bundle
  */
-export function polyfillsFor(actor, { code, output }) {
+export function polyfillsFor(actor, bundle) {
+  const parts = bundle.code.split(/^\/\/ (?=\S+$)/m);
+  // The SDK's own modules import what they need.
+  const code = parts.filter((part) => !OF_SDK.test(part)).join("// ");
   const imports = POLYFILLS.filter(([, isNeeded]) => isNeeded(code)).map(([file]) => SDK + file);
-  /** @type {(name: string, text: string) => string} */
-  const generated = (name, text) => {
-    writeFileSync(`build/.cache/${actor}/${name}.js`, text);
-    return `./build/.cache/${actor}/${name}.js`;
-  };
+  const hasBuffer = Object.keys(bundle.output.inputs).some((file) => file.endsWith("/node/buffer.ts"));
+  if (hasBuffer || needsGlobal("Buffer")(code)) imports.push(`${SDK}polyfills/buffer.ts`);
+  if (code.includes("getBuiltinModule")) imports.push(generated(actor, "builtins", builtinsModule(code)));
   const intl = /\bIntl\.(?!Collator|Segmenter|DisplayNames|DurationFormat)\w|\.toLocale(Date|Time)?String\(/.test(code);
-  if (intl) imports.push(generated("intl", intlModule(code)));
+  if (intl) imports.push(generated(actor, "intl", intlModule(code)));
   // The polyfills themselves use these properties.
   const own = (intl ? "\\p{S}\\p{Z}" : "") + (/\bURLPattern\b/.test(code) ? "\\p{ID_Start}\\p{ID_Continue}" : "");
-  const properties = propertiesIn(code + own);
+  const properties = propertiesIn(bundle.code + own);
   const hasProperties = Object.keys(properties).length > 0;
   if (hasProperties) {
     const polyfill = JSON.stringify(`${SDK}polyfills/properties.ts`);
     imports.unshift(
       generated(
+        actor,
         "properties",
         `import { addProperties } from ${polyfill}; addProperties(${JSON.stringify(properties)});`,
       ),
     );
   }
-  const tracksContext = Object.keys(output.inputs).some((file) => file.endsWith("node/async_hooks.ts"));
   return {
     imports,
-    supported: {
-      // esbuild overlooks an escape inside a character class, so it must convert every literal that could have one.
-      ...(hasProperties && { "regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false }),
-      ...(tracksContext && { "async-await": false, "async-generator": false, "for-await": false }),
-    },
+    tracksContext: imports.includes(`${SDK}polyfills/context.ts`),
+    define: WITHOUT_WASM,
+    // esbuild overlooks an escape inside a character class, so it must convert every literal that could have one.
+    supported: hasProperties ? { "regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false } : undefined,
   };
 }

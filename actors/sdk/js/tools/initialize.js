@@ -9,22 +9,33 @@ const [BAD_FILE, NOT_FOUND] = [8, 44];
 const [CHARACTER_DEVICE, DIRECTORY, REGULAR_FILE] = [2, 3, 4];
 const ROOT = 3;
 
+/** A line that runtime/top-level.ts has written for the build. */
+const MESSAGE = new RegExp(`${String.fromCharCode(1)}(\\{.*)\\n`, "g");
+
+/**
+ * @typedef {object} Run
+ * @property {{ what: string, place: string, statement: number, loaders: string[] }} [read] The first read of a setting.
+ * @property {boolean} hasFailedOnRandom Whether the code has failed because it needs secure random numbers.
+ * @property {string[]} uncalled The warnings about handlers that nothing calls.
+ * @property {() => ArrayBuffer} finish Prints the output of the code. Returns the memory, or throws if the code has failed.
+ */
+
 /**
  * @param {import("./engine.js").Engine} engine
  * @param {import("./bundle.js").Script} script
- * @returns {ArrayBuffer}
+ * @returns {Run}
  */
-export function initialize(engine, script) {
+export function run(engine, script) {
   const files = new Map([
     ["app.js", Buffer.from(script.code)],
-    ["bindings.js", Buffer.from(corrected(engine.bindings, script.lines))],
+    ["bindings.js", Buffer.from(corrected(engine.bindings, script))],
   ]);
   /** @type {Buffer[]} */
   const output = [];
   const wasi = wasiFor(() => memory.buffer, engine.environment, files, output);
   // V8 would spend longer on optimizing the engine than most apps spend on their top-level code.
   setFlagsFromString("--wasm-tiering-budget=300000000");
-  const module = new WebAssembly.Module(/** @type {BufferSource} */ (engine.module));
+  const module = (engine.compiled ??= new WebAssembly.Module(/** @type {BufferSource} */ (engine.module)));
   /** @type {Record<string, Record<string, Function>>} */
   const imports = {};
   for (const { module: from, name } of WebAssembly.Module.imports(module)) {
@@ -33,29 +44,39 @@ export function initialize(engine, script) {
   const exports = /** @type {Record<string, any>} */ (new WebAssembly.Instance(module, imports).exports);
   /** @type {WebAssembly.Memory} */
   const memory = exports.memory;
-  let failure;
+  let [initialized, failure] = [new ArrayBuffer(0), ""];
   try {
     exports._initialize();
     exports["componentize.wizer"]();
     // The check runs on a copy, so that it leaves no trace in the memory.
-    const initialized = memory.buffer.slice(0);
-    if (exports.check_init() === 0) return initialized;
-    failure = "the actor does not export everything that its WIT world lists";
+    initialized = memory.buffer.slice(0);
+    if (exports.check_init() !== 0) failure = "the actor does not export everything that its WIT world lists";
   } catch (error) {
     failure = error instanceof BuildError ? error.message : "the top-level code of the actor failed";
     if (!(error instanceof BuildError) && output.length === 0) failure += `: ${error}`;
-  } finally {
-    // The engine reports an exception of the top level twice, and only the second report has the stack.
-    const text = Buffer.concat(output)
-      .toString()
-      .replace(
-        /^\S+ (\w*Error: )(.*)\nAdditionally, some promises.*\nPromise rejected but never handled: \2$/m,
-        "$1$2",
-      );
-    process.stderr.write(script.withSourceLines(text));
   }
-  throw new BuildError(failure);
+  const text = Buffer.concat(output).toString();
+  const told = Object.assign({}, ...Array.from(text.matchAll(MESSAGE), ([, json]) => JSON.parse(json)));
+  // The engine only prints an error that has rejected a promise without a handler.
+  failure ||= told.failure ?? /[^\s"]+: top-level code runs during the build, so it cannot use [^"\n]*/.exec(text)?.[0];
+  return {
+    read: told.read,
+    uncalled: text.match(/^warning: .*nothing calls .*/gm) ?? [],
+    hasFailedOnRandom: text.includes("so it cannot use secure random numbers"),
+    finish() {
+      process.stderr.write(readable(text.replace(MESSAGE, ""), script.map));
+      if (failure) throw new BuildError(failure);
+      return initialized;
+    },
+  };
 }
+
+/** @type {(text: string, map: import("./source-map.js").SourceMap) => string} */
+const readable = (text, map) =>
+  text
+    // The engine reports an exception of the top level twice, and only the second report has the stack.
+    .replace(/^\S+ (\w*Error: )(.*)\nAdditionally, some promises.*\nPromise rejected but never handled: \2$/m, "$1$2")
+    .replace(/(?<![\w/])\/?app\.js:(\d+):(\d+)/g, (all, line, column) => map.placeOf(line - 1, column - 1) ?? all);
 
 /** @type {(name: string) => never} */
 function refuse(name) {

@@ -1,6 +1,7 @@
 // Chooses the polyfills of Intl, and their locales.
 import { existsSync } from "node:fs";
-import { BuildError, SDK, install, read } from "./project.js";
+import { installLocked } from "./packages.js";
+import { BuildError, SDK, readJson } from "./project.js";
 
 const FOLDER = `${SDK}polyfills/intl/`;
 const PACKAGES = `${FOLDER}node_modules/@formatjs/`;
@@ -46,9 +47,9 @@ function isKnown(locale) {
  * @type {(code: string) => string}
  */
 export function intlModule(code) {
-  install(FOLDER, "ci", "the polyfills of Intl");
+  installLocked(FOLDER, "the polyfills of Intl");
   /** @type {string[]} */
-  const listed = JSON.parse(read("package.json") || "{}").weft?.locales ?? [];
+  const listed = readJson("package.json").weft?.locales ?? [];
   const unknown = listed.find((locale) => !isKnown(locale));
   if (unknown)
     throw new BuildError(`package.json lists the unknown locale "${unknown}": use a name such as "de" or "pt-BR"`);

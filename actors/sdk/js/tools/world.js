@@ -5,6 +5,9 @@ import { createRequire } from "node:module";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { BuildError, SDK, digest, read } from "./project.js";
+import { workerWorld } from "./worker.js";
+
+/** @typedef {import("./options.js").Target} Target */
 
 export const WORLD = "weft-actor";
 
@@ -29,6 +32,13 @@ const INTERFACES = [
   "weft:sql-batch/json-rows@0.1.0",
 ];
 
+/** The interfaces that runtime/wasi calls. The engine imports them too, but has no bindings for JavaScript. */
+const OF_RUNTIME = [
+  "wasi:cli/stderr@0.2.10",
+  "wasi:clocks/monotonic-clock@0.2.10",
+  "wasi:http/outgoing-handler@0.2.10",
+];
+
 /** @type {Record<string, string>} */
 const IMPLIED = {
   "wasi:blobstore/blobstore@0.2.0-draft": "wasi:blobstore/container@0.2.0-draft",
@@ -41,6 +51,9 @@ const witFiles = (folder) =>
     .filter((file) => file.endsWith(".wit") && statSync(join(folder, file)).isFile())
     .sort()
     .map((file) => [file, read(join(folder, file))]);
+
+/** @type {(actor: string) => boolean} */
+const hasOwnWorld = (actor) => witFiles("wit").some(([, text]) => text.includes(`world ${actor}-actor`));
 
 /** @type {(text: string) => string | undefined} */
 const packageOf = (text) => text.match(/^\s*package\s+([^\s;{]+)\s*;/m)?.[1];
@@ -87,18 +100,30 @@ function writeAliases(types, actor) {
 /**
  * Returns the project's WIT files, the SDK's files for packages that the project lacks, and a world that also imports
  * the SDK's interfaces among `imports`.
- * @param {string} actor
+ * @param {Target} target
  * @param {string[]} imports
  * @returns {[string, string][]}
  */
-export function worldFiles(actor, imports) {
-  const own = witFiles("wit");
-  if (!own.some(([, text]) => text.includes(`world ${actor}-actor`))) {
+export function worldFiles(target, imports) {
+  const { actor, isForeign, isWorker } = target;
+  const hasWorld = hasOwnWorld(actor);
+  if (!hasWorld && !isForeign) {
     throw new BuildError(`no file in wit/ defines \`world ${actor}-actor\`: add that world to wit/${actor}.wit`);
   }
+  /** @type {[string, string][]} */
+  const own = hasWorld
+    ? witFiles("wit")
+    : [["actor.wit", `package app:actors; world ${actor}-actor { export wasi:http/incoming-handler@0.2.10; }`]];
   const packages = new Set(own.map(([, text]) => packageOf(text)));
   const added = witFiles(join(SDK, "wit/deps")).filter(([, text]) => !packages.has(packageOf(text)));
-  const lines = INTERFACES.filter((name) => imports.includes(name)).map((name) => `import ${name};`);
+  const lines = [...OF_RUNTIME, ...INTERFACES.filter((name) => imports.includes(name))].map(
+    (name) => `import ${name};`,
+  );
+  if (isWorker) {
+    const ofWorker = workerWorld(target);
+    own.push(ofWorker.file);
+    lines.push(...ofWorker.lines);
+  }
   return [
     ...own,
     ...added.map(([file, text]) => /** @type {[string, string]} */ ([`deps/weft-sdk-${file}`, text])),
@@ -139,10 +164,11 @@ export function writeWorld(folder, files) {
 
 /**
  * Writes the declarations of the actor's imports to types/ACTOR, for editors and tsc.
- * @param {string} actor
+ * @param {Target} target
  */
-function writeTypes(actor) {
-  const [files, types] = [worldFiles(actor, INTERFACES), `types/${actor}`];
+function writeTypes(target) {
+  const { actor } = target;
+  const [files, types] = [worldFiles(target, INTERFACES), `types/${actor}`];
   if (read(`${types}/.digest`) === digest(files) && existsSync(`${types}/aliases.d.ts`)) return;
   rmSync(types, { recursive: true, force: true });
   const wit = writeWorld(`build/.cache/${actor}/all-wit`, files);
@@ -159,12 +185,13 @@ function writeTypes(actor) {
 
 /**
  * Starts tsc if the actor has a tsconfig.json. The result says whether the types are right.
- * @param {string} actor
+ * @param {Target} target
  * @returns {Promise<boolean>}
- * @param {string[]} conditions
  */
-export function checkTypes(actor, conditions) {
-  writeTypes(actor);
+export function checkTypes(target) {
+  const { actor, conditions, isForeign } = target;
+  if (isForeign && !hasOwnWorld(actor)) return Promise.resolve(true);
+  writeTypes(target);
   if (!existsSync(`${actor}/tsconfig.json`)) return Promise.resolve(true);
   const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
   const cache = ["--incremental", "--tsBuildInfoFile", `build/.cache/${actor}/tsbuildinfo`];

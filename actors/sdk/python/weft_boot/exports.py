@@ -7,7 +7,6 @@ import os
 import random
 import re
 import sys
-import traceback
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
@@ -16,10 +15,14 @@ import wit_world
 from componentize_py_types import Err
 from wit_world.imports.environment import get_environment
 
-from weft_sdk import _server
+from weft_sdk import _report, _server
 
 _exports: list["Export"] = []
 _has_started = False
+# The variables to which top-level code has given a value with `os.environ.setdefault`.
+defaults: dict[str, str] = {}
+# The `err` that a caller gets instead of the text of an exception, which may quote the callee's data.
+FIXED_TEXT = "trap: the actor failed"
 
 
 class Export:
@@ -34,30 +37,34 @@ class Export:
 def _start() -> None:
     """Gives an instance its variables and its own random numbers. componentize-py has done so only for the build."""
     global _has_started
-    _has_started = True
     for name, value in get_environment():
+        if defaults.get(name, value) != value:
+            raise RuntimeError(
+                f"top-level code has used its own default of {name}, but the actor's `env` has another value: "
+                "remove the variable from `env`, or change that default"
+            )
         os.environ[name] = value
+    _has_started = True
     _random.Random.seed(vars(random)["_inst"], int.from_bytes(os.urandom(16)))
 
 
 def wrapped(function: Callable[..., Any], error_type: str | None) -> Callable[..., Any]:
-    """Logs an exception, and makes it the function's error if `error_type` can hold it."""
+    """Reports an exception to the host. The caller gets a fixed error if `error_type` can hold one."""
 
     def call(*args: Any) -> Any:
-        if not _has_started:
-            _start()
         try:
+            if not _has_started:
+                _start()
             return function(*args)
-        except Exception as error:
+        except BaseException as error:
             is_text = error_type == "str"
             if isinstance(error, Err) and error_type and (not is_text or isinstance(error.value, str)):
                 raise
+            _report.uncaught(error)
             if error_type not in ("str", "None"):
-                # The host takes the cause of the trap from this line. componentize-py logs the traceback, and traps.
-                print(f"uncaught exception: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
-                raise
-            traceback.print_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
-            raise Err((str(error) or type(error).__name__) if is_text else None) from None
+                # componentize-py would log the exception again.
+                os._exit(1)
+            raise Err(FIXED_TEXT if is_text else None) from None
         finally:
             sys.stdout.flush()
 

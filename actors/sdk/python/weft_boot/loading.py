@@ -19,6 +19,8 @@ import componentize_py_runtime
 import weft_config
 from componentize_py_types import Err
 
+from weft_sdk import _report as _report_to_host
+
 from . import exports, image, patches, warm
 
 # Modules that the standard library imports at their first use. A call would compile them again each time.
@@ -134,12 +136,21 @@ def _without_host(own_files: set[str]) -> Iterator[None]:
             raise _too_early("the variables of os.environ")
         return real_names(environ)
 
+    def set_default(environ: Any, name: str, value: str) -> str:
+        if environ.encodekey(name) not in environ._data:
+            environ[name] = value
+            if is_own_code():
+                exports.defaults[name] = value
+        return environ[name]
+
     environ: Any = type(os.environ)
+    environ.setdefault = set_default
     real_call, real_variable, real_names = componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__
     componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__ = call_import, variable, names
     try:
         yield
     finally:
+        del environ.setdefault
         componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__ = (
             real_call,
             real_variable,
@@ -161,7 +172,10 @@ def _report(error: BaseException) -> str:
     return text
 
 
-def _load(actor: str, files: dict[str, bytes], times: dict[str, float], late: list[tuple[str, str, bool]]) -> None:
+def _load(
+    actor: str, main: str, files: dict[str, bytes], times: dict[str, float], late: list[tuple[str, str, bool]]
+) -> None:
+    _report_to_host.own_files = frozenset(files)
     image.modified.update(times)
     for path, content in files.items():
         image.add(path, content)
@@ -172,7 +186,7 @@ def _load(actor: str, files: dict[str, bytes], times: dict[str, float], late: li
     for module, place, is_guess in late:
         if (error := _try_import(module)) and not is_guess:
             print(f"warning: {place}: this import will fail: {error}", file=sys.stderr)
-    app = importlib.import_module("app")
+    app = importlib.import_module(main)
     exports.connect(app)
     warm.warm_app(app)
 

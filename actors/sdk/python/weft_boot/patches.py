@@ -54,6 +54,23 @@ def _asyncio(asyncio: Any) -> None:
     asyncio.new_event_loop = asyncio.events.new_event_loop = Loop
 
 
+def _logging(logging: Any) -> None:
+    """Changes the existing handlers, because one more handler on the root logger would disable `basicConfig`."""
+    from weft_sdk import _report
+
+    write = logging.StreamHandler.emit
+
+    def emit(handler: Any, record: Any) -> None:
+        if image.is_building or not _report.is_for_host(handler):
+            return write(handler, record)
+        try:
+            _report.record(handler, record)
+        except Exception:
+            handler.handleError(record)
+
+    logging.StreamHandler.emit = emit
+
+
 def _socket(socket: Any) -> None:
     def look_up(*_: object, **options: object) -> None:
         raise socket.gaierror(
@@ -84,6 +101,33 @@ def _anyio(to_thread: Any) -> None:
         return function(*args)
 
     to_thread.run_sync = run_sync
+
+
+def _anyio_backends(event_loop: Any) -> None:
+    """anyio imports its backend at the first task group or cancel scope, and that backend imports `ssl`."""
+
+    def import_backend(name: str) -> types.ModuleType:
+        with types_of_ssl():
+            return importlib.import_module(name)
+
+    event_loop.import_module = import_backend
+
+
+def _django_settings(defaults: Any) -> None:
+    """Keeps large uploads in memory, because Django would put them into files with names."""
+    defaults.FILE_UPLOAD_MAX_MEMORY_SIZE = sys.maxsize
+
+
+def _django_signals(signals: Any) -> None:
+    """Reports the exceptions of views. Without `DEBUG`, Django would only send them by mail."""
+    from weft_sdk import _report
+
+    def report(**_: object) -> None:
+        error = sys.exc_info()[1]
+        if error and not importlib.import_module("django.conf").settings.DEBUG:
+            _report.uncaught(error)
+
+    signals.got_request_exception.connect(report, weak=False)
 
 
 def _send(method: str, url: str, headers: Any, body: Any, timeout: Any) -> Any:
@@ -172,10 +216,14 @@ def _httpx(httpx: Any) -> None:
 def install() -> None:
     image.patches.update(
         {
+            "anyio._core._eventloop": _anyio_backends,
             "anyio.to_thread": _anyio,
             "asyncio": _asyncio,
+            "django.conf.global_settings": _django_settings,
+            "django.core.signals": _django_signals,
             "hashlib": _hashlib,
             "httpx": _httpx,
+            "logging": _logging,
             "requests.adapters": _requests,
             "socket": _socket,
             "tempfile": _tempfile,

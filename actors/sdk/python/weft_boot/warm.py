@@ -92,5 +92,9 @@ def warm_app(module: ModuleType) -> None:
     app: Any = getattr(module, "app", None)
     if hasattr(app, "url_map") and hasattr(app, "jinja_env"):
         app.url_map.update()
+    if (urls := sys.modules.get("django.urls")) and sys.modules["django.conf"].settings.configured:
+        # This imports the app's views, and builds the tables of its URLs.
+        if hasattr(sys.modules["django.conf"].settings, "ROOT_URLCONF"):
+            urls.get_resolver().reverse_dict.keys()
     if orm := sys.modules.get("sqlalchemy.orm"):
         orm.configure_mappers()

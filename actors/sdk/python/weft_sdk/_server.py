@@ -1,13 +1,14 @@
 """Serves the handler of wasi:http with a plain function, a WSGI app or an ASGI app."""
 
 import inspect
-import traceback
+import os
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from componentize_py_types import Err, Ok
 from wit_world.imports import http_types as wasi
 
+from . import _report
 from ._streams import write_all
 from .http import Request, Response, encoded, fields_of, header_bytes
 
@@ -20,6 +21,10 @@ class Writer:
         self._body: Any = None
         self._stream: Any = None
         self.has_started = False
+
+    @property
+    def is_open(self) -> bool:
+        return self._body is not None
 
     def start(self, status: int, headers: list[tuple[str, bytes]]) -> None:
         if not 200 <= int(status) <= 999:
@@ -113,11 +118,15 @@ class Server:
             if not writer.has_started:
                 raise RuntimeError("the app returned without a response")
         except Exception as error:
-            if not isinstance(error, BrokenPipeError) or not writer.has_started:
-                traceback.print_exc()
-            if writer.has_started:
-                writer.end(is_complete=False)
-            else:
+            is_client_gone = isinstance(error, BrokenPipeError) and writer.has_started
+            if not is_client_gone:
+                _report.uncaught(error)
+            if not writer.has_started:
                 respond(Response("Internal Server Error\n", 500), writer)
+            elif writer.is_open:
+                writer.end(is_complete=False)
+                # The host counts this failure once only if the invocation fails as a whole.
+                if not is_client_gone:
+                    os._exit(1)
         writer.end()
         request._close()

@@ -1,5 +1,8 @@
 """Dialects for SQLAlchemy 2. After this module is imported, `sqlite+weft://` and `postgresql+weft://` are valid URLs.
 
+An engine uses the dialect of the database that its link leads to. The dialect in the URL applies only during the build,
+and if the host does not name the backend.
+
 A named link is the URL's database, as in `sqlite+weft:///reports`. The app must then also import `weft_sdk.links`.
 """
 
@@ -18,7 +21,15 @@ from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine.default import DefaultDialect
 from sqlalchemy.pool import NullPool
 
-from . import dbapi
+from . import config, dbapi
+
+
+def _backend_of(link_name: str | None) -> str | None:
+    try:
+        return config.get("weft.link.sql-backend" + (f"#{link_name}" if link_name not in (None, "default") else ""))
+    except RuntimeError:
+        # No host exists during the build.
+        return None
 
 
 class _Dialect(DefaultDialect):
@@ -31,6 +42,21 @@ class _Dialect(DefaultDialect):
     def __init__(self, **options: Any) -> None:
         options["paramstyle"] = self.default_paramstyle
         super().__init__(**options)
+        self._options = options
+        self._link_name: str | None = None
+        # The dialects for the same URL, by the name of their backend.
+        self._twins: dict[str | None, _Dialect] = {}
+
+    @classmethod
+    def engine_created(cls, engine: sqlalchemy.Engine) -> None:
+        """Prepares the other dialect during the build, so that requests need not."""
+        own = vars(engine)["dialect"]
+        for backend, kind in (("sqlite", Sqlite), ("postgres", Postgres)):
+            own._twins[backend] = own if kind is cls else kind(**own._options)
+
+    @property
+    def of_link(self) -> "_Dialect":
+        return self._twins.get(_backend_of(self._link_name), self)
 
     @classmethod
     def import_dbapi(cls) -> Any:
@@ -43,7 +69,11 @@ class _Dialect(DefaultDialect):
     def create_connect_args(self, url: sqlalchemy.URL) -> Any:
         name = url.database and url.database != ":memory:" and url.database
         link = importlib.import_module("weft_sdk.links").Link(name) if name else None
-        return [link], {"begins_at_write": self.begins_at_write}
+        self._link_name = name or None
+        return [link], {}
+
+    def connect(self, *args: Any, **options: Any) -> Any:
+        return dbapi.connect(*args, **{"begins_at_write": self.of_link.begins_at_write, **options})
 
     def initialize(self, connection: Any) -> None:
         """Asks the database nothing, because every request would ask again."""
@@ -128,6 +158,13 @@ def _enter(transaction: sqlalchemy.RootTransaction) -> sqlalchemy.RootTransactio
     return sqlalchemy.Transaction.__enter__(transaction)
 
 
+def _dialect_of(engine: sqlalchemy.Engine) -> Any:
+    declared = vars(engine)["dialect"]
+    return declared.of_link if isinstance(declared, _Dialect) else declared
+
+
+# An engine is usually created during the build, before its link is known.
+sqlalchemy.Engine.dialect = property(_dialect_of, lambda engine, dialect: vars(engine).update(dialect=dialect))  # type: ignore[assignment]
 # No event distinguishes a `with` block from the transaction that a connection begins automatically for a read.
 sqlalchemy.RootTransaction.__enter__ = _enter  # type: ignore[method-assign, assignment]
 

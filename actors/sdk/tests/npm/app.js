@@ -1,6 +1,7 @@
 // `GET /npm/NAME` returns the answer of one use of a package or of an API.
 import { drizzle } from "@weft/sdk/drizzle/sqlite";
 import { sqliteDialect } from "@weft/sdk/kysely";
+import { middleware } from "./middleware.js";
 import { packages } from "./packages.js";
 import { web } from "./web.js";
 
@@ -14,6 +15,7 @@ export default {
   async fetch(request) {
     const { pathname, searchParams } = new URL(request.url);
     const name = pathname.replace("/npm/", "");
+    if (name.startsWith("hono/")) return (await middleware()).app.fetch(request);
     // A response that was cloned must still reach the client.
     if (name === "cloned") return ((response) => (response.clone(), response))(new Response("whole"));
     if (name === "broken") return new Response(ReadableStream.from(failingHalfway()));

@@ -1,4 +1,4 @@
-// Sends a request through each middleware of Hono.
+// An app with each middleware of Hono, and a request for each.
 import { Hono } from "hono";
 import { basicAuth } from "hono/basic-auth";
 import { bearerAuth } from "hono/bearer-auth";
@@ -34,6 +34,7 @@ const bearer = async (key, algorithm) => ({
 });
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
+/** Returns the app, and the options of a request for each of its paths. */
 export async function middleware() {
   const logged = [];
   const { n, e, kty, kid, alg } = RSA;
@@ -57,9 +58,9 @@ export async function middleware() {
       languageDetector({ supportedLanguages: ["en", "de"], fallbackLanguage: "en" }),
       { headers: { "accept-language": "de" } },
     ],
-    logger: [logger((line) => logged.push(line.slice(0, 10)))],
+    logger: [logger((line) => logged.push(line.slice(0, 10))), {}, (c) => c.json(logged)],
     methodNotAllowed: [
-      methodNotAllowed({ app: new Hono().put("/methodNotAllowed", (c) => c.text("")) }),
+      methodNotAllowed({ app: new Hono().put("/npm/hono/methodNotAllowed", (c) => c.text("")) }),
       {},
       (c) => c.notFound(),
     ],
@@ -79,15 +80,11 @@ export async function middleware() {
   };
   const app = new Hono();
   for (const [name, [use, , handler]] of Object.entries(uses)) {
-    app.all(`/${name}`, use, handler ?? ((c) => c.json([c.req.method, c.get("jwtPayload"), c.get("language")])));
+    app.all(
+      `/npm/hono/${name}`,
+      use,
+      handler ?? ((c) => c.json([c.req.method, c.get("jwtPayload"), c.get("language")])),
+    );
   }
-  const answers = { logged };
-  for (const [name, [, init]] of Object.entries(uses)) {
-    const response = await app.request(`/${name}`, init);
-    const body =
-      name === "compress" ? new Response(response.body.pipeThrough(new DecompressionStream("gzip"))) : response;
-    const headers = [...response.headers].filter(([header]) => header !== "content-length");
-    answers[name] = [response.status, headers, await body.text()];
-  }
-  return answers;
+  return { app, requests: Object.entries(uses).map(([name, [, init]]) => [`/npm/hono/${name}`, init]) };
 }

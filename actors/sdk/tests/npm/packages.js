@@ -30,7 +30,6 @@ import * as v from "valibot";
 import validator from "validator";
 import YAML from "yaml";
 import { z } from "zod";
-import { middleware } from "./middleware.js";
 
 const secret = new TextEncoder().encode("0123456789abcdef0123456789abcdef");
 
@@ -65,7 +64,6 @@ export const packages = {
       rootValue: { hi: ({ to }) => to },
     }),
   handlebars: () => Handlebars.compile("{{#each all}}<li>{{this}}</li>{{/each}}")({ all: ["<a>", "é"] }),
-  hono: middleware,
   async jose() {
     const signed = await new jose.SignJWT({ a: 1 }).setProtectedHeader({ alg: "HS256" }).sign(secret);
     const sealed = await new jose.EncryptJWT({ b: 2 })

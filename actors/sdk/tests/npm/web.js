@@ -2,11 +2,18 @@
 import assert from "node:assert";
 import { AsyncLocalStorage } from "node:async_hooks";
 import nodeCrypto from "node:crypto";
-import { EventEmitter } from "node:events";
+import { channel, subscribe } from "node:diagnostics_channel";
+import { EventEmitter, on } from "node:events";
+import { isIP } from "node:net";
+import { EOL } from "node:os";
 import path from "node:path";
 import querystring from "node:querystring";
 import { Readable } from "node:stream";
-import { format, promisify } from "node:util";
+import consumers from "node:stream/consumers";
+import { setTimeout as wait } from "node:timers/promises";
+import url from "node:url";
+import { format, inspect, isDeepStrictEqual, promisify } from "node:util";
+import zlib from "node:zlib";
 
 // These keys were generated for this test.
 export const RSA = {
@@ -185,6 +192,38 @@ export const web = {
       );
     }
     return answers;
+  },
+  context() {
+    const storage = new AsyncLocalStorage();
+    const thenable = () => ({ then: (resolve) => resolve(storage.getStore()) });
+    const stream = () => new ReadableStream({ pull: (to) => to.enqueue(storage.getStore()) });
+    return storage.run("a", async () => [
+      await thenable(),
+      await (async () => thenable())(),
+      await Promise.resolve().then(thenable),
+      (await stream().getReader().read()).value,
+    ]);
+  },
+  async moreNodeModules() {
+    const [emitter, packed, published] = [new EventEmitter(), zlib.gzipSync("é"), []];
+    const events = on(emitter, "a");
+    emitter.emit("a", 1);
+    subscribe("a", (message) => published.push(message));
+    channel("a").publish(1);
+    return [
+      [
+        path.format({ name: "a", ext: "b" }),
+        url.domainToASCII("Ü.de"),
+        isDeepStrictEqual(new URL("a:1"), new URL("a:2")),
+      ],
+      [path.basename("a\\b"), EOL, published, (await events.next()).value, await wait(1, "later")],
+      [inspect(new Map([[1n, new Set([Buffer.of(1)])]])), isDeepStrictEqual(new Set([1]), new Set([2]))],
+      [url.parse("/a?b=1&b=2", true).query, url.fileURLToPath("file:///a%20b")],
+      ["1.2.3.4", "1.2.3.04", "1.2.3.4.", "::1", "::1::"].map(isIP),
+      await consumers.text(Readable.fromWeb(Readable.toWeb(Readable.from([packed, packed]))).pipe(zlib.createGunzip())),
+      await promisify(zlib.gunzip)(packed.subarray(0, -3)).catch(({ code }) => code),
+      `${zlib.inflateRawSync(zlib.deflateRawSync("raw"))} ${zlib.unzipSync(Buffer.concat([packed, packed]))}`,
+    ];
   },
   async nodeModules() {
     const [storage, events] = [new AsyncLocalStorage(), []];

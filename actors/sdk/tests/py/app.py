@@ -233,9 +233,9 @@ def check_outgoing_requests(request: Request) -> None:
 
 
 def check_errors_of_typescript(_: Request) -> None:
-    assert raised(lambda: ts.with_text("bug")).value == "a bug in TypeScript"
+    assert raised(lambda: ts.with_text("bug")).value == "trap: the actor failed"
     assert raised(lambda: ts.with_text("own")).value == "on purpose"
-    assert "nowhere" in raised(lambda: ts.with_text("store")).value
+    assert raised(lambda: ts.with_text("store")).value == "trap: the actor failed"
     assert raised(lambda: ts.with_nothing("bug")).value is None
     assert raised(lambda: ts.with_number("own")).value == 7
 

@@ -29,6 +29,7 @@ import yaml
 from sqlalchemy import orm
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
+from starlette.middleware.base import BaseHTTPMiddleware
 from starlette.middleware.cors import CORSMiddleware
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
@@ -184,6 +185,10 @@ asgi = Starlette(
         Route("/starlette/blocking", blocking),
         Route("/starlette/{name}", stream, methods=["POST"]),
     ],
-    middleware=[Middleware(CORSMiddleware, allow_origins=["*"])],
+    middleware=[
+        Middleware(CORSMiddleware, allow_origins=["*"]),
+        # This middleware uses anyio's task groups.
+        Middleware(BaseHTTPMiddleware, dispatch=lambda request, call_next: call_next(request)),
+    ],
     lifespan=lifespan,
 )

@@ -226,7 +226,7 @@ const checks: Record<string, () => unknown> = {
   async settings() {
     same([config.get("title"), config.get("none"), config.all()], ["Shop", undefined, { title: "Shop" }]);
     same([secrets.get("key"), (await thrown(() => secrets.get("none"))).code], ["sesame", "not-found"]);
-    same([process.env.COLOR, { ...process.env }], ["blue", { COLOR: "blue" }]);
+    same([process.env.COLOR, { ...process.env }], ["blue", { NODE_ENV: "production", COLOR: "blue" }]);
     same([files.readText("/public/hello.txt"), files.list("public")], ["Grüße\n", ["hello.txt"]]);
     same(["none", "public", "../etc/passwd"].map(files.read), [undefined, undefined, undefined]);
   },
@@ -242,7 +242,7 @@ const checks: Record<string, () => unknown> = {
     );
   },
   async errorsOfPython() {
-    same((await thrown(() => py.withText("bug"))).payload, "division by zero");
+    same((await thrown(() => py.withText("bug"))).payload, "trap: the actor failed");
     same((await thrown(() => py.withText("own"))).payload, "on purpose");
     same((await thrown(() => py.withNothing("bug"))).payload, undefined);
     same((await thrown(() => py.withNumber("own"))).payload, 7);

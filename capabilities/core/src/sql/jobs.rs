@@ -42,7 +42,7 @@ pub const KEY_LEN_MAX: usize = 1_024;
 const INLINE_ARGS_LEN_MAX: usize = 16 << 10;
 /// The most characters of a name or a trace that a claim returns. The app can write longer ones into its table, and one
 /// such row must not make every claim fail.
-const TEXT_LEN_MAX: usize = 1_024;
+pub const TEXT_LEN_MAX: usize = 1_024;
 /// The most finished jobs that one statement removes.
 const SWEEP_LEN_MAX: u64 = 5_000;
 /// The time limit of a statement. It is well below [`LEASE`], so that a host can try again to renew its claims.

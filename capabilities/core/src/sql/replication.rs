@@ -12,6 +12,15 @@ pub trait Replication: Send + Sync {
     /// Sets the region of this host, and the region that the manifest declares for the primary.
     fn set_regions(&self, own: &str, declared: Option<&str>);
 
+    /// The identity of the database, if the provider's own address leads to the primary. Its standbys have the same identity.
+    fn database(&self) -> Option<String>;
+
+    /// The timeline of the server that gets the writes, if there is one.
+    fn timeline(&self) -> Option<Timeline>;
+
+    /// Sets the identity that a promoted standby must have while the provider's own address has never answered.
+    fn expect_database(&self, database: Option<&str>);
+
     /// The region of the primary. After a failover, that is the region of the promoted standby.
     fn primary_region(&self) -> Option<Arc<str>>;
 
@@ -29,6 +38,15 @@ pub trait Replication: Send + Sync {
 
     /// The faults that an operator should know about.
     fn faults(&self) -> Vec<ReplicationFault>;
+}
+
+/// One history of a database. Each promotion begins a timeline with a higher number.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Timeline {
+    /// The identity of the database.
+    pub database: String,
+    /// The number of the timeline.
+    pub number: u32,
 }
 
 /// A fault of one server, or between servers.

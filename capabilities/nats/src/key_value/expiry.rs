@@ -16,27 +16,50 @@ use super::name::Names;
 use super::stream::Last;
 use super::{BATCH_AT_ONCE, NatsKeyValue};
 
-/// When a key expires, in milliseconds since 1970 by the clock of the host that set the TTL.
+/// When a key expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Due(u64);
+pub(super) struct Due {
+    /// Milliseconds since 1970, by the clock of the host that set the TTL.
+    at_ms: u64,
+    /// Whether the key has its own TTL. Otherwise a restore has given it the rest of the bucket's TTL.
+    is_own: bool,
+}
 
 impl Due {
     pub(super) const HEADER: &str = "Weft-Expires";
+    /// The header of a restored key that has the rest of the bucket's TTL. Only backups read it.
+    pub(super) const RESTORED_HEADER: &str = "Weft-Restored-Until";
 
     pub(super) fn after(ttl: Duration) -> Self {
-        Self(now_ms().saturating_add(millis(ttl)))
+        Self::at(now_ms().saturating_add(millis(ttl)))
+    }
+
+    pub(super) fn at(at_ms: u64) -> Self {
+        Self { at_ms, is_own: true }
     }
 
     pub(super) fn parse(header: &str) -> Option<Self> {
-        header.trim().parse().ok().map(Self)
+        header.trim().parse().ok().map(Self::at)
     }
 
-    fn left(self) -> Duration {
-        Duration::from_millis(self.0.saturating_sub(now_ms()))
+    /// Reads the header `name` from the text of a message's headers.
+    pub(super) fn find(headers: &str, name: &str) -> Option<Self> {
+        headers
+            .lines()
+            .find_map(|line| Self::parse(line.strip_prefix(name)?.strip_prefix(':')?))
+    }
+
+    pub(super) fn left(self) -> Duration {
+        Duration::from_millis(self.at_ms.saturating_sub(now_ms()))
     }
 
     pub(super) fn add_to(self, headers: &mut HeaderMap) {
-        headers.insert(Self::HEADER, self.0.to_string());
+        let name = if self.is_own {
+            Self::HEADER
+        } else {
+            Self::RESTORED_HEADER
+        };
+        headers.insert(name, self.at_ms.to_string());
         headers.insert("Nats-TTL", format!("{}s", millis(self.left()).div_ceil(1_000)));
     }
 }
@@ -59,41 +82,6 @@ impl Last {
 }
 
 impl NatsKeyValue {
-    /// Makes the TTL of the bucket count as the TTL of each key, so that a backup of a key expires when the key does.
-    #[must_use]
-    pub fn for_backup(mut self) -> Self {
-        self.reports_bucket_ttl = true;
-        self
-    }
-
-    async fn time_left_of(
-        &self,
-        until: tokio::time::Instant,
-        subject: &str,
-    ) -> Result<Option<Duration>, KeyValueError> {
-        let own = self.last(until, subject).await?.due.map(Due::left);
-        if own.is_some() || !self.reports_bucket_ttl {
-            return Ok(own);
-        }
-        let asked = async {
-            let (connection, stream) = self.link.connection().await?;
-            let Some(ttl) = stream.ttl else { return Ok(None) };
-            let last = crate::jetstream::stored(
-                &connection,
-                stream.name(),
-                &serde_json::json!({ "last_by_subj": subject }),
-            )
-            .await?;
-            let written = last.and_then(|last| last.time.parse::<jiff::Timestamp>().ok());
-            Ok(written.map(|written| {
-                Due(millis(ttl).saturating_add_signed(written.as_millisecond()))
-                    .left()
-                    .min(ttl)
-            }))
-        };
-        Ok(self.link.within(until, asked).await?)
-    }
-
     pub(super) async fn update(
         &self,
         bucket: &Bucket,
@@ -105,8 +93,11 @@ impl NatsKeyValue {
         let store_ttl = async { Ok(self.link.connection().await?.1.ttl) };
         update.check(self.link.within(until, store_ttl).await?)?;
         if let KeyUpdate::Set { value, ttl } = update {
-            self.write(until, &subject, None, value, Some(Due::after(ttl)))
-                .await?;
+            let due = Due {
+                is_own: !self.restores_bucket_ttl(bucket, key).await?,
+                ..Due::after(ttl)
+            };
+            self.write(until, &subject, None, value, Some(due)).await?;
             return Ok(Updated::Done);
         }
         let is_increment = matches!(update, KeyUpdate::Increment { .. });
@@ -125,8 +116,11 @@ impl NatsKeyValue {
             .iter()
             .map(|key| names.subject(bucket, key))
             .collect::<Result<_, _>>()?;
+        if let Some(backup) = &self.backup {
+            return self.time_left_for(backup, bucket, keys, subjects).await;
+        }
         stream::iter(subjects)
-            .map(|subject| async move { self.time_left_of(until, &subject).await })
+            .map(|subject| async move { Ok(self.last(until, &subject).await?.due.map(Due::left)) })
             .buffered(BATCH_AT_ONCE)
             .try_collect()
             .await

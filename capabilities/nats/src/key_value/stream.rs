@@ -239,7 +239,10 @@ impl Stream {
         match jetstream::update(connection, &self.name, |config| set_markers(config, true)).await {
             Ok(info) => *self.known.lock() = Known::of(&info),
             Err(
-                failure @ (Failure::Refused(Refusal { code: ..500, .. })
+                failure @ (Failure::Refused(Refusal {
+                    code: ..=403 | 405..500,
+                    ..
+                })
                 | Failure::RequestError(RequestError::Denied)),
             ) => {
                 tracing::warn!(
@@ -249,7 +252,7 @@ impl Stream {
                 );
                 self.known.lock().markers = Markers::Impossible;
             }
-            // The next check tries again.
+            // The next check tries again. A server answers 404 while it does not know a new replicated stream yet.
             Err(_) => {}
         }
     }
@@ -409,12 +412,8 @@ impl Stream {
             let (name, value) = line.split_once(':').unwrap_or_default();
             is_marker(name, value.trim())
         });
-        let due = message
-            .headers
-            .lines()
-            .find_map(|line| Due::parse(line.strip_prefix(Due::HEADER)?.strip_prefix(':')?));
         Ok(Last {
-            due,
+            due: Due::find(&message.headers, Due::HEADER),
             sequence: message.sequence,
             value: (!is_marker).then_some(message.payload),
         })

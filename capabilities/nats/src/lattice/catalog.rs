@@ -38,7 +38,7 @@ pub struct CatalogEntry {
 
 /// A connection to the catalog.
 pub struct Catalog {
-    connection: Connection,
+    pub(super) connection: Connection,
     /// The number of replicas that new streams get.
     pub replicas: usize,
     pub(super) cluster: Option<String>,
@@ -239,6 +239,6 @@ pub(crate) fn reason(failure: Failure) -> Reason {
     }
 }
 
-fn described(failure: Failure) -> String {
+pub(super) fn described(failure: Failure) -> String {
     reason(failure).to_string()
 }

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use weft_capabilities::{Bucket, Changes, KeyValue, KeyValueError, Swap, Watch, conformance};
-use weft_nats::{BucketOptions, NatsKeyValue, NatsOptions};
+use weft_capabilities::{
+    Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, MemoryKeyValue, Swap, Watch, conformance,
+};
+use weft_nats::{BackupFile, BucketOptions, NatsKeyValue, NatsOptions};
 use weft_servers::{Nats, Proxy};
 
 use super::{LONG, ask, bare, bucket, open, open_at, retry_while_unavailable};
@@ -575,4 +577,44 @@ async fn deleted_key_is_not_read_from_a_lagging_mirror() {
         Some(KEYS as u64),
         "the mirror has deleted them, too"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_tells_the_ttl_of_a_bucket_from_the_ttl_of_a_key() {
+    let (server, bucket) = (Nats::start_with_jetstream(""), Bucket::shared("b"));
+    let open = |name: &str| {
+        let bucket = BucketOptions {
+            name: name.to_owned(),
+            ttl: Some(Duration::from_secs(7_200)),
+            ..BucketOptions::default()
+        };
+        NatsKeyValue::open(&NatsOptions::new(server.url()), bucket).unwrap()
+    };
+    let keys = ["own", "of-bucket"].map(str::to_owned);
+    let set = |ttl| KeyUpdate::Set {
+        value: "1".into(),
+        ttl,
+    };
+    let copy = async |from: &dyn KeyValue, to: &dyn KeyValue| {
+        for (key, left) in keys.iter().zip(from.time_left(&bucket, &keys).await.unwrap()) {
+            to.update(&bucket, key, set(left.unwrap())).await.unwrap();
+        }
+    };
+    let first = open("0");
+    first
+        .update(&bucket, "own", set(Duration::from_secs(600)))
+        .await
+        .unwrap();
+    first.set(&bucket, "of-bucket", "1".into()).await.unwrap();
+    // The second backup is made of restored keys.
+    for (from, to) in [("0", "1"), ("1", "2")] {
+        let file = Arc::new(MemoryKeyValue::default());
+        copy(&open(from).for_backup(BackupFile::Written(file.clone())), &*file).await;
+        copy(&*file, &open(to).for_backup(BackupFile::Restored(file.clone()))).await;
+        let left = open(to).time_left(&bucket, &keys).await.unwrap();
+        assert!(
+            matches!(left[..], [Some(own), None] if own.as_secs() <= 600),
+            "{left:?}"
+        );
+    }
 }

@@ -54,7 +54,7 @@ impl Monitor {
 
     /// Reports `server` if it still accepts writes after the promotion of another server.
     fn second_primary(&self, state: &State, server: usize) -> Option<String> {
-        let (survey, chosen) = (self.survey(&state.seen), state.chosen?);
+        let (survey, chosen) = (self.survey(&state.seen, None), state.chosen?);
         let (old, new) = (survey.written_log(server)?, survey.written_log(chosen)?);
         let is_older = old.database == new.database && old.end.timeline < new.end.timeline;
         (is_older && state.seen[server].reaction == Reaction::Answers).then(|| {
@@ -80,6 +80,18 @@ impl Monitor {
                 ));
             }
             Reaction::Answers => {}
+        }
+        let survey = self.survey(&state.seen, state.expected_database.as_deref());
+        let is_unseen = state.seen[..survey.listed].iter().all(|seen| {
+            seen.log.is_none() && !matches!(seen.reaction, Reaction::NotProbed | Reaction::Answers)
+        });
+        if is_unseen
+            && survey
+                .written_log(server)
+                .is_some_and(|log| !survey.is_of_database(log))
+        {
+            return Some("it accepts writes, but is not known to have the database of `url`, which does not answer: check its address \
+                on this host; if it is the promoted standby, deploy its address as `url`".to_owned());
         }
         // The provider's own condition reports a primary that does not answer.
         let primary =

@@ -26,7 +26,9 @@ const LINKS_MAX: usize = 40;
 /// Whether a file or folder typically contains secrets or history. It is then packed only if an entry names it
 /// explicitly.
 fn is_private(name: &str) -> bool {
-    [".env", ".git", ".spin", ".weft"].contains(&name) || name.starts_with(".env.")
+    [".env", ".git", ".spin", ".weft"].contains(&name)
+        || name.starts_with(".env.")
+        || name.starts_with(".dev.vars")
 }
 
 #[derive(Default)]

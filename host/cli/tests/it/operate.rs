@@ -138,6 +138,35 @@ async fn monitor_serves_probes_and_metrics() {
 }
 
 #[tokio::test]
+async fn request_whose_client_gives_up_is_measured_once_with_its_route() {
+    use std::io::Write as _;
+
+    let weft = Weft::start(&[HELLO, FAULT], &[]);
+    let lines_with = async |name: &str, part: &str| {
+        let text = get(weft.monitor, "/metrics").await.text().to_owned();
+        let wanted = text
+            .lines()
+            .filter(|line| line.starts_with(name) && line.contains(part));
+        Vec::from_iter(wanted.map(str::to_owned))
+    };
+    let mut client = std::net::TcpStream::connect(weft.http).unwrap();
+    client
+        .write_all(b"GET /fault/sleep?ms=20000 HTTP/1.1\r\nhost: a\r\n\r\n")
+        .unwrap();
+    eventually("the request is active", async || {
+        !lines_with("http_server_active_requests", " 1").await.is_empty()
+    })
+    .await;
+    drop(client);
+    eventually("the request is counted", async || {
+        let counted = lines_with("http_server_request_duration_seconds_count", "fault").await;
+        let parts = [r#"error_type="cancelled""#, r#"http_route="/fault"#, "} 1"];
+        counted.len() == 1 && parts.iter().all(|part| counted[0].contains(part))
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn trace_continues_through_host_and_guest_and_is_exported_over_otlp() {
     let collector = TestCollector::start().await.unwrap();
     let endpoint = collector.endpoint();

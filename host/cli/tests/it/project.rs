@@ -5,10 +5,14 @@
 mod callees;
 mod dev;
 mod files;
+mod inputs;
 mod languages;
 mod providers;
+mod reports;
+mod rust;
 mod sdk;
 mod test;
+mod workers;
 
 use std::fs;
 

@@ -70,7 +70,9 @@ pub(crate) mod guests {
     pub(crate) const PUSHER: &str = "pusher";
     pub(crate) const REPLY: &str = "reply";
     pub(crate) const RAFFLE: &str = "raffle";
+    pub(crate) const REPORTING: &str = "reporting";
     pub(crate) const RESILIENT: &str = "resilient";
+    pub(crate) const RUST_SDK: &str = "rust-sdk";
     pub(crate) const SCRIPTED: &str = "scripted";
     pub(crate) const SECRET: &str = "secret";
     pub(crate) const SERVICE: &str = "service";

@@ -90,7 +90,7 @@ async fn the_tutorial_works_as_it_is_written() {
     assert_eq!(reader.background.len(), 4);
     // The loop compares only the output that the page shows, so the page must show these two results.
     assert!(PAGE.contains("$ weft test\ntest result: ok. 1 passed;"));
-    assert!(PAGE.contains("$ curl -s localhost:8081/\ngreeter greets you, visit 1 of /\n"));
+    assert!(PAGE.contains("$ curl -s localhost:8081/\ngreeter greets you, visit 1\n"));
 }
 
 #[test]

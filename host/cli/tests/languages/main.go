@@ -2,6 +2,7 @@
 package main
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -69,6 +70,23 @@ func main() {
 		check(db.QueryRow("SELECT max(path), count(*), $1 / 2, NULL FROM visits", 5.0).Scan(&path, &count, &half, &nothing))
 		_, err := db.Query("SELECT * FROM nowhere")
 		fmt.Fprintf(w, "%s %d %.1f %t %s", path, count, half, !nothing.Valid, err)
+	})
+	http.HandleFunc("/deadline", func(w http.ResponseWriter, _ *http.Request) {
+		const endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
+		soon := func() context.Context {
+			ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
+			time.AfterFunc(time.Minute, cancel)
+			return ctx
+		}
+		_, alone := db.QueryContext(soon(), endless)
+		_, batched := weftsql.BatchContext(soon(), weftsql.Statement{Text: endless})
+		transaction := must(db.Begin())
+		must(transaction.Exec("INSERT INTO visits (path) VALUES ('lost')"))
+		_, within := transaction.ExecContext(soon(), endless)
+		for _, err := range []error{alone, batched, within} {
+			fmt.Fprint(w, errors.Is(err, context.DeadlineExceeded), " ")
+		}
+		fmt.Fprint(w, transaction.Commit() != nil, " ", must(must(db.Exec("DELETE FROM visits WHERE path = 'lost'")).RowsAffected()))
 	})
 	http.HandleFunc("/fetch", func(w http.ResponseWriter, r *http.Request) {
 		response, err := http.Post(r.URL.Query().Get("q"), "text/plain", strings.NewReader("sent"))

@@ -1,7 +1,9 @@
 //! Checks and creates the stores that a deploy or a move needs on the NATS servers of the lattice.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::sync::OwnedMutexGuard;
 use weft_compose::policy::Limit;
 use weft_compose::release::Feature;
 use weft_compose::{Capability, ProviderRecord};
@@ -14,8 +16,66 @@ use crate::desired::Desired;
 
 /// How long a deploy waits for JetStream if it changes none of these stores. A rollback must be possible during an outage.
 const UNCHANGED_WAIT: Duration = Duration::from_secs(3);
+/// How long a deploy whose streams grow waits for another such deploy, which may be running schema migrations.
+const TURN_WAIT: Duration = Duration::from_secs(30);
 
 impl Deployer {
+    /// Refuses streams that the servers cannot reserve, because their provider would never start. Keep the result until the
+    /// records are written, so that no other deploy is promised the same room.
+    pub(super) async fn reserve_room(
+        &self,
+        records: &[ProviderRecord],
+        desired: &Desired,
+    ) -> Result<Option<OwnedMutexGuard<()>>, DeployError> {
+        let servers = self.mesh.as_ref().and_then(|mesh| mesh.servers());
+        let Some((growing, servers)) = records.iter().find(|record| grows(record, desired)).zip(servers)
+        else {
+            return Ok(None);
+        };
+        let refused = |reason: &str| DeployError::refused(format!("the provider {}: {reason}", growing.name));
+        let turn = tokio::time::timeout(TURN_WAIT, servers.turn_for_room())
+            .await
+            .map_err(|_| {
+                refused("another deploy is reserving room on the lattice's NATS servers: try again")
+            })?;
+        // The streams of an app that was just deployed may not exist yet.
+        let desired = self.desired().await?;
+        let of_rollouts = desired
+            .canaries
+            .values()
+            .flat_map(|canary| canary.manifest.providers.values());
+        let of_rollouts = Vec::from_iter(of_rollouts.map(|provider| provider.record()));
+        let others = desired
+            .providers
+            .values()
+            .map(|record| &**record)
+            .chain(&of_rollouts);
+        let mut wanted = BTreeMap::new();
+        for record in others
+            .filter(|other| other.name.app_name() != growing.name.app_name())
+            .chain(records)
+        {
+            if let Some(store) =
+                LatticeStore::of(record, Some(servers)).filter(|_| reserved_bytes(record) > 0)
+            {
+                // The dead letters have the same limit as the messages.
+                let bytes: &mut u64 = wanted.entry(store.name).or_default();
+                *bytes = reserved_bytes(record).saturating_mul(2).max(*bytes);
+            }
+        }
+        let wanted = Vec::from_iter(wanted.iter().map(|(name, bytes)| (name.as_str(), *bytes)));
+        match async { servers.has_room(&servers.catalog().await?, &wanted).await }.await {
+            Ok(true) => Ok(Some(turn)),
+            Ok(false) => Err(refused(
+                "the lattice's NATS servers lack room for the app's streams, which reserve twice their `maxMiB` on each server: set a \
+                 lower `maxMiB`, or give the servers more disk space",
+            )),
+            Err(reason) => Err(refused(&format!(
+                "failed to check that its streams fit: {reason}"
+            ))),
+        }
+    }
+
     /// Prepares the providers among `records` that use the lattice's servers, and returns warnings.
     ///
     /// # Errors
@@ -124,6 +184,11 @@ async fn prepare(
     Ok(unreplicated.map(warning).collect())
 }
 
+/// Whether the provider reserves more than it does now.
+fn grows(record: &ProviderRecord, desired: &Desired) -> bool {
+    reserved_bytes(record) > deployed(record, desired).map_or(0, reserved_bytes)
+}
+
 async fn check(
     store: &LatticeStore<'_>,
     of_app: &[LatticeStore<'_>],
@@ -140,13 +205,12 @@ async fn check(
         .chain(others.map(|other| &**other))
         .map(reserved_bytes)
         .fold(0, u64::saturating_add);
-    let grows = reserved_bytes(record) > deployed(record, desired).map_or(0, reserved_bytes);
     let limit = desired
         .policies
         .get(record.name.namespace())
         .and_then(|policy| policy.limits.get(&Limit::Disk));
     match limit {
-        Some(&limit) if grows && reserved > limit => Err(format!(
+        Some(&limit) if grows(record, desired) && reserved > limit => Err(format!(
             "the streams of the namespace would reserve {}, which exceeds its disk limit of {}: set a lower `maxMiB`",
             Limit::Disk.text(reserved),
             Limit::Disk.text(limit)

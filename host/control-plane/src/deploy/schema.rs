@@ -233,6 +233,11 @@ impl Deployer {
         folder: &Path,
     ) -> Result<Provider, String> {
         let used = self.secrets_of(record, desired).await?;
+        let deployed = desired.providers.get(&record.name);
+        let record = &ProviderRecord {
+            database: deployed.and_then(|deployed| deployed.database.clone()),
+            ..record.clone()
+        };
         let (expanded, folder) = (Expanded::new(record, &used)?, folder.to_owned());
         let lattice = self.lattice_context();
         let opened =
@@ -285,6 +290,7 @@ pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String,
         command: None,
         host: None,
         has_files: false,
+        database: None,
         region: None,
         backup: None,
         exports: Default::default(),

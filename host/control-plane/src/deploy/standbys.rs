@@ -23,7 +23,7 @@ impl Deployer {
             let (record, deployed) = (provider.record(), desired.providers.get(&provider.name.value));
             let mut fault = deployed.and_then(|deployed| self.dropped_primary(deployed, &record));
             if fault.is_none() && deployed.is_none_or(|deployed| deployed.config != record.config) {
-                fault = self.unrelated_standby(&record, desired).await;
+                fault = self.fault_of_servers(&record, desired).await;
             }
             if let Some(fault) = fault {
                 return Err(DeployError::refused(fault));
@@ -50,10 +50,11 @@ impl Deployer {
         {
             let mut changed = Desired {
                 secrets: desired.secrets.clone(),
+                providers: desired.providers.clone(),
                 ..Desired::default()
             };
             changed.secrets.insert(secret.name.clone(), secret.clone().into());
-            if let Some(fault) = self.unrelated_standby(record, &changed).await {
+            if let Some(fault) = self.fault_of_servers(record, &changed).await {
                 return Err(DeployError::refused(fault));
             }
         }
@@ -68,18 +69,12 @@ impl Deployer {
             .replication()?
             .promoted_standby()?;
         let is_kept = standbys(&new.config).any(|(own, _)| *own == *region);
-        (!is_kept && deployed.config.get("url") == new.config.get("url")).then(|| {
-            format!(
-                "the standby of {} in the region {region} was promoted and has the newest data, but this change would return to \
-                 the old primary: deploy that standby's address as `url`; if it was promoted by mistake, save its new writes \
-                 and stop it first",
-                new.name
-            )
-        })
+        (!is_kept && deployed.config.get("url") == new.config.get("url"))
+            .then(|| leaves_promoted_standby(new, &region))
     }
 
-    /// A host that starts while the primary is down cannot tell an unrelated database from a promoted standby.
-    async fn unrelated_standby(&self, record: &ProviderRecord, desired: &Desired) -> Option<String> {
+    /// Connects to the servers of `record`. Describes why they cannot replace the present servers, if they cannot.
+    async fn fault_of_servers(&self, record: &ProviderRecord, desired: &Desired) -> Option<String> {
         standbys(&record.config).next()?;
         let provider = self
             .open_in(record, desired, &self.clients.provider_folder)
@@ -89,14 +84,28 @@ impl Deployer {
             // The first statement waits until all servers have been probed.
             drop(database.query(HEALTH_CHECK, Vec::new(), None).await);
         }
-        let region = provider
-            .guard
-            .replication()
-            .and_then(|servers| servers.unrelated_standby());
+        let servers = provider.guard.replication();
+        let found = servers.map(|servers| (servers.unrelated_standby(), servers.timeline()));
         provider.close().await;
-        Some(format!(
-            "the standby of {} in the region {} has another database than `url`: correct its address, or remove it",
-            record.name, region?
-        ))
+        let (unrelated, timeline) = found?;
+        if let Some(region) = unrelated {
+            return Some(format!(
+                "the standby of {} in the region {region} has another database than `url`: correct its address, or remove it",
+                record.name
+            ));
+        }
+        let present = self.progress().guards.get(&record.name)?.replication()?;
+        let (region, newest) = (present.promoted_standby()?, present.timeline()?);
+        timeline
+            .is_none_or(|timeline| timeline.database == newest.database && timeline.number < newest.number)
+            .then(|| leaves_promoted_standby(record, &region))
     }
+}
+
+fn leaves_promoted_standby(record: &ProviderRecord, region: &str) -> String {
+    format!(
+        "the standby of {} in the region {region} was promoted and has the newest data, but this change would return to the old \
+         primary: deploy that standby's address as `url`; if it was promoted by mistake, save its new writes and stop it first",
+        record.name
+    )
 }

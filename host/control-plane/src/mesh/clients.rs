@@ -70,7 +70,7 @@ impl HostService {
                 Err(Failure::not_started(FailureKind::NotFound, detail))
             }
         };
-        entry.finish(CallEnding::of_reply(&answered));
+        entry.finish(CallEnding::of_reply(&answered).or_reported(weft_lattice::rpc::is_failure_reported()));
         mesh.clients.calls.count(answered.is_ok());
         answered
     }
@@ -170,6 +170,9 @@ async fn pass(remote: &RemoteActor, span: &Span, invocation: Invocation) -> Resu
     };
     let called = reach.client.call_as(&reach.targets, call, invocation.id);
     let answer = called.await?;
+    if answer.reports_failure {
+        weft_lattice::rpc::report_failure();
+    }
     span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
     Ok(answer.body)
 }

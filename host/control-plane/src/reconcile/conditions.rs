@@ -101,11 +101,7 @@ impl LiveConditions {
             conditions.push(Condition::of_host(ConditionKind::Placements, reason).since(since));
         }
         if let Err(reason) = mesh.view().require(Feature::Standbys) {
-            for record in desired
-                .providers
-                .values()
-                .filter(|record| super::regions::has_standbys(record))
-            {
+            for record in desired.providers.values().filter(|record| record.has_standbys()) {
                 let reason = format!("the standbys serve no reads, because {reason}");
                 conditions
                     .push(of_provider(ConditionKind::Replication, &record.name, reason).since(self.started));

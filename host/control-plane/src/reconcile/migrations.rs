@@ -247,6 +247,7 @@ impl Reconciler {
             config: migration.to.config.clone(),
             host: migration.to.host.clone(),
             has_files: false,
+            database: None,
             ..open.clone()
         };
         match self.targets.get(name) {

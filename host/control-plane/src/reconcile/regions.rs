@@ -26,6 +26,9 @@ impl Reconciler {
                     .as_ref()
                     .is_none_or(|mesh| mesh.servers.survey().is_some());
             provider.guard.health.set_peer(peer_of(record, distance));
+            if let Some(replication) = provider.guard.replication() {
+                replication.expect_database(record.database.as_deref());
+            }
             let (Some(replication), Some(mesh)) = (provider.guard.replication(), &self.mesh) else {
                 continue;
             };
@@ -74,7 +77,7 @@ impl Reconciler {
         let own = self
             .mesh
             .as_ref()
-            .filter(|_| has_standbys(record) && record.allows(&actor.name.app_name()))?
+            .filter(|_| record.has_standbys() && record.allows(&actor.name.app_name()))?
             .place()
             .region;
         let regions = standbys(&record.config)
@@ -90,10 +93,6 @@ impl Reconciler {
     }
 }
 
-pub(super) fn has_standbys(record: &ProviderRecord) -> bool {
-    standbys(&record.config).next().is_some()
-}
-
 fn newest_revision(desired: &Desired, app: &AppName) -> Option<u64> {
     desired
         .apps
@@ -104,7 +103,7 @@ fn newest_revision(desired: &Desired, app: &AppName) -> Option<u64> {
 
 /// The apps that use a database with standbys, or call an app that does, as `NAMESPACE/APP/`.
 pub(super) fn apps_with_standbys(desired: &Desired) -> BTreeSet<String> {
-    let databases = desired.providers.values().filter(|record| has_standbys(record));
+    let databases = desired.providers.values().filter(|record| record.has_standbys());
     let mut apps = BTreeSet::from_iter(databases.map(|record| format!("{}/", record.name.app_name())));
     let mut known = 0;
     while std::mem::replace(&mut known, apps.len()) < apps.len() {
@@ -123,7 +122,7 @@ pub(super) fn apps_with_standbys(desired: &Desired) -> BTreeSet<String> {
                 LinkTarget::Provider { name, .. } => desired
                     .providers
                     .get(name)
-                    .is_some_and(|record| has_standbys(record)),
+                    .is_some_and(|record| record.has_standbys()),
                 LinkTarget::Actor { name } => apps.contains(name.app_prefix()),
                 LinkTarget::Http { .. } | LinkTarget::Removed => false,
             };

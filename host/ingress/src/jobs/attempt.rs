@@ -294,7 +294,7 @@ async fn call(
     let failure = call.jobs.take_failure();
     entry.finish(CallEnding::of_call(&ran).or_reported(failure.is_some()));
     match (ran, failure) {
-        (Err(error), _) => Err(error.into()),
+        (Err(error), _) => Err(error.shown_to(&format!("{}/", queue.state.app), name).into()),
         (Ok(_), None) => Ok(()),
         (Ok(_), Some(reason)) => {
             call.span.set_cause(&"the job reported a failure");

@@ -116,7 +116,7 @@ impl Backups {
         let (capability, data) = (as_file.capability, folder.path().join(STAGED));
         let (file, _) = spawn_blocking(move || open_file(capability, &data)).await??;
         let (source, apps) = store
-            .open(admission, folder.path(), true)
+            .open(admission, folder.path(), &file, true)
             .await
             .map_err(io::Error::other)?;
         copy_and_close(source, file, apps).await?;
@@ -140,7 +140,7 @@ impl Backups {
         let (capability, data) = (store.record.capability, backup.folder.path().join(STAGED));
         let (file, apps_in_backup) = spawn_blocking(move || open_file(capability, &data)).await??;
         let (target, mut apps) = store
-            .open(admission, backup.folder.path(), false)
+            .open(admission, backup.folder.path(), &file, false)
             .await
             .map_err(io::Error::other)?;
         apps.extend(apps_in_backup);

@@ -41,6 +41,7 @@ impl Wanted {
             config: self.to.config.clone(),
             host: self.to.host.clone(),
             has_files: false,
+            database: None,
             ..self.record.clone()
         }
     }

@@ -13,7 +13,7 @@ use super::stdio::Stdio;
 use crate::invocation::Invocation;
 
 /// Random bytes that one call may request.
-const RANDOM_LEN_MAX: u64 = 64 << 10;
+pub(super) const RANDOM_LEN_MAX: u64 = 64 << 10;
 
 static INHERITS_STDIO: AtomicBool = AtomicBool::new(false);
 

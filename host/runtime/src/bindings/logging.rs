@@ -62,6 +62,7 @@ fn log(
         level: level.to_tracing(),
         source: "wasi:logging",
         context: Some(&context),
+        attributes: None,
         message: message.as_bytes(),
     });
     Ok(())

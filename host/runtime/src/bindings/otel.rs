@@ -191,6 +191,7 @@ fn log(call: &Invocation, record: LogRecord) {
         level,
         source: "wasi:otel",
         context: scope.as_deref(),
+        attributes: None,
         message: &message.as_bytes()[..message.floor_char_boundary(JSON_LEN_MAX)],
     });
 }

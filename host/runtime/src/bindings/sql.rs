@@ -6,6 +6,7 @@
 pub(super) mod batch;
 pub(super) mod control;
 mod json;
+pub(super) mod timeout;
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use weft_capabilities::sql::{ConstraintKind, Rows, Sql, SqlError, SqlTransaction
 use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
+use self::timeout::{take_deadline, within_transaction};
 use super::operation::on_provider;
 use crate::invocation::Invocation;
 use crate::link::Import;
@@ -155,11 +157,8 @@ async fn rows_of(
     statement: &str,
     params: Vec<Value>,
 ) -> Result<Rows, SqlError> {
-    let asked = async {
-        database?
-            .query(statement, values(params), Some(call.deadline()))
-            .await
-    };
+    let deadline = take_deadline(call, call.deadline());
+    let asked = async { database?.query(statement, values(params), Some(deadline)).await };
     on_provider(call, Operation::SqlQuery, call.last_row().scope(asked)).await
 }
 
@@ -174,9 +173,10 @@ fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)
 fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, u64> {
     let (call, database) = linked(&mut context);
     Box::new(async move {
+        let deadline = take_deadline(&call, call.deadline());
         let asked = async {
             database?
-                .execute(&statement, values(params), Some(call.deadline()))
+                .execute(&statement, values(params), Some(deadline))
                 .await
         };
         let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;
@@ -187,7 +187,8 @@ fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value
 fn begin<'a>(mut context: Context<'a>, (): ()) -> Answer<'a, Resource<Transaction>> {
     let (call, database) = linked(&mut context);
     Box::new(async move {
-        let asked = async { call.begin_transaction(&database?).await };
+        let deadline = take_deadline(&call, call.transaction_deadline());
+        let asked = async { call.begin_transaction_until(&database?, deadline).await };
         Ok((match on_provider(&call, Operation::SqlBegin, asked).await {
             Ok(transaction) => Ok(context.data_mut().table().push(Transaction(Some(transaction)))?),
             Err(error) => Err(error.into()),
@@ -216,7 +217,7 @@ async fn rows_within(
 ) -> wasmtime::Result<Result<Rows, Error>> {
     let call = current_call(&mut context);
     let mut transaction = take(&mut context, &handle)?;
-    let asked = transaction.query(statement, values(params));
+    let asked = within_transaction(&call, transaction.query(statement, values(params)));
     let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
     context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
     Ok(rows.map_err(Error::from))
@@ -240,7 +241,7 @@ fn execute_within<'a>(
     Box::new(async move {
         let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
-        let asked = transaction.execute(&statement, values(params));
+        let asked = within_transaction(&call, transaction.execute(&statement, values(params)));
         let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;
         context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))

@@ -2,6 +2,9 @@
 //!
 //! A line is buffered until it ends, up to [`LINE_LEN_MAX`] bytes. If the last line has no end, it is logged when the
 //! invocation ends.
+//!
+//! An SDK marks a line of stderr as a report by calling `write-zeroes` with the length 0 before it. The mark is a call and
+//! not a sequence of bytes, so no text that a guest prints can contain it.
 
 pub(super) mod shared;
 
@@ -14,12 +17,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
-use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
+use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 
 use crate::invocation::{Invocation, LogLine};
 
 /// A longer line is cut into pieces of this length, so that one line can't fill the log.
 const LINE_LEN_MAX: usize = 8 << 10;
+/// A longer report is logged like other output. This is the default log budget of an invocation.
+const REPORT_LEN_MAX: usize = 256 << 10;
 /// Bytes that a guest may write at once.
 const WRITE_LEN_MAX: usize = 64 << 10;
 
@@ -31,6 +36,8 @@ struct Lines {
     call: Option<Arc<Invocation>>,
     /// The beginnings of lines that have not ended, by [`Source`].
     started: [Vec<u8>; 2],
+    /// The beginning of a report, from its mark until the end of its line.
+    report: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy)]
@@ -52,6 +59,7 @@ impl Stdio {
         Arc::new(Self(Mutex::new(Lines {
             call: Some(call),
             started: Default::default(),
+            report: None,
         })))
     }
 
@@ -95,6 +103,15 @@ impl Stdio {
 
 impl Lines {
     fn take(&mut self, source: Source, mut bytes: &[u8]) {
+        if let (Source::Stderr, Some(report)) = (source, &mut self.report) {
+            let end = bytes.iter().position(|byte| *byte == b'\n');
+            let (piece, rest) = bytes.split_at(end.map_or(bytes.len(), |end| end + 1));
+            report.extend_from_slice(piece);
+            if end.is_some() || report.len() > REPORT_LEN_MAX {
+                self.end_report();
+            }
+            bytes = rest;
+        }
         while !bytes.is_empty() {
             let line = &mut self.started[source as usize];
             let room = LINE_LEN_MAX - line.len();
@@ -108,6 +125,15 @@ impl Lines {
             if ends {
                 self.emit(source);
             }
+        }
+    }
+
+    /// Passes the pending report to its invocation. An invalid report is ordinary output.
+    fn end_report(&mut self) {
+        if let Some(report) = self.report.take()
+            && !self.call.as_ref().is_some_and(|call| call.take_report(&report))
+        {
+            self.take(Source::Stderr, &report);
         }
     }
 
@@ -126,6 +152,7 @@ impl Lines {
                 level,
                 source,
                 context: None,
+                attributes: None,
                 message,
             });
         }
@@ -133,6 +160,7 @@ impl Lines {
     }
 
     fn flush(&mut self) {
+        self.end_report();
         for source in [Source::Stdout, Source::Stderr] {
             if !self.started[source as usize].is_empty() {
                 self.emit(source);
@@ -177,6 +205,21 @@ impl Pollable for GuestStream {
 impl OutputStream for GuestStream {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         self.take(&bytes);
+        Ok(())
+    }
+
+    fn write_zeroes(&mut self, len: usize) -> StreamResult<()> {
+        if len > WRITE_LEN_MAX {
+            return Err(StreamError::trap(
+                "cannot write more zeroes than `check-write` allows",
+            ));
+        }
+        if let (0, Source::Stderr) = (len, self.source) {
+            let mut lines = self.stdio.0.lock();
+            lines.end_report();
+            lines.report = Some(Vec::new());
+        }
+        self.take(&vec![0; len]);
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use wasmtime::component::{Accessor, Linker, Resource, ResourceTable};
 use wasmtime_wasi::clocks::WasiClocksView as _;
 use wasmtime_wasi::p2::bindings::clocks::monotonic_clock;
@@ -138,17 +139,18 @@ async fn become_ready(
 fn read(
     mut context: Context<'_>,
     (stream, len): (Resource<DynInputStream>, u64),
-) -> wasmtime::Result<(Result<Vec<u8>, streams::StreamError>,)> {
+) -> wasmtime::Result<(Result<Bytes, streams::StreamError>,)> {
     let tape = context.data().call().active_tape().cloned();
     if let Some((Wait::Read(false), _)) = tape
         .as_ref()
         .and_then(|tape| tape.next_wait(|wait| matches!(wait, Wait::Read(_))))
     {
-        return Ok((Ok(Vec::new()),));
+        return Ok((Ok(Bytes::new()),));
     }
     let table = context.data_mut().table();
-    let read = streams::HostInputStream::read(table, stream, len);
-    tape.inspect(|tape| tape.waited(Wait::Read(!read.as_ref().is_ok_and(Vec::is_empty))));
+    // wasmtime's function would copy the bytes into a vector first.
+    let read = table.get_mut(&stream)?.read(len.try_into().unwrap_or(usize::MAX));
+    tape.inspect(|tape| tape.waited(Wait::Read(!read.as_ref().is_ok_and(Bytes::is_empty))));
     Ok((match read {
         Ok(bytes) => Ok(bytes),
         Err(error) => Err(streams::Host::convert_stream_error(table, error)?),

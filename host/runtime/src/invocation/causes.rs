@@ -1,13 +1,16 @@
 //! Remembers what went wrong during an invocation, so that its result can be judged and explained.
 //!
 //! An error that a function returns may be a business error, such as "not found", or it may report an outage. The host
-//! can't read the guest's intent. It counts the error as a failure if a provider or a callee failed during the call.
+//! can't read the guest's intent. It counts the error as a failure if a provider or a callee failed during the call, or
+//! if the guest's SDK has reported an uncaught exception.
 
 use std::fmt::Display;
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 use weft_compose::text::one_line;
+
+use super::log::without_colors;
 
 /// The longest cause, in characters.
 const CAUSE_LEN_MAX: usize = 400;
@@ -20,10 +23,16 @@ pub struct Causes(OnceLock<Box<Mutex<Known>>>);
 struct Known {
     /// The last failure of a provider, a callee or an outgoing request.
     dependency: Option<String>,
-    /// The message of the guest's last panic.
+    /// The message of the guest's last panic, as guessed from its output.
     panic: Option<String>,
+    /// The first uncaught exception that the guest's SDK has reported.
+    uncaught: Option<String>,
+    /// The last exception that the guest has caught and logged, as web frameworks do.
+    logged: Option<String>,
     /// Whether the invocation's answer reports a failure.
     reports_failure: bool,
+    /// Whether no caller handles its answer, as with a schedule.
+    is_unattended: bool,
 }
 
 impl Causes {
@@ -40,6 +49,39 @@ impl Causes {
         self.0.get()?.lock().dependency.clone()
     }
 
+    /// Notes an exception that the guest's SDK has reported.
+    pub(crate) fn note_exception(&self, text: &str, is_uncaught: bool) {
+        let text = one_line(
+            &String::from_utf8_lossy(&without_colors(text.as_bytes())),
+            CAUSE_LEN_MAX,
+        );
+        self.edit(|known| {
+            if is_uncaught {
+                known.uncaught.get_or_insert(text);
+            } else {
+                known.logged = Some(text);
+            }
+        });
+    }
+
+    #[inline]
+    pub(crate) fn uncaught(&self) -> Option<String> {
+        self.0.get()?.lock().uncaught.clone()
+    }
+
+    pub(crate) fn logged_exception(&self) -> Option<String> {
+        self.0.get()?.lock().logged.clone()
+    }
+
+    /// Makes each error that the invocation returns, and each response with a 4xx status, count as a failure.
+    pub fn set_unattended(&self) {
+        self.edit(|known| known.is_unattended = true);
+    }
+
+    pub(crate) fn is_unattended(&self) -> bool {
+        self.0.get().is_some_and(|known| known.lock().is_unattended)
+    }
+
     pub(crate) fn set_reports_failure(&self) {
         self.edit(|known| known.reports_failure = true);
     }
@@ -50,11 +92,13 @@ impl Causes {
         self.0.get().is_some_and(|known| known.lock().reports_failure)
     }
 
-    /// Looks for the message of a panic in a line of the guest's stderr. The trap that follows a panic has no message.
+    /// Looks for the message of a panic in a line of the guest's stderr. The trap that follows a panic has no message,
+    /// and a guest without an SDK sends no report.
     pub(crate) fn read_stderr(&self, line: &[u8]) {
-        let line = String::from_utf8_lossy(line);
-        // Rust writes `thread 'main' panicked at FILE:LINE:COLUMN:`, and the message on the next line. Go and our SDKs write one
-        // line.
+        let line = without_colors(line);
+        let line = String::from_utf8_lossy(&line);
+        // Rust writes `thread 'main' panicked at FILE:LINE:COLUMN:`, and the message on the next line. Go and the SDKs of 0.3 write
+        // one line.
         let start = line
             .find("panicked at ")
             .or_else(|| line.starts_with("panic: ").then_some(0))
@@ -68,9 +112,10 @@ impl Causes {
         }
     }
 
-    /// Takes the message of the guest's panic.
+    /// Takes the message of the guest's panic. A report counts more than a guess.
     pub(crate) fn take_panic(&self) -> Option<String> {
-        self.0.get()?.lock().panic.take()
+        let known = &mut *self.0.get()?.lock();
+        known.uncaught.take().or(known.panic.take())
     }
 }
 

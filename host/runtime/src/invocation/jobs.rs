@@ -4,6 +4,7 @@
 //! transaction's database, the transaction is therefore shared with the invocation, and jobs are stored through it.
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -46,6 +47,12 @@ impl JobContext {
         self.0.get()?.lock().failure.clone()
     }
 
+    /// Whether the invocation is the attempt of a job, and the guest has declared it as failed.
+    #[inline]
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure().is_some() && self.current().is_some()
+    }
+
     pub(crate) fn fail(&self, reason: String) {
         self.edit(|known| known.failure = Some(reason));
     }
@@ -85,18 +92,28 @@ impl Invocation {
         &self,
         database: &Arc<dyn Sql>,
     ) -> Result<Box<dyn SqlTransaction>, SqlError> {
+        self.begin_transaction_until(database, self.transaction_deadline())
+            .await
+    }
+
+    /// Like [`Self::begin_transaction`], for a transaction that is rolled back at `deadline`.
+    pub(crate) async fn begin_transaction_until(
+        &self,
+        database: &Arc<dyn Sql>,
+        deadline: Instant,
+    ) -> Result<Box<dyn SqlTransaction>, SqlError> {
         let links = &self.target().links;
         let Some(queue) = links
             .queues
             .iter()
             .find(|queue| Arc::ptr_eq(&queue.database, links.backend_of(database)))
         else {
-            return database.begin(Some(self.transaction_deadline())).await;
+            return database.begin(Some(deadline)).await;
         };
         // The table must exist first, because SQLite allows one writer. If it can't be created, only transactions that store
         // a job fail, and the queue's condition has the reason.
         let mut table = queue.jobs().await.map(|jobs| jobs.table);
-        let transaction = database.begin(Some(self.transaction_deadline())).await?;
+        let transaction = database.begin(Some(deadline)).await?;
         if table.is_ok() {
             // The transaction may have waited for the switch of a migration, which has prepared the new database's table.
             table = queue.jobs().await.map(|jobs| jobs.table);

@@ -4,7 +4,9 @@
 mod common;
 
 use anyhow::Context as _;
+use axum::body::Body;
 use axum::http::{StatusCode, Uri};
+use axum::routing::post;
 use axum::serve::ListenerExt as _;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
@@ -124,7 +126,9 @@ async fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", argument(1)?.parse()?)).await?;
     Ok(axum::serve(
         listener.tap_io(|stream| drop(stream.set_nodelay(true))),
-        axum::Router::new().fallback(answer),
+        axum::Router::new()
+            .route("/echo", post(async |body: Body| body))
+            .fallback(answer),
     )
     .await?)
 }

@@ -17,6 +17,7 @@ app.get("/updates", (c) => {
   sql.batch(rows.map((row) => ({ execute: UPDATE, params: [(row.randomnumber = random()), row.id] })));
   return c.json(rows);
 });
+app.post("/echo", (c) => new Response(c.req.raw.body));
 app.get("/single-queries", (c) => c.json(Array.from({ length: 20 }, world)));
 app.get("/single-updates", (c) => {
   const rows = Array.from({ length: 20 }, world);

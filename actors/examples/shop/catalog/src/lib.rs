@@ -3,24 +3,18 @@
 //! Each response names the provider that it came from and the provider's revision, which Weft adds to the actor's
 //! configuration. You can therefore see when the catalog's link changes from one store to another.
 
-wit_bindgen::generate!({
+weft_sdk::bindings!({
     world: "shop:catalog/catalog",
-    path: [
-        "../../../../wit/deps/config-rc1.wit",
-        "../../../../wit/deps/keyvalue.wit",
-        "../wit",
-        "wit",
-    ],
+    path: ["../wit", "wit"],
     additional_derives: [Clone, PartialEq],
-    generate_all,
 });
 
 mod product;
 
+use std::collections::BTreeSet;
+
 use exports::shop::api::catalog::{Error, Found, Guest, Listing, Product};
-use wasi::config::store as config;
-use wasi::keyvalue::batch;
-use wasi::keyvalue::store::{self, Bucket};
+use weft_sdk::{StoreError, config, kv};
 
 struct Catalog;
 
@@ -35,7 +29,7 @@ const PRODUCTS_LEN_MAX: usize = 500;
 
 impl Guest for Catalog {
     fn get(id: String) -> Result<Found, Error> {
-        let value = bucket()?.get(&id).map_err(failed)?;
+        let value = kv::open(BUCKET)?.get(&id)?;
         Ok(Found {
             product: value.map(|value| product::decoded(&id, &value)).transpose()?,
             source: source()?,
@@ -43,14 +37,11 @@ impl Guest for Catalog {
     }
 
     fn list() -> Result<Listing, Error> {
-        let bucket = bucket()?;
-        let ids = ids(&bucket)?;
-        let values = batch::get_many(&bucket, &ids).map_err(failed)?;
-        let products = values
-            .into_iter()
-            // A product that was deleted after its key was read is `None`.
-            .flatten()
-            .map(|(id, value)| product::decoded(&id, &value));
+        let bucket = kv::open(BUCKET)?;
+        // The set sorts the ids. It also removes duplicates, which a store may list during concurrent writes.
+        let ids: BTreeSet<_> = bucket.keys().take(PRODUCTS_LEN_MAX).collect::<Result<_, _>>()?;
+        let values = bucket.get_many(&Vec::from_iter(ids))?;
+        let products = values.iter().map(|(id, value)| product::decoded(id, value));
         Ok(Listing {
             products: products.collect::<Result<_, _>>()?,
             source: source()?,
@@ -59,48 +50,19 @@ impl Guest for Catalog {
 
     fn put(product: Product) -> Result<String, Error> {
         product::check(&product)?;
-        bucket()?
-            .set(&product.id, &product::encoded(&product))
-            .map_err(failed)?;
+        kv::open(BUCKET)?.set(&product.id, product::encoded(&product))?;
         source()
     }
 }
 
-fn bucket() -> Result<Bucket, Error> {
-    // Unit tests run without a host, where calling an import aborts the process.
-    if cfg!(not(target_family = "wasm")) {
-        return Err(Error::Unavailable("there is no store outside a host".to_owned()));
-    }
-    store::open(BUCKET).map_err(failed)
-}
-
-/// Returns the sorted product ids. Duplicates are removed, because a store may list a key twice during concurrent
-/// writes.
-fn ids(bucket: &Bucket) -> Result<Vec<String>, Error> {
-    let mut ids = Vec::new();
-    let mut cursor = None;
-    loop {
-        let page = bucket.list_keys(cursor).map_err(failed)?;
-        ids.extend(page.keys);
-        cursor = page.cursor;
-        if cursor.is_none() || ids.len() >= PRODUCTS_LEN_MAX {
-            break;
-        }
-    }
-    ids.sort();
-    ids.dedup();
-    ids.truncate(PRODUCTS_LEN_MAX);
-    Ok(ids)
-}
-
 fn source() -> Result<String, Error> {
-    let source = config::get(SOURCE_KEY)
-        .map_err(|error| Error::Unavailable(format!("the configuration can't be read: {error}")))?;
-    Ok(source.unwrap_or_else(|| "unknown".to_owned()))
+    Ok(config::get(SOURCE_KEY)?.unwrap_or_else(|| "unknown".to_owned()))
 }
 
-fn failed(error: store::Error) -> Error {
-    Error::Unavailable(format!("the store of products failed: {error}"))
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        Self::Unavailable(format!("the store of products failed: {error}"))
+    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,15 @@
 //! Pictures of the shop's products, scaled down in Wasm and stored in a key-value store.
 
-wit_bindgen::generate!({
+weft_sdk::bindings!({
     world: "shop:images/images",
-    path: ["../../../../wit/deps/keyvalue.wit", "../wit", "wit"],
-    generate_all,
+    path: ["../wit", "wit"],
 });
 
 mod thumbnail;
 
 use exports::shop::api::images::{Error, Guest, Picture};
 use sha2::{Digest as _, Sha256};
-use wasi::keyvalue::store::{self, Bucket};
+use weft_sdk::{StoreError, kv};
 
 struct Images;
 
@@ -31,12 +30,12 @@ impl Guest for Images {
     fn put(bytes: Vec<u8>) -> Result<String, Error> {
         let kept = thumbnail::of(&bytes, KEPT_EDGE_MAX).map_err(Error::Invalid)?;
         let id = id(&kept);
-        bucket()?.set(&id, &kept).map_err(failed)?;
+        kv::open(BUCKET)?.set(&id, &kept)?;
         Ok(id)
     }
 
     fn get(id: String) -> Result<Option<Picture>, Error> {
-        let found = bucket()?.get(&id).map_err(failed)?;
+        let found = kv::open(BUCKET)?.get(&id)?;
         Ok(found.map(|bytes| Picture {
             media_type: thumbnail::media_type(&bytes).to_owned(),
             bytes,
@@ -52,12 +51,10 @@ fn id(bytes: &[u8]) -> String {
         .collect()
 }
 
-fn bucket() -> Result<Bucket, Error> {
-    store::open(BUCKET).map_err(failed)
-}
-
-fn failed(error: store::Error) -> Error {
-    Error::Unavailable(format!("the store of pictures failed: {error}"))
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        Self::Unavailable(format!("the store of pictures failed: {error}"))
+    }
 }
 
 #[cfg(test)]

@@ -2,11 +2,10 @@
 //!
 //! `place` writes an order, its lines and the numbers of sold products in one transaction.
 
-wit_bindgen::generate!({
+weft_sdk::bindings!({
     world: "shop:orders/orders",
-    path: ["../../../../wit/deps/weft-sql.wit", "../wit", "wit"],
-    additional_derives: [Clone, PartialEq],
-    generate_all,
+    path: ["../wit", "wit"],
+    additional_derives: [Clone, PartialEq, serde::Deserialize],
 });
 
 mod id;

@@ -2,10 +2,9 @@
 //!
 //! It replaces `pricing` behind the same interface and with the same links.
 
-wit_bindgen::generate!({
+weft_sdk::bindings!({
     world: "shop:pricing-sale/pricing-sale",
     path: ["../wit", "wit"],
-    generate_all,
 });
 
 use exports::shop::api::pricing::{Guest, Line, Offer, PricedLine};

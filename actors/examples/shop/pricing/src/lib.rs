@@ -2,10 +2,9 @@
 //!
 //! The result depends only on the arguments. `pricing-sale` implements the same interface with another rule.
 
-wit_bindgen::generate!({
+weft_sdk::bindings!({
     world: "shop:pricing/pricing",
     path: ["../wit", "wit"],
-    generate_all,
 });
 
 use exports::shop::api::pricing::{Guest, Line, Offer, PricedLine};

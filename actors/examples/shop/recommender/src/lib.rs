@@ -1,9 +1,8 @@
 //! Recommends the shop's best sellers.
 
-wit_bindgen::generate!({
+weft_sdk::bindings!({
     world: "shop:recommender/recommender",
     path: ["../wit", "wit"],
-    generate_all,
 });
 
 use std::cmp::Reverse;

@@ -202,9 +202,9 @@ export function write(format: string, from: CryptoKey): Uint8Array | JsonWebKey 
   const [{ len, id }, point, isNist] = [CURVES[crv], isPrivate ? publicOf(crv, bytes) : bytes, crv.startsWith("P-")];
   if (format === "jwk") {
     const place = isNist
-      ? { kty: "EC", x: encode(point.subarray(1, 1 + len)), y: encode(point.subarray(1 + len)) }
-      : { kty: "OKP", x: encode(point) };
-    return { ...common, ...place, crv, ...(isPrivate && { d: encode(bytes) }) };
+      ? { kty: "EC", crv, x: encode(point.subarray(1, 1 + len)), y: encode(point.subarray(1 + len)) }
+      : { kty: "OKP", crv, x: encode(point) };
+    return { ...common, ...place, ...(isPrivate && { d: encode(bytes) }) };
   }
   const bits = der(3, Uint8Array.of(0), point);
   if (format === "spki" && !isPrivate) return der(0x30, hexToBytes(id), bits);

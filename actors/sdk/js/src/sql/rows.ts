@@ -7,6 +7,7 @@ import { type Query, type Row, type Table, type Value, objectsOf } from "./value
 
 interface Encoded {
   columns?: string[];
+  types?: string[];
   rows: Record<string | number, Value>[];
   exact: (
     [number, string | number, "integer" | "real", string] | [number, string | number, "blob", [number, number]]
@@ -18,13 +19,14 @@ function decoded({ json, blobs }: host.Outcomes, asObjects: boolean): (Row[] | T
   const outcomes = JSON.parse(json || "[]");
   for (let at = 0; at < outcomes.length; at++) {
     if (typeof outcomes[at] === "number") continue;
-    const { columns, rows, exact }: Encoded = outcomes[at];
+    const { columns, types, rows, exact }: Encoded = outcomes[at];
     for (let next = 0; next < exact.length; next++) {
       const { 0: row, 1: column, 2: kind, 3: value } = exact[next];
       rows[row][column] =
         typeof value !== "string" ? blobs.slice(value[0], value[1]) : kind === "real" ? Number(value) : BigInt(value);
     }
     outcomes[at] = !columns ? rows : asObjects ? objectsOf(outcomes[at]) : { columns, rows };
+    if (types && !asObjects) Object.defineProperty(outcomes[at], "types", { value: types });
   }
   return outcomes;
 }

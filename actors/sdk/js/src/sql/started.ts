@@ -3,6 +3,7 @@
 // The engine cannot wait for the host in its event loop. The queries are therefore sent when no further one follows,
 // or before the actor calls any other import, so that everything takes effect in its order.
 import { hooks } from "../../runtime/hooks.ts";
+import { hasTimers, reactions } from "../../runtime/wasi/loop.ts";
 import { call } from "../host.ts";
 import type { Link } from "../links.ts";
 import { overlap, query } from "./rows.ts";
@@ -48,7 +49,9 @@ function send(): void {
 
 async function sendWhenQuiet(): Promise<void> {
   while (jobsLeft-- > 0) await undefined;
-  send();
+  // A loop of queries would otherwise never let a timer fire. Only a request is certain to get another turn of the loop.
+  if (hasTimers() && reactions.toIdleness) setTimeout(send);
+  else send();
 }
 
 export function start(query: Query, link: Link | undefined): Promise<Row[] | Table> {

@@ -30,6 +30,8 @@ export function tagged(value: Parameter, at: number): Tagged {
 export interface Table {
   columns: string[];
   rows: Value[][];
+  /** The types of the columns, as Postgres names them. Other databases have none. It is not enumerable. */
+  types?: string[];
 }
 
 /** A statement, its parameters, and whether its rows are wanted as objects instead of as a table. */

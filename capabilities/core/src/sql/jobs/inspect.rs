@@ -257,10 +257,12 @@ impl Jobs<'_> {
 
     /// The functions of the unfinished jobs of the whole app, including jobs for other actors.
     pub async fn signatures(&self) -> Result<Vec<Signature>, SqlError> {
-        // The ids of a trace take 50 characters, and its optional W3C context takes 55 more.
+        // The ids of a trace take 50 characters, and its optional W3C context takes 55 more. The names follow, unless a second
+        // space begins further context.
+        let rest = "substr(trace, CASE WHEN substr(trace, 51, 1) = ' ' THEN 52 ELSE 107 END)";
         let statement = format!(
             "SELECT actor, interface_name, function_name, types, \
-             substr(trace, CASE WHEN substr(trace, 51, 1) = ' ' THEN 52 ELSE 107 END), count(*) FROM {} \
+             CASE WHEN substr({rest}, 1, 1) = ' ' THEN '' ELSE {rest} END, count(*) FROM {} \
              WHERE app = $1 AND state <> 'done' GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3, 4, 5",
             self.table.reference()
         );

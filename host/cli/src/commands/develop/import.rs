@@ -1,9 +1,13 @@
 //! `weft import`: converts the manifest of another platform.
 
-use std::path::PathBuf;
+mod worker;
+
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use weft_compose::{spin, wadm};
+use weft_compose::fault::Faults;
+use weft_compose::note::Note;
+use weft_compose::{Manifest, spin, wadm, wrangler};
 
 use crate::app::files;
 use crate::failure::{Exit, Failure};
@@ -12,25 +16,64 @@ use crate::table::text;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft import spin.toml > app.yaml\n  weft import wadm.yaml > app.yaml\n\n\
+    after_help = "Examples:\n  weft import spin.toml > app.yaml\n  weft import wadm.yaml > app.yaml\n  weft import wrangler.jsonc > app.yaml\n\n\
         The command prints the Weft manifest. Save it in the same folder as the original, because\n\
         component paths stay relative. Remaining manual steps and differences in behavior are listed on\n\
         stderr, and as comments in the output."
 )]
 pub(crate) struct Import {
-    /// Spin manifest (.toml) or wasmCloud wadm manifest (.yaml).
+    /// Spin manifest (.toml), wasmCloud wadm manifest (.yaml), or configuration of a Cloudflare Worker.
     file: PathBuf,
 }
 
+struct Converted {
+    /// The file to which the lines of the notes refer.
+    file: String,
+    manifest: Manifest,
+    notes: Vec<Note>,
+}
+
+impl Converted {
+    fn of(
+        file: &Path,
+        source: &str,
+        convert: impl FnOnce(&str, &str) -> Result<(Manifest, Vec<Note>), Faults>,
+    ) -> Result<Self, Failure> {
+        let file = file.to_string_lossy().into_owned();
+        let (manifest, notes) =
+            convert(&file, source).map_err(|faults| Failure::text(Exit::Input, faults.render(source)))?;
+        Ok(Self {
+            file,
+            manifest,
+            notes,
+        })
+    }
+}
+
+/// Removes the byte order mark, which JSON does not allow.
+fn without_mark(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
+}
+
 pub(crate) fn run(import: &Import, output: Output) -> Result<(), Failure> {
-    let (file, source) = (import.file.to_string_lossy(), files::text(&import.file)?);
+    let source = files::text(&import.file)?;
     let is_toml = import
         .file
         .extension()
         .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
-    let convert = if is_toml { spin::convert } else { wadm::convert };
-    let (manifest, notes) =
-        convert(&file, &source).map_err(|faults| Failure::text(Exit::Input, faults.render(&source)))?;
+    let Converted {
+        file,
+        manifest,
+        notes,
+    } = if wrangler::is_config(without_mark(&source)) {
+        worker::convert(&import.file)?
+    } else {
+        Converted::of(
+            &import.file,
+            &source,
+            if is_toml { spin::convert } else { wadm::convert },
+        )?
+    };
     if output == Output::Json {
         return print_json(&json!({ "manifest": manifest.to_yaml(), "notes": notes }));
     }

@@ -8,12 +8,14 @@
 mod add;
 mod answers;
 mod build;
+mod cargo;
 mod compile;
 mod dev;
 mod draft;
 mod env_file;
 mod fakes;
 mod host;
+mod inputs;
 mod language;
 mod lattice;
 mod log;
@@ -31,6 +33,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+pub(super) use self::host::secrets_of_worker;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 

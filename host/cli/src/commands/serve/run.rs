@@ -140,6 +140,7 @@ async fn on_host(config: Config, actor: &ActorName) -> Result<ExitCode, Failure>
     let ran = async {
         let host = Host::start(config, data, &telemetry, LogBuffer::default()).await?;
         let code = host.run_command(actor).await;
+        telemetry.metrics().keep_actors();
         host.drain().await;
         code.map_err(|error| Failure::text(Exit::Failed, error.to_string()))
     };

@@ -217,6 +217,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
         duplicate = host.duplicate_found() => return Err(Failure::new(Exit::Environment, &duplicate)),
     };
     tracing::info!(target: "weft_host", signal, "draining");
+    telemetry.metrics().keep_actors();
     let finished = tokio::select! {
         finished = host.drain() => finished,
         signal = signals.next() => {

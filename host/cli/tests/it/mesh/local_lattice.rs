@@ -71,7 +71,8 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
     let seed = request("POST", "/api/seed")
         .body(crate::support::empty())
         .unwrap();
-    assert_eq!(send(at(first), seed).await.status, 200, "{}", said());
+    let seeded = send(at(first), seed).await;
+    assert_eq!(seeded.status, 200, "{}\n{}", seeded.text(), said());
     assert!(!said().contains("not replicated"), "{}", said());
     let server = said()
         .split_once("kill -9 ")

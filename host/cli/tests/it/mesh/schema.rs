@@ -93,7 +93,7 @@ async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
 #[tokio::test]
 async fn sqlite_migrations_run_once_at_home_and_replace_a_table_without_losing_rows() {
     let mut lattice = Lattice::of(2).await;
-    let own = "PRAGMA foreign_keys = OFF;
+    let own = "PRAGMA foreign_keys = OFF; PRAGMA optimize;
         CREATE TABLE child (n REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1);
         ALTER TABLE child ADD COLUMN m INTEGER NOT NULL DEFAULT 1 CHECK (m > 0);
         CREATE TEMP TABLE old AS SELECT * FROM t; CREATE TABLE new (n INTEGER PRIMARY KEY); INSERT INTO new SELECT * FROM old;

@@ -119,8 +119,11 @@ fn bash_completes_names_with_a_colon() {
         $(complete -p weft | grep -o '_weft[a-z_]*') weft "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#,
     );
     for (words, expected) in [
-        ("wit add weft : s", "sql sql-batch"),
-        ("wit add weft :", "sql calls keyvalue sql-batch passwords"),
+        ("wit add weft : s", "sql sql-batch sql-timeout"),
+        (
+            "wit add weft :",
+            "sql calls keyvalue sql-batch sql-timeout passwords",
+        ),
         ("wit li", "list"),
     ] {
         assert_eq!(

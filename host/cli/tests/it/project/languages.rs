@@ -59,6 +59,9 @@ async fn check_sdk(language: &str, lint: &str, special: &str) {
         rows.starts_with("it's 1 2.5 true ") && rows.contains("nowhere"),
         "{rows}"
     );
+    if language == "go" {
+        assert_eq!(text(address, "/deadline").await, "true true true true 0");
+    }
     assert_eq!(text(address, "/call").await, "short-codes greets Zoë");
     assert_eq!(
         text(address, &format!("/fetch?q=http://{}/", other.http)).await,
@@ -94,9 +97,38 @@ fn check_compile_error(project: &Folder, dev: &mut Terminal, language: &str) {
 
 #[tokio::test]
 async fn actor_in_go_uses_each_part_of_its_sdk() {
-    let lint = "GOOS=wasip1 GOARCH=wasm CGO_ENABLED=0 go vet -trimpath ./api weft/invocation weft/kv weft/sql weft/web weft/wit/...";
+    let lint = "GOOS=wasip1 GOARCH=wasm CGO_ENABLED=0 go vet -trimpath ./api weft/internal/report weft/invocation weft/kv weft/logs weft/sql weft/web weft/wit/...";
     // `main` runs without secrets, but a handler sees them.
     check_sdk("go", lint, r#"goroutine "" sesame"#).await;
+}
+
+#[test]
+fn actor_in_go_is_built_and_tested_with_the_packages_that_it_imports() {
+    let project = Folder::empty();
+    project.run("weft new . --lang go; weft add prices; rm -r api tests wit/api.wit");
+    let actor = "component: build/prices.wasm, build: weft compile prices --lang go, sources: [prices, wit]";
+    let link = "links: { wasi:keyvalue: { provider: keys } }";
+    let providers = "providers: { keys: { capability: key-value, backend: memory } }";
+    project.write(
+        "app.yaml",
+        &format!("apiVersion: weft/v1\nname: a\nactors: {{ prices: {{ {actor}, {link} }} }}\n{providers}"),
+    );
+    project.write(
+        "prices/main.go",
+        "package main\nimport (\"app/internal/price\"; \"weft/kv\")\nfunc main() {}\n\
+         func Greet(name string) string { if name == \"kv\" { kv.Default.Delete(name) }; return price.Text }",
+    );
+    let test = "package main\nimport \"testing\"\nfunc TestGreet(t *testing.T) { t.Fatal(Greet(\"\")) }";
+    project.write("prices/main_test.go", test);
+    for (price, builds) in [(100, true), (100, false), (200, true)] {
+        project.write(
+            "internal/price/price.go",
+            &format!("package price\nconst Text = \"costs {price}\""),
+        );
+        let told = project.run(&format!("weft build; grep -qa 'costs {price}' build/prices.wasm"));
+        assert_eq!(told.contains("building prices"), builds, "{told}");
+    }
+    assert_has(&project.fails("weft test"), "main_test.go:3: costs 200");
 }
 
 #[tokio::test]

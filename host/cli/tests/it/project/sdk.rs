@@ -16,6 +16,7 @@ app.get('/fresh', (c) => c.text(`${Math.random()} ${crypto.randomUUID()} ${perfo
 app.get('/text', (c) => c.text(Buffer.from('é'.normalize('NFD')).toString('hex') + /[\p{Lu}]/u.test('Ä')));
 app.get('/later', (c) => (c.executionCtx.waitUntil(new Promise((go) => setTimeout(go, 50)).then(() => console.log('done later'))), c.text('')));
 app.post('/length', async (c) => c.json((await c.req.arrayBuffer()).byteLength));
+app.get('/floating', (c) => (void Promise.resolve().then(() => JSON.parse('{')), c.text('')));
 app.get('/broken', (c) => c.json(sql.query('SELECT * FROM nowhere')));
 app.get("/sql", async (c) => {
   const started = await Promise.all([1, 2].map((n) => sql.queryAsync("SELECT $1 AS n", [n])));
@@ -63,21 +64,20 @@ async fn the_typescript_template_is_built_served_and_rebuilt() {
         (text.text(), text.headers.contains_key("etag")),
         ("65cc81true", true)
     );
-    // The engine reads this body in more pieces than an instance has handles.
+    // The SDK reads this body in more pieces than an instance has handles.
     let upload = request("POST", "/length").body(full(vec![0; 10_000_000]));
     assert_eq!(send(address, upload.unwrap()).await.text(), "10000000");
     get(address, "/later").await;
     dev.wait_for("done later");
+    assert_eq!(get(address, "/floating").await.status, 200);
+    dev.wait_for("a promise was rejected, and nothing handled it");
+    dev.wait_for(&format!("api/app.ts:{}", line_of("/floating")));
     assert_eq!(get(address, "/broken").await.status, 500);
     assert_has(&dev.wait_for("StoreError"), "nowhere");
     dev.wait_for(&format!("api/app.ts:{}", line_of("/broken")));
 
     for (code, message, fails) in [
-        (
-            "process.env.TOKEN;",
-            "cannot use the variable TOKEN: move that code into a handler",
-            true,
-        ),
+        ("crypto.randomUUID();", "cannot use secure random numbers", true),
         ("kv.open().get('a');", "cannot use stores", true),
         (
             "'a'.localeCompare('b');",
@@ -95,6 +95,66 @@ async fn the_typescript_template_is_built_served_and_rebuilt() {
             dev.wait_for("waiting for a change");
         }
     }
+    dev.served();
+
+    // This is the short form of the comparison with workerd. It runs here, because this project has prepared the engine already.
+    project.run(&format!(
+        "cp -r '{ROOT}/actors/sdk/workerd' .; npm install --prefix workerd --ignore-scripts --no-audit --prefer-offline"
+    ));
+    project.write(
+        "probes.js",
+        "import '@weft/sdk/kv'; import '@weft/sdk/sql'; export { default } from './workerd/api/app.js';",
+    );
+    let manifest = std::fs::read_to_string(project.0.path().join("app.yaml")).unwrap();
+    let links = "    links:\n      wasi:http/outgoing-handler: { allow: ['http://127.0.0.1:*'] }\n";
+    let manifest = manifest.replace("build.js api", "build.js api --main probes.js");
+    project.write("app.yaml", &manifest.replace("    links:\n", links));
+    dev.served();
+    let compare =
+        format!("cd workerd; SEQUENCES=20 WEFT_URL=http://{address} node --test-reporter=spec compare.js");
+    assert_has(&project.run(&compare), "sequence 20");
+}
+
+#[test]
+#[ignore = "takes minutes: `cargo xtask soak --only sdk` runs it"]
+fn web_apis_answer_as_on_workerd() {
+    let output = Folder::empty().run(&format!(
+        "cp -r '{ROOT}/actors/sdk/workerd/.' .; weft test -- node --test-reporter=spec compare.js"
+    ));
+    assert_has(&output, "sequence 200");
+}
+
+#[test]
+#[ignore = "takes minutes: `cargo xtask soak --only sdk` runs it"]
+fn bindings_answer_as_on_miniflare() {
+    let project = Folder::empty();
+    project.write(".dev.vars", r#"API_KEY="open $HOME sesame""#);
+    let output = project.run(&format!(
+        "cp -r '{ROOT}/actors/sdk/miniflare/.' .; weft import wrangler.jsonc >app.yaml; weft test -- node --test-reporter=spec compare.js"
+    ));
+    assert_has(&output, "top-level code reads the variable API_KEY");
+    assert_has(&output, "other.queues");
+}
+
+#[test]
+#[ignore = "takes minutes: `cargo xtask soak --only sdk` runs it"]
+fn servers_answer_as_on_node() {
+    let postgres = Postgres::start();
+    let output = Folder::empty().run(&format!(
+        "cp -r '{ROOT}/actors/sdk/servers/.' .; export KEY=a-secret-that-no-component-may-contain POSTGRES='{}'; \
+         weft test --keep postgres -- node --test-reporter=spec compare.js",
+        postgres.url()
+    ));
+    assert_has(&output, "better-auth signs users up");
+}
+
+#[test]
+#[ignore = "takes minutes: `cargo xtask soak --only sdk` runs it"]
+fn builds_handle_top_level_code_and_package_managers() {
+    let output = Folder::empty().run(&format!(
+        "weft new . --lang js; node --test-reporter=spec '{ROOT}/actors/sdk/tests/builds.js'"
+    ));
+    assert_has(&output, "pnpm");
 }
 
 /// Runs the project in `actors/sdk/tests`, and writes its table of packages into the manual.

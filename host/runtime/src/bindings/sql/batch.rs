@@ -71,7 +71,8 @@ async fn outputs_of(mut context: Context<'_>, statements: Vec<Statement>) -> Res
             Effect::Changes
         },
     }));
-    let asked = async { database?.batch(statements, Some(call.deadline())).await };
+    let deadline = super::take_deadline(&call, call.deadline());
+    let asked = async { database?.batch(statements, Some(deadline)).await };
     let outputs = on_provider(&call, Operation::SqlBatch, call.last_row().scope(asked)).await;
     outputs.map_err(|failed| Failure {
         statement: failed.statement.and_then(|index| index.try_into().ok()),

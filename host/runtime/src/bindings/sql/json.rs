@@ -48,7 +48,7 @@ fn json_of(value: impl Serialize) -> Vec<u8> {
     json
 }
 
-fn put_rows(json: &mut Vec<u8>, blobs: &mut Vec<u8>, Rows { columns, rows, .. }: &Rows, as_objects: bool) {
+fn put_rows(json: &mut Vec<u8>, blobs: &mut Vec<u8>, Rows { columns, types, rows }: &Rows, as_objects: bool) {
     let names_len = columns.iter().map(String::len).sum::<usize>() * rows.len();
     let as_objects = as_objects
         && json.len() + names_len <= NAMED_LEN_MAX
@@ -59,6 +59,10 @@ fn put_rows(json: &mut Vec<u8>, blobs: &mut Vec<u8>, Rows { columns, rows, .. }:
     } else {
         json.extend(b"\"columns\":");
         put(json, columns);
+        if !types.is_empty() {
+            json.extend(b",\"types\":");
+            put(json, types);
+        }
         json.push(b',');
         (Vec::from_iter((0..columns.len()).map(json_of)), *b"[]")
     };

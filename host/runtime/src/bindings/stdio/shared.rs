@@ -21,6 +21,14 @@ pub(in crate::bindings) fn add_to_async_linker(linker: &mut Linker<InstanceState
         let written = context.data_mut().table().write(stream, bytes);
         to_guest(&mut context, written)
     })?;
+    streams.func_wrap(
+        "[method]output-stream.write-zeroes",
+        |mut context, (stream, len)| {
+            attribute(&mut context);
+            let written = context.data_mut().table().write_zeroes(stream, len);
+            to_guest(&mut context, written)
+        },
+    )?;
     streams.func_wrap_async(
         "[method]output-stream.blocking-write-and-flush",
         |mut context, (stream, bytes)| {

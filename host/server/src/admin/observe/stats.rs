@@ -34,7 +34,9 @@ pub(crate) async fn read(
         other_hosts::gather_from(&admin, &scope, &sender, &path, only.as_deref()).await;
     others.into_iter().for_each(|other| sums.add(other));
     let mut stats = sums.finish(Some(limit));
-    stats.history.iter_mut().for_each(|sample| sample.buckets.clear());
+    for sample in &mut stats.history {
+        (sample.buckets, sample.long_buckets) = Default::default();
+    }
     Ok(Json(Stats { unanswered, ..stats }))
 }
 
@@ -200,7 +202,7 @@ impl Sums {
                     nanos: (one.total_ms * 1e6) as u64,
                     ..Counts::default()
                 };
-                counts.add_buckets(&one.buckets);
+                counts.add_split_buckets(&one.buckets, &one.long_buckets);
                 rows.entry((one.name, one.target)).or_default().add(&Sum {
                     counts,
                     rate: one.rate,
@@ -217,7 +219,8 @@ impl Sums {
         let sum = self.history.entry(sample.end).or_default();
         sum.counts.calls = sum.counts.calls.saturating_add(sample.calls);
         sum.counts.errors = sum.counts.errors.saturating_add(sample.errors);
-        sum.counts.add_buckets(&sample.buckets);
+        sum.counts
+            .add_split_buckets(&sample.buckets, &sample.long_buckets);
         sum.failed_requests = sum.failed_requests.saturating_add(sample.failed_requests);
     }
 
@@ -288,8 +291,13 @@ impl Sum {
             errors,
             shed,
             nanos,
-            buckets,
+            ..
         } = self.counts;
+        let (buckets, long_buckets) = if with_buckets && calls > 0 {
+            self.counts.split_buckets()
+        } else {
+            Default::default()
+        };
         let [p50_ms, p95_ms, p99_ms] = percentiles(&self.counts);
         StatsRow {
             name,
@@ -305,11 +313,8 @@ impl Sum {
             load: self.load,
             connections: self.connections,
             last_error_age_ms: self.last_error_age_ms,
-            buckets: if with_buckets && calls > 0 {
-                buckets.into()
-            } else {
-                Vec::new()
-            },
+            buckets,
+            long_buckets,
         }
     }
 }
@@ -326,6 +331,7 @@ fn percentiles(counts: &Counts) -> [Option<f64>; 3] {
 impl Interval {
     fn into_sample(self, end: u64) -> StatsSample {
         let [p50_ms, p95_ms, p99_ms] = percentiles(&self.counts);
+        let (buckets, long_buckets) = p50_ms.map(|_| self.counts.split_buckets()).unwrap_or_default();
         StatsSample {
             end,
             calls: self.counts.calls,
@@ -334,7 +340,8 @@ impl Interval {
             p50_ms,
             p95_ms,
             p99_ms,
-            buckets: p50_ms.map(|_| self.counts.buckets.into()).unwrap_or_default(),
+            buckets,
+            long_buckets,
         }
     }
 }
@@ -347,12 +354,18 @@ fn steps(sample: &Sample, sums: &Interval) -> impl Iterator<Item = StatsSample> 
         .clamp(1, RETAINED_S / STEP_S);
     (0..len).map(move |step| {
         let share = |count: u64| (count + step) / len;
+        let shared = Counts {
+            buckets: sums.counts.buckets.map(share),
+            ..Counts::default()
+        };
+        let (buckets, long_buckets) = shared.split_buckets();
         StatsSample {
             end: last.saturating_sub(step) * STEP_S,
             calls: share(sums.counts.calls),
             errors: share(sums.counts.errors),
             failed_requests: share(sums.failed_requests),
-            buckets: sums.counts.buckets.map(share).into(),
+            buckets,
+            long_buckets,
             ..StatsSample::default()
         }
     })

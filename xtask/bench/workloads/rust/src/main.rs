@@ -85,6 +85,11 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
         "/plain" => json!({ "message": "Hello, World!" }),
         "/db" => rows(WORLD, &[Value::Integer(random())])?.remove(0),
         "/fortunes" => return Ok(Response::new(page(rows(FORTUNES, &[])?).into())),
+        "/echo" => {
+            return Ok(Response::new(Body::from_http_body(
+                request.into_body().into_boxed_body(),
+            )));
+        }
         "/queries" | "/single-queries" => twenty(false)?,
         "/updates" | "/single-updates" => twenty(true)?,
         path => rows(

@@ -20,9 +20,9 @@ use weft_compose::{LinkTarget, Manifest};
 use weft_control_plane::config::{Deployment, SchemaFiles};
 use weft_control_plane::data::DataDir;
 
-use super::build::build_all;
+use super::build::{build_all, inputs_of_compilers};
 use super::fakes::Fakes;
-use super::host::{ENV_FILE, LocalHost};
+use super::host::{ENV_FILE, LocalHost, WORKER_ENV_FILE};
 use super::process::{catch_signals, is_stopping};
 use super::sources::{Files, Scanner};
 use super::{Project, ProjectArgs, requests};
@@ -186,7 +186,11 @@ impl Watcher<'_> {
         let (project, overrides) = (self.project, &self.dev.overrides);
         // Each file is scanned before it is read, so that no save is missed.
         self.roots = [
-            &[project.manifest.clone(), project.path(ENV_FILE)],
+            &[
+                project.manifest.clone(),
+                project.path(ENV_FILE),
+                project.path(WORKER_ENV_FILE),
+            ],
             overrides.files(),
         ]
         .concat();
@@ -224,12 +228,15 @@ impl Watcher<'_> {
             .filter_map(|provider| provider.migrations.as_ref());
         self.roots
             .extend(migrations.map(|folder| project.path(&folder.value)));
+        self.roots.extend(inputs_of_compilers(project, &manifest, false));
         self.roots.sort();
         self.roots.dedup();
         let first = self.scan()?;
         self.seen.extend(first);
 
-        self.is_stale = !build_all(project, &manifest, &mut self.scanner, false)?;
+        let is_current = build_all(project, &manifest, &mut self.scanner, false);
+        self.watch(inputs_of_compilers(project, &manifest, is_current.is_err()))?;
+        self.is_stale = !is_current?;
         let built = Instant::now();
         let mut deployment = fakes.deployment(project, manifest, &text)?;
         self.hold_migrations(&mut deployment);
@@ -246,6 +253,16 @@ impl Watcher<'_> {
             print_stderr(line);
         }
         Ok(built.elapsed())
+    }
+
+    /// Watches further paths from now on.
+    fn watch(&mut self, mut roots: Vec<PathBuf>) -> Result<(), Failure> {
+        roots.retain(|root| self.roots.binary_search(root).is_err());
+        for (file, digest) in self.scanner.scan(&roots)? {
+            self.seen.entry(file).or_insert(digest);
+        }
+        self.roots.extend(roots);
+        Ok(())
     }
 
     /// One line of advice for each callee whose app does not run on this host.

@@ -217,6 +217,8 @@ impl Draft {
             drop(path.parent().map(fs::remove_dir));
             lines.push(format!("- {}", path.display()));
         }
+        // Editors and `cargo test` need the crate before the first build.
+        super::sdk::update_rust(&self.project)?;
         lines.dedup();
         match output {
             Output::Json => {

@@ -75,6 +75,16 @@ pub(super) fn parse(
     Ok(variables)
 }
 
+/// Like [`parse`], for a file in which `$` has no special meaning.
+pub(super) fn parse_without_references(text: &str) -> Result<Variables, LineError> {
+    // Unicode reserves this code point for the internal use of programs.
+    const DOLLAR: &str = "\u{fdd0}";
+    let variables = parse(&text.replace('$', DOLLAR), |_| None)?.into_iter();
+    Ok(variables
+        .map(|(name, value)| (name, value.replace(DOLLAR, "$")))
+        .collect())
+}
+
 fn first_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }

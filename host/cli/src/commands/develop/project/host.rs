@@ -21,7 +21,7 @@ use weft_secrets::Secret;
 
 use super::lattice::{self, LocalLattice};
 use super::process::{Process, is_stopping};
-use super::{Project, log};
+use super::{Project, env_file, log};
 use crate::app::files;
 use crate::app::generate::embedded_provider;
 use crate::app::manifest_text::ManifestText;
@@ -31,6 +31,8 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
 
 pub(super) const ENV_FILE: &str = ".env";
+/// The file in which a Cloudflare Worker has its local secrets.
+pub(super) const WORKER_ENV_FILE: &str = ".dev.vars";
 /// The start of the message for a deploy that succeeded, except for the process of a provider.
 pub(super) const PROVIDER_FAILED: &str = "failed to start the provider";
 /// The author that the host records for changes.
@@ -343,18 +345,36 @@ fn secrets_of(manifest: &Manifest) -> BTreeSet<String> {
     sealed.collect()
 }
 
+/// Returns the variables of `.env` and `.dev.vars`. If both files have a variable, `.env` wins.
 pub(super) fn read_env(project: &Project) -> Result<BTreeMap<String, String>, Failure> {
-    let file = project.path(ENV_FILE);
+    let mut variables = read_variables(&project.path(WORKER_ENV_FILE))?;
+    variables.append(&mut read_variables(&project.path(ENV_FILE))?);
+    Ok(variables)
+}
+
+/// Returns the names of the secrets that Wrangler gives to the Worker in `folder` during development.
+pub(crate) fn secrets_of_worker(folder: &Path) -> Result<Vec<String>, Failure> {
+    let own = folder.join(WORKER_ENV_FILE);
+    if own.is_file() {
+        return Ok(read_variables(&own)?.into_keys().collect());
+    }
+    // Wrangler also takes its own credentials from this file.
+    let is_of_tool = |name: &str| name.starts_with("CLOUDFLARE_") || name.starts_with("WRANGLER_");
+    let names = read_variables(&folder.join(ENV_FILE))?.into_keys();
+    Ok(names.filter(|name| !is_of_tool(name)).collect())
+}
+
+fn read_variables(file: &Path) -> Result<BTreeMap<String, String>, Failure> {
     if !file.is_file() {
         return Ok(BTreeMap::new());
     }
-    let text = files::read_text(
-        "the file",
-        &file,
-        super::env_file::LEN_MAX,
-        super::env_file::LEN_MAX,
-    )?;
-    super::env_file::parse(&text, |name| std::env::var(name).ok()).map_err(|error| {
+    let text = files::read_text("the file", file, env_file::LEN_MAX, env_file::LEN_MAX)?;
+    let parsed = if file.ends_with(WORKER_ENV_FILE) {
+        env_file::parse_without_references(&text)
+    } else {
+        env_file::parse(&text, |name| std::env::var(name).ok())
+    };
+    parsed.map_err(|error| {
         Failure::text(
             Exit::Input,
             format!("{}:{}: {}", file.display(), error.line, error.expected),

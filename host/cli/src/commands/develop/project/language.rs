@@ -83,6 +83,22 @@ impl Values<'_> {
     }
 }
 
+/// The dependency through which a workspace gets the SDK.
+const RUST_SDK: &str = r#"weft-sdk = { path = ".weft-sdk/rust-actor" }"#;
+
+/// Adds the SDK to a workspace that was created without it.
+fn with_rust_sdk(workspace: &str) -> Option<String> {
+    if workspace.contains("\nweft-sdk") {
+        return Some(workspace.to_owned());
+    }
+    let (head, rest) = workspace.split_once("[workspace.dependencies]")?;
+    let head = match head.split_once("\nexclude = [") {
+        Some((before, after)) => format!("{before}\nexclude = [\".weft-sdk\", {after}"),
+        None => head.replacen("\nmembers = [", "\nexclude = [\".weft-sdk\"]\nmembers = [", 1),
+    };
+    Some(format!("{head}[workspace.dependencies]\n{RUST_SDK}{rest}"))
+}
+
 impl Language {
     /// Detects the language of an actor that was created from a template.
     pub(super) fn of_actor(draft: &Draft, actor: &str) -> Option<Self> {
@@ -115,7 +131,7 @@ impl Language {
     /// manifest.
     pub(super) fn add_actor(self, draft: &mut Draft, mut values: Values<'_>) -> Result<(), Failure> {
         let (actor, is_http) = (values.actor, values.flags.contains(&"http"));
-        // In Rust, the wstd crate declares the HTTP export.
+        // In Rust, the SDK declares the HTTP export.
         if is_http && self != Self::Rust {
             values.flags.push("http-export");
             wit::provide_http(draft);
@@ -141,6 +157,10 @@ impl Language {
                     if rest.starts_with(']') { "" } else { ", " }
                 ))
             });
+            let by_hand = format!(
+                "add `{RUST_SDK}` to [workspace.dependencies] in Cargo.toml, and \".weft-sdk\" to `exclude`"
+            );
+            draft.edit("Cargo.toml", by_hand, with_rust_sdk);
         }
         let entry = match self {
             Self::Rust => template!("rust/entry.yaml"),

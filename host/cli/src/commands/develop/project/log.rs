@@ -64,7 +64,10 @@ fn shortened(fields: &Map<String, Value>) -> String {
         .iter()
         .filter(|(name, _)| !SKIPPED_FIELDS.contains(&name.as_str()))
     {
-        line += &format!(" {name}={value}");
+        match value.as_str().filter(|_| name == "attributes") {
+            Some(json) => line += &format!(" {json}"),
+            None => line += &format!(" {name}={value}"),
+        }
     }
     let detail = field("detail")
         .unwrap_or_default()

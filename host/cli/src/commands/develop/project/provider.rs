@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::draft::Draft;
 use super::language::{Language, Values, template};
-use super::{Project, sdk};
+use super::{Project, inputs, sdk};
 use crate::app::files;
 use crate::app::provider_world::ProviderWorld;
 use crate::failure::{Exit, Failure};
@@ -105,7 +105,7 @@ pub(super) fn build(
     write_bindings(&project.path(name).join(folder), &generated.map_err(invalid)?)?;
     let program = project.path(PROGRAMS).join(program);
     let content = match language {
-        Source::Rust => build_rust(project, name, flags)?,
+        Source::Rust => build_rust(project, name, &program, flags)?,
         Source::Python => build_python(project, name, &program.with_added_extension("d"), flags)?,
     };
     // A running program cannot be overwritten, but it can be replaced.
@@ -149,8 +149,8 @@ fn write_bindings(folder: &Path, files: &[(String, String)]) -> Result<(), Failu
         .try_for_each(|(name, text)| sdk::write(&folder.join(name), text))
 }
 
-/// Runs cargo, and returns the content of the program.
-fn build_rust(project: &Project, name: &str, flags: &[OsString]) -> Result<Vec<u8>, Failure> {
+/// Runs cargo, lists its inputs beside `output`, and returns the content of the program.
+fn build_rust(project: &Project, name: &str, output: &Path, flags: &[OsString]) -> Result<Vec<u8>, Failure> {
     sdk::copy(project, "rust")?;
     let lock = project.path(name).join("Cargo.lock");
     if !lock.exists() {
@@ -177,7 +177,20 @@ fn build_rust(project: &Project, name: &str, flags: &[OsString]) -> Result<Vec<u
         )
     });
     match &programs.collect::<Vec<_>>()[..] {
-        [program] => fs::read(program).map_err(Failure::io("read", Path::new(program))),
+        [program] => {
+            let mut listed = inputs::listed_for(Path::new(program)).unwrap_or_default();
+            listed.retain(|file| {
+                !file
+                    .parent()
+                    .is_some_and(|folder| folder.ends_with("src/bindings"))
+            });
+            // The provider may have been written in Python before.
+            if output.with_extension("d").is_dir() {
+                remove(&output.with_extension("d"))?;
+            }
+            inputs::write(output, &listed)?;
+            fs::read(program).map_err(Failure::io("read", Path::new(program)))
+        }
         _ => Err(Failure::text(
             Exit::Input,
             format!("{name} must build exactly one program: add `-- --bin NAME` to its `build`"),

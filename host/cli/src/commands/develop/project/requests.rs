@@ -80,14 +80,16 @@ fn line(entry: &Span, spans: &[Span]) -> String {
     ))
 }
 
-/// Describes where a failure began, and why. Prefers the guest's stderr, which is more informative than a trap or a
-/// status.
+/// Describes where a failure began, and why. Unless an SDK has reported the cause, the guest's stderr is more
+/// informative than a trap or a status.
 fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
     let (span, mut stderr) = (first_failures(spans).last()?, Vec::new());
+    let mut is_reported = false;
     if span.kind != "client" && (span.outcome == "trap" || span.cause.is_none()) {
         let path = format!("/v1/logs?invocation={}&actor={}", span.root_id, span.actor);
         let read = client.lines(&path, |line| {
             let line: Value = serde_json::from_str(line).unwrap_or_default();
+            is_reported |= line["source"] == "log" && line["level"] == "ERROR" && span.cause.is_some();
             stderr.extend(
                 line["message"]
                     .as_str()
@@ -98,7 +100,9 @@ fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
         });
         read.ok()?;
     }
-    let cause = log::reason(&stderr).or_else(|| span.cause.clone())?;
+    let cause = log::reason(&stderr)
+        .filter(|_| !is_reported)
+        .or_else(|| span.cause.clone())?;
     Some(text(&format!(
         "  cause in {}: {cause}  (request {:.8})",
         actor(span),

@@ -1,4 +1,4 @@
-//! The SDKs for actors in JavaScript, Python, Go and C, and for providers in Python and Rust, which this binary contains.
+//! The SDKs for actors in Rust, JavaScript, Python, Go and C, and for providers in Python and Rust, which this binary contains.
 //!
 //! A project has a generated copy of each SDK that its `build` commands name. The copy is in a folder of its own, so updating it
 //! never overwrites a file that belongs to the user.
@@ -15,10 +15,13 @@ use crate::failure::Failure;
 pub(super) const FOLDER: &str = ".weft-sdk";
 /// The SDKs that have their own build scripts, which need the WIT of the platform.
 const WITH_SCRIPTS: [&str; 2] = ["js", "python"];
+/// The folder of the crate `weft-sdk`, which `Cargo.toml` names instead of a `build` command.
+pub(super) const RUST_ACTOR: &str = "rust-actor";
 /// Lists the files that were written, so that a later version can remove those that it no longer has.
 const LIST: &str = ".files";
 
-/// The files below `actors/sdk`, with their paths. The crates for providers have paths below `rust/`.
+/// The files below `actors/sdk`, with their paths. The crates for providers have paths below `rust/`, and the crate
+/// for actors has paths below [`RUST_ACTOR`].
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
 
 /// Brings the copies that `command` names up to date. Returns a digest of their files, which is empty if there are none.
@@ -29,12 +32,23 @@ pub(super) fn update(project: &Project, command: &str) -> Result<String, Failure
             digests += &copy(project, language)?.to_hex();
         }
     }
+    digests += &update_rust(project)?
+        .filter(|_| command.contains("cargo "))
+        .map(|digest| digest.to_hex())
+        .unwrap_or_default();
     if command.contains("weft compile ") {
         // That command makes its own copies, and another version of it may generate other bindings.
         let texts = FILES.iter().map(|(_, text)| *text).chain([env!("WEFT_COMMIT")]);
         digests += &Digest::of(texts.collect::<String>().as_bytes()).to_hex();
     }
     Ok(digests)
+}
+
+/// Brings the crate `weft-sdk` up to date if the project's workspace uses it, and returns a digest of its files.
+pub(super) fn update_rust(project: &Project) -> Result<Option<Digest>, Failure> {
+    let workspace = fs::read_to_string(project.path("Cargo.toml")).unwrap_or_default();
+    let is_used = workspace.contains(&format!("{FOLDER}/{RUST_ACTOR}"));
+    is_used.then(|| copy(project, RUST_ACTOR)).transpose()
 }
 
 /// Brings the copy of one SDK up to date, and returns a digest of its files.

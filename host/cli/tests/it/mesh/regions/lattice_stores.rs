@@ -353,3 +353,78 @@ async fn restore_does_not_revive_a_key_that_has_expired() {
         .await;
     assert_has(host.get("/a/default/k").await.text(), "no such key");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deploy_is_refused_if_its_streams_do_not_fit() {
+    let lattice = Secured::start(&["eu"], "eu=h1");
+    let (host, app) = (&lattice.hosts[0], app("a", ""));
+    let huge = "providers.events.config.maxMiB=1000000";
+    // The provider is new at first, and grows afterwards.
+    for _ in 0..2 {
+        let before = host.api("/v1/apps")["apps"].clone();
+        assert_has(
+            &host.cli_fails(3, &["deploy", &app.arg(), "--set", huge]).await,
+            "lack room",
+        );
+        assert_eq!(host.api("/v1/apps")["apps"][0]["revision"], before[0]["revision"]);
+        host.cli(&["deploy", &app.arg()]).await;
+        until_subscribed(host, "a").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_key_keeps_its_time_and_an_increment_extends_that_time() {
+    let lattice = Secured::start(&["eu"], "eu=h1");
+    let (host, file) = (&lattice.hosts[0], lattice.path("backup"));
+    host.cli(&[
+        "deploy",
+        &app("a", "").arg(),
+        "--set",
+        "providers.keys.config.ttlSeconds=15",
+    ])
+    .await;
+    let count = async || {
+        ok(host, "POST", "/a/incr/counter", "")
+            .await
+            .parse::<u32>()
+            .unwrap()
+    };
+    count().await;
+    ok(host, "PUT", "/a/default/session", "v").await;
+    host.cli(&["provider", "backup", "keys", "--to", file.to_str().unwrap()])
+        .await;
+    for key in ["counter", "session"] {
+        ok(host, "DELETE", &format!("/a/default/{key}"), "").await;
+    }
+    host.cli(&["provider", "restore", "keys", "--from", file.to_str().unwrap()])
+        .await;
+    let mut last = 1;
+    // The session expires after the restored time of the counter.
+    eventually("the session expires", async || {
+        let has_expired = host.get("/a/default/session").await.status == 404;
+        last += 1;
+        assert_eq!(count().await, last);
+        has_expired
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_deploys_at_once_do_not_get_the_same_room() {
+    let lattice = Secured::start(&["eu"], "eu=h1");
+    let (host, apps) = (&lattice.hosts[0], ["a", "b"].map(|name| app(name, "")));
+    // A server may use three quarters of the free space, and each app asks for half.
+    let disk = rustix::fs::statvfs(lattice.path("nats")).unwrap();
+    let size = format!(
+        "providers.events.config.maxMiB={}",
+        (disk.f_bavail * disk.f_frsize / 4) >> 20
+    );
+    let deploy = async |app: &AppFile| {
+        host.try_cli(&["deploy", &app.arg(), "--set", &size])
+            .await
+            .status
+            .success()
+    };
+    let (first, second) = tokio::join!(deploy(&apps[0]), deploy(&apps[1]));
+    assert_ne!(first, second);
+}

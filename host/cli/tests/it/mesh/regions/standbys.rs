@@ -164,6 +164,11 @@ async fn reads_stay_in_their_region_and_see_the_clients_writes_until_and_after_a
         &eu.cli_fails(3, &["deploy", &ledger("", &alone).arg()]).await,
         "would return to the old primary",
     );
+    let replaced = format!("{alone}, standbys: {{ us: '{}' }}", world.primary.url());
+    assert_has(
+        &eu.cli_fails(3, &["deploy", &ledger("", &replaced).arg()]).await,
+        "would return to the old primary",
+    );
     let before = far_operations(eu).await;
     assert_eq!(world.read_own_writes(8).await, 0);
     assert_eq!(far_operations(eu).await, before);
@@ -240,4 +245,68 @@ async fn views_secrets_and_migrations_get_the_checks_of_statements_and_deploys()
     app.beside("2.sql", "CREATE OR REPLACE VIEW version AS SELECT 2 AS n");
     eu.cli(&["deploy", &app.arg()]).await;
     assert_eq!(read().await, json!([2, false]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn host_that_never_saw_the_primary_writes_only_to_a_standby_of_the_same_database() {
+    let world = Replicated::with_ledger().await;
+    let other = world.primary.create_database("other");
+    eventually("the standby has the other database", async || {
+        world
+            .standby
+            .run("SELECT datname FROM pg_database")
+            .contains("other")
+    })
+    .await;
+    world.fail_over().await;
+    let silent = world.primary.url_at(world.to_primary[0].port());
+    let start = |name: &str, standby: &str| {
+        let env = [
+            ("WEFT_SECRET_PRIMARY", &*silent),
+            ("WEFT_SECRET_STANDBY", standby),
+        ];
+        Weft::host_with(
+            &world.lattice.nats.url(),
+            name,
+            &["--label", "region=us"],
+            &env,
+            fresh(),
+        )
+    };
+    let wrong = start(
+        "us-2",
+        &other.replace(
+            &world.primary.port().to_string(),
+            &world.standby.port().to_string(),
+        ),
+    );
+    let right = start("us-3", &world.standby.url());
+    wrong
+        .wait_for_log("is not known to have the database of `url`")
+        .await;
+    eventually("the host with the right address writes", async || {
+        query(&right, "POST", &[], "INSERT INTO t VALUES (7)")
+            .await
+            .status
+            == 200
+    })
+    .await;
+    let answer = query(&wrong, "POST", &[], "SELECT current_database()").await;
+    assert!(!answer.text().contains("other"), "{}", answer.text());
+
+    // The new address of the dead primary cannot show which database it has.
+    let store = format!(
+        "backend: postgres, region: eu, config: {{ url: '{silent}' }}, standbys: {{ us: '{}' }}",
+        world.standby.url()
+    );
+    world
+        .lattice
+        .cli(&["deploy", &ledger("near: db", &store).arg(), "--immediate"]);
+    eventually("the corrected host writes", async || {
+        query(&wrong, "POST", &[], "INSERT INTO t VALUES (8)")
+            .await
+            .status
+            == 200
+    })
+    .await;
 }

@@ -47,7 +47,8 @@ impl Worlds {
             let sdk = format!(
                 "import wasi:http/outgoing-handler@{WASI}; import wasi:cli/environment@{WASI};
                 import wasi:keyvalue/store@0.2.0-draft; import wasi:keyvalue/atomics@0.2.0-draft;
-                import weft:sql/database@0.1.0; import weft:sql-batch/batches@0.1.0; {}",
+                import weft:sql/database@0.1.0; import weft:sql-batch/batches@0.1.0;
+                import weft:sql-timeout/timeouts@0.1.0; import wasi:cli/stderr@{WASI}; {}",
                 if serves_http {
                     format!("export {HANDLER}@{WASI};")
                 } else {

@@ -122,6 +122,13 @@ pub(super) const PACKAGES: &[Package] = &[
         about: "batches of statements, through the link of weft:sql",
     },
     Package {
+        name: "weft:sql-timeout",
+        version: "0.1.0",
+        interfaces: &["timeouts"],
+        files: files!("weft-sql-timeout"),
+        about: "timeouts for the statements of weft:sql",
+    },
+    Package {
         name: "weft:passwords",
         version: "0.1.0",
         interfaces: &["hashing"],

@@ -1,0 +1,2 @@
+// `node:console` is the global `console`.
+export default console;

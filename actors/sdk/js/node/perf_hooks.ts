@@ -1,0 +1,2 @@
+// The clock of `node:perf_hooks`.
+export default { performance };

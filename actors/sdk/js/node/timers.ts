@@ -1,0 +1,2 @@
+// `node:timers` has the global functions.
+export default { setTimeout, setInterval, setImmediate, clearTimeout, clearInterval, clearImmediate };

@@ -1,0 +1,25 @@
+// `node:timers/promises`.
+
+type Options = { signal?: AbortSignal };
+
+function wait<T>(delayMs?: number, value?: T, { signal }: Options = {}): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => (signal?.removeEventListener("abort", abort), resolve(value)), delayMs);
+    function abort(): void {
+      clearTimeout(timer);
+      const error = new Error("The operation was aborted", { cause: signal?.reason });
+      reject(Object.assign(error, { name: "AbortError", code: "ABORT_ERR" }));
+    }
+    if (signal?.aborted) abort();
+    else signal?.addEventListener("abort", abort);
+  });
+}
+
+export default {
+  setTimeout: wait,
+  setImmediate: <T>(value?: T, options?: Options) => wait(0, value, options),
+  async *setInterval<T>(delayMs?: number, value?: T, options?: Options): AsyncGenerator<T | undefined> {
+    for (;;) yield await wait(delayMs, value, options);
+  },
+  scheduler: { wait: (delayMs: number, options?: Options) => wait(delayMs, undefined, options), yield: () => wait(0) },
+};

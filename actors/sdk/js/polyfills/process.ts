@@ -1,4 +1,0 @@
-import process from "../node/process.ts";
-import { define } from "../runtime/hooks.ts";
-
-define(globalThis, "process", process);

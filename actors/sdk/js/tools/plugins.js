@@ -1,0 +1,155 @@
+// The plugins of esbuild that resolve the host's interfaces and Cloudflare's modules, and that adapt a few packages.
+import { readFileSync, realpathSync } from "node:fs";
+import { dirname, extname } from "node:path";
+import { parse } from "acorn";
+import { withFastRows } from "./drizzle.js";
+import { SDK, readJson } from "./project.js";
+import { withVersion } from "./world.js";
+
+/** @typedef {import("./options.js").Target} Target */
+
+/**
+ * Express loads a view engine by a name that no bundler can see.
+ * @type {(text: string) => string}
+ */
+function withViewEngines(text) {
+  const engines = ["ejs", "hbs", "jade", "pug", "twig"].filter((name) => readJson("package.json").dependencies?.[name]);
+  const loaded = engines.map((name) => `${name}: require("${name}")`);
+  return `${text.replace("require(mod)", "(weftEngines[mod] ?? require(mod))")}\nvar weftEngines = { ${loaded} };`;
+}
+
+/** @type {[RegExp, (text: string) => string][]} */
+const PATCHES = [
+  [/node_modules\/drizzle-orm\/utils\.js$/, withFastRows],
+  // Hono's `env(c)` returns nothing on a platform that it does not know.
+  [
+    /node_modules\/hono\/dist\/(cjs\/)?helper\/adapter\/index\.js$/,
+    (text) => text.replace("other: () => ({})", "other: () => c.env"),
+  ],
+  [
+    /node_modules\/pg\/lib\/connection\.js$/,
+    () => `const { connectionClass } = require(${JSON.stringify(`${SDK}pg/connection.ts`)});
+      module.exports = connectionClass(require("pg-protocol").DatabaseError);`,
+  ],
+  // The engine has no `Atomics`, whose functions this package collects and never calls.
+  [/node_modules\/node-inspect-extracted\/dist\/inspect\.js$/, (text) => text.replace('"Atomics",', "")],
+  [/node_modules\/express\/lib\/view\.js$/, withViewEngines],
+  // The engine's URLs have no properties of their own, so all of them would count as equal.
+  [
+    /node_modules\/assert\/build\/internal\/util\/comparisons\.js$/,
+    (text) =>
+      text.replace(
+        /function innerDeepEqual\(.*/,
+        "$& if (val1 instanceof URL && val1.href !== val2?.href) return false;",
+      ),
+  ],
+  // The timer of an idle connection would keep each invocation of a server alive.
+  [/node_modules\/pg-pool\/index\.js$/, (text) => text.replace("this.options.allowExitOnIdle || false", "true")],
+];
+
+/** Many servers listen only if their file is the program's first module. */
+const IS_FIRST_MODULE = /\b(require\.main ===? module|module ===? require\.main|import\.meta\.main)\b/g;
+
+/**
+ * Replaces `(() => {…}).toString()` with its result. React Router sends that text to browsers, and bundling would change it.
+ * @type {(code: string) => string}
+ */
+function withFunctionTexts(code) {
+  if (!code.includes("}).toString()")) return code;
+  /** @type {any[]} */
+  const [nodes, calls] = [[], []];
+  try {
+    nodes.push(parse(code, { ecmaVersion: "latest", sourceType: "module" }));
+  } catch {
+    // The text of a function in TypeScript or JSX is the bundler's output on every platform.
+  }
+  for (let node; (node = nodes.pop());) {
+    if (node.callee?.property?.name === "toString" && node.callee.object.type.endsWith("FunctionExpression"))
+      calls.push(node);
+    else for (const child of Object.values(node)) if (child && typeof child === "object") nodes.push(child);
+  }
+  for (const { start, end, callee } of calls.sort((/** @type {any} */ a, /** @type {any} */ b) => b.start - a.start)) {
+    const [text, lineEnds] = [
+      code.slice(callee.object.start, callee.object.end),
+      code.slice(start, end).replace(/.+/g, ""),
+    ];
+    code = `${code.slice(0, start)}(${JSON.stringify(text)}${lineEnds})${code.slice(end)}`;
+  }
+  return code;
+}
+
+/** @type {(text: string) => string} */
+const escaped = (text) =>
+  text.replace(/[^\w/*-]/gu, (character) => (character < "\x7f" ? `\\${character}` : character));
+
+/**
+ * Reads a file, which Yarn may keep in an archive that only esbuild can read.
+ * @type {(esbuild: import("esbuild").PluginBuild, path: string) => Promise<string>}
+ */
+async function textOf({ esbuild }, path) {
+  if (!path.includes(".zip/")) return readFileSync(path, "utf8");
+  const { outputFiles } = await esbuild.build({
+    entryPoints: [path],
+    loader: { ".js": "copy", ".json": "copy" },
+    outdir: "build",
+    write: false,
+  });
+  return outputFiles[0].text;
+}
+
+/** @type {(target: Target) => import("esbuild").Plugin} */
+export const weft = ({ actor, main, isPortable, rules }) => ({
+  name: "weft",
+  setup(esbuild) {
+    // The host resolves imports such as wasi:keyvalue/store.
+    esbuild.onResolve({ filter: /^[a-z][\w-]*:[\w-]+\// }, ({ path }) =>
+      path.startsWith("virtual:") ? null : { path: withVersion(path, actor), external: true },
+    );
+    // Other packages of a workspace do not see the project's node_modules.
+    const { exports } = readJson(`${SDK}package.json`);
+    esbuild.onResolve({ filter: /^@weft\/sdk\// }, ({ path }) => {
+      const file = exports[path.replace("@weft/sdk", ".")];
+      return file && { path: SDK + file.slice(2) };
+    });
+    esbuild.onResolve({ filter: /^cloudflare:(node|sockets|workers)$/ }, ({ path }) => ({
+      path: `${SDK}workers/modules/${path.split(":")[1]}.ts`,
+    }));
+    esbuild.onResolve({ filter: /^cloudflare:/ }, ({ path }) => ({ errors: [{ text: `Weft has no module ${path}` }] }));
+    esbuild.onResolve({ filter: /^virtual:/ }, ({ path }) => ({
+      errors: [
+        {
+          text: `Only a framework can resolve ${path}: run the project's own build command, and then \`weft import\` again`,
+        },
+      ],
+    }));
+    esbuild.onLoad({ filter: /\.wasm$/ }, () => ({
+      errors: [{ text: "The engine has no WebAssembly: deploy that module as an actor" }],
+    }));
+    // The builds of these packages for browsers lack what servers need: ejs reads no files there, and pino does not redact.
+    esbuild.onLoad({ filter: /node_modules\/(ejs\/ejs\.min|pino\/browser)\.js$/ }, async ({ path }) => ({
+      contents: `module.exports = require("./${JSON.parse(await textOf(esbuild, `${dirname(path)}/package.json`)).main ?? "pino.js"}");`,
+    }));
+    for (const [filter, patched] of PATCHES)
+      esbuild.onLoad({ filter }, async ({ path }) => ({ contents: patched(await textOf(esbuild, path)) }));
+    esbuild.onLoad({ filter: /src\/sql\/rows\.ts$/ }, ({ path }) =>
+      isPortable && path.startsWith(SDK) ? { contents: 'export * from "./portable-rows.ts";' } : null,
+    );
+    // These are Wrangler's rules for modules that are not code.
+    for (const [kind, glob] of [...rules, ["Text", "*.html"], ["Text", "*.sql"], ["Data", "*.bin"]]) {
+      const filter = new RegExp(`${escaped(glob.replace(/^\.\//, "")).replace(/\*\*\/|\*+/g, ".*")}$`);
+      esbuild.onLoad({ filter, namespace: "file" }, ({ path }) =>
+        kind === "Text"
+          ? { contents: readFileSync(path), loader: "text" }
+          : { contents: `export default Uint8Array.fromBase64("${readFileSync(path, "base64")}").buffer;` },
+      );
+    }
+    const first = main && realpathSync(main);
+    esbuild.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {
+      if (path.startsWith(SDK) || path.includes("/node_modules/")) return null;
+      const text = readFileSync(path, "utf8");
+      const contents = withFunctionTexts(path === first ? text.replace(IS_FIRST_MODULE, "true") : text);
+      const loader = /** @type {import("esbuild").Loader} */ (extname(path).replace(/^\.[cm]?/, ""));
+      return contents === text ? null : { contents, loader };
+    });
+  },
+});

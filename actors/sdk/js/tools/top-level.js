@@ -1,0 +1,97 @@
+// Rewrites the top level of a bundle into a function, and chooses where that function pauses.
+//
+// Top-level code that reads a setting of the manifest cannot run during the build. The function therefore pauses before that
+// statement, and each call continues from there. A traced run finds the statement (runtime/top-level.ts). The function also
+// lets esbuild convert a top-level `await` for `AsyncLocalStorage`. No edit moves code to another line.
+import { parse } from "acorn";
+import { transformSync } from "esbuild";
+import { run } from "./initialize.js";
+import { BuildError } from "./project.js";
+
+/** @typedef {import("./bundle.js").Script} Script */
+/** @typedef {import("acorn").Statement | import("acorn").ModuleDeclaration} Statement */
+
+/** The statement that separates the SDK's own start-up from the app. */
+export const BEGIN = "$weft.begin();";
+
+const WITHOUT_AWAIT = { "async-await": false, "async-generator": false, "for-await": false };
+
+/**
+ * `after` returns the code to add behind a statement. It is called from `BEGIN` on.
+ * @type {(script: Script, after: (index: number, text: string) => string, convertsAwait: boolean) => Script}
+ */
+function wrapped(script, after, convertsAwait) {
+  const { code } = script;
+  const [parts, outside] = [["async function $weftMain() {"], [""]];
+  let [at, hasBegun] = [0, false];
+  script.statements ??= parse(code, { ecmaVersion: "latest", sourceType: "module" }).body;
+  for (const [index, statement] of script.statements.entries()) {
+    const text = code.slice(statement.start, statement.end);
+    parts.push(code.slice(at, statement.start));
+    at = statement.end;
+    hasBegun ||= text === BEGIN;
+    if (statement.type === "ImportDeclaration") {
+      outside.push(text);
+      parts.push(text.replace(/.+/g, ""));
+    } else if (statement.type === "ExportNamedDeclaration") {
+      for (const [number, { local, exported }] of statement.specifiers.entries()) {
+        const name = `$weftExport${index}_${number}`;
+        outside.push(`var ${name}; export { ${name} as ${code.slice(exported.start, exported.end)} };`);
+        parts.push(`${name} = ${code.slice(local.start, local.end)};`);
+      }
+    } else parts.push(text, hasBegun ? after(index, text) : "");
+  }
+  const main = `${parts.join("")}\n}`;
+  // A trace would count the reactions of the race as pending jobs.
+  const rest = `${outside.join("\n")}\n$weft.main = $weftMain();\nawait ($weft.trace ? $weft.main : Promise.race([$weft.main, $weft.paused]));\n`;
+  if (!convertsAwait) return { ...script, code: main + rest };
+  // Code gets the prototypes of async functions from empty ones, so those must stay as they are.
+  const withNatives = main.replace(
+    /(?<=\()(async function\*? ?\(\)|async \(\) =>) \{\n *\}/g,
+    '(0, eval)("($1 {})"\n)',
+  );
+  const converted = transformSync(withNatives, { supported: WITHOUT_AWAIT, sourcemap: true, sourcesContent: false });
+  return { ...script, code: converted.code + rest, map: script.map.after(converted.map) };
+}
+
+/** @type {(code: string) => string} */
+const tracedLoaders = (code) =>
+  Array.from(
+    code.matchAll(/^var ([\w$]+) = __commonJS\(\{\s*"[^"]*node_modules\//gm),
+    ([, name]) => `${name} = $weft.trace.loader("${name}", ${name});`,
+  ).join("");
+
+/** @type {(script: Script) => Script} */
+function traced(script) {
+  const start = `$weft.startTrace();${tracedLoaders(script.code.split(BEGIN)[0])}`;
+  return wrapped(
+    script,
+    (index, text) => `${text === BEGIN ? start : tracedLoaders(text)}$weft.trace.reached(${index});`,
+    true,
+  );
+}
+
+/**
+ * Runs the top-level code as far as the build can, and returns the engine's memory.
+ * @type {(engine: import("./engine.js").Engine, script: Script) => ArrayBuffer}
+ */
+export function initialize(engine, script) {
+  const whole = run(engine, script.tracksContext ? wrapped(script, () => "", true) : script);
+  if (!whole.read || whole.hasFailedOnRandom) return whole.finish();
+  const { read } = run(engine, traced(script));
+  const pause = `${read?.loaders.map((name) => `${name}();`).join("")}await $weft.pause();`;
+  const paused = run(
+    engine,
+    wrapped(script, (index) => (index === read?.statement ? pause : ""), script.tracksContext),
+  );
+  const { place, what } = paused.read ?? whole.read;
+  if (paused.read)
+    throw new BuildError(`${place}: top-level code reads ${what} unpredictably: move that code into a handler`);
+  const next = script.statements?.[(read?.statement ?? 0) + 1]?.start ?? 0;
+  const start = script.map.placeAt(script.code, next + script.code.slice(next).search(/[^(]/));
+  const from =
+    start && !/^\(entry|\.weft-sdk/.test(start) ? `the code from ${start} on` : "the app's own top-level code";
+  console.error(`note: ${place}: top-level code reads ${what}, so ${from} runs again for each call`);
+  for (const line of whole.uncalled) if (!paused.uncalled.includes(line)) console.error(line);
+  return paused.finish();
+}

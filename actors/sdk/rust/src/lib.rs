@@ -1,0 +1,161 @@
+//! The SDK for Weft actors in Rust.
+//!
+//! ```no_run
+//! use axum::{Json, Router, extract::Path, routing::get};
+//! use weft_sdk::{Result, sql};
+//!
+//! #[derive(serde::Deserialize, serde::Serialize)]
+//! struct Room {
+//!     name: String,
+//!     beds: u8,
+//! }
+//!
+//! async fn rooms(Path(beds): Path<u8>) -> Result<Json<Vec<Room>>> {
+//!     log::info!(beds; "searching rooms");
+//!     Ok(Json(sql::query("SELECT name, beds FROM rooms WHERE beds >= $1", (beds,))?))
+//! }
+//!
+//! weft_sdk::serve!(Router::new().route("/rooms/{beds}", get(rooms)));
+//! # // This function is `main`: fn main() {}
+//! ```
+//!
+//! The functions for stores block, because each request has its own instance. An actor imports only the interfaces whose
+//! functions it calls. Under `cargo test` there is no host, so those functions fail with [`ErrorKind::Unavailable`].
+//!
+//! [`serve!`] and [`bindings!`] also send panics, and the records of `log` and `tracing`, to the host.
+
+pub mod blobs;
+pub mod config;
+mod error;
+mod host;
+pub mod http;
+pub mod jobs;
+pub mod kv;
+pub mod links;
+mod logs;
+pub mod messages;
+pub mod push;
+mod report;
+pub mod secrets;
+pub mod sql;
+
+pub use wstd::runtime::block_on;
+pub use wstd::time;
+
+pub use self::error::{Constraint, Error, ErrorKind, Result, StoreError};
+
+pub mod task {
+    //! Tasks that run concurrently, on the actor's only thread. The invocation ends when all of its tasks have ended.
+    //!
+    //! ```
+    //! let sum = weft_sdk::block_on(async { weft_sdk::task::spawn(async { 1 + 1 }).await });
+    //! assert_eq!(sum, 2);
+    //! ```
+
+    pub use wstd::runtime::{Task, spawn};
+}
+
+/// The items that the macros of this crate use.
+#[doc(hidden)]
+pub mod internal {
+    pub use {wasip2, wit_bindgen};
+
+    pub use crate::http::server::respond;
+    pub use crate::logs::install;
+}
+
+/// Generates a module for each import and export of a WIT world in the project's folder `wit/`.
+///
+/// Call it once, at the root of the crate. With options in braces instead of a name, it passes those options to
+/// `wit_bindgen::generate!`.
+///
+/// ```
+/// weft_sdk::bindings!({
+///     inline: "package app:shop; interface prices { quote: func(item: string) -> u32; } world prices-actor { export prices; }",
+/// });
+///
+/// struct Actor;
+/// export!(Actor);
+///
+/// impl exports::app::shop::prices::Guest for Actor {
+///     fn quote(item: String) -> u32 {
+///         100 * item.len() as u32
+///     }
+/// }
+/// # fn main() {}
+/// ```
+#[macro_export]
+macro_rules! bindings {
+    ($world:literal) => {
+        $crate::bindings!({ path: "../wit", world: $world });
+    };
+    ({ $($options:tt)* }) => {
+        $crate::internal::wit_bindgen::generate!({
+            runtime_path: "::weft_sdk::internal::wit_bindgen::rt",
+            bitflags_path: "::weft_sdk::internal::wit_bindgen::rt::bitflags",
+            generate_all,
+            $($options)*
+        });
+        $crate::install_at_start!();
+    };
+}
+
+/// Makes a [`Handler`](http::Handler) answer the actor's HTTP requests, and defines `main`.
+///
+/// The expression is evaluated for each request.
+///
+/// ```no_run
+/// use weft_sdk::http::{Body, Request, Response};
+///
+/// async fn hello(request: Request<Body>) -> weft_sdk::Result<Response<Body>> {
+///     Ok(Response::new(format!("Hello from {}\n", request.uri().path()).into()))
+/// }
+///
+/// weft_sdk::serve!(hello);
+/// # // This function is `main`: fn main() {}
+/// ```
+#[macro_export]
+macro_rules! serve {
+    ($handler:expr $(,)?) => {
+        const _: () = {
+            use $crate::internal::wasip2;
+
+            struct WeftServer;
+
+            impl wasip2::exports::http::incoming_handler::Guest for WeftServer {
+                fn handle(
+                    request: wasip2::http::types::IncomingRequest,
+                    out: wasip2::http::types::ResponseOutparam,
+                ) {
+                    $crate::internal::install();
+                    $crate::internal::respond($handler, request, out);
+                }
+            }
+
+    wasip2::http::proxy::export!(WeftServer with_types_in wasip2);
+        };
+
+        /// A binary must have this function, but hosts call the handler of requests instead.
+        #[allow(dead_code)]
+        fn main() {}
+    };
+}
+
+/// Registers a constructor, which the generated exports run before the first call of an instance.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! install_at_start {
+    () => {
+        #[cfg(target_family = "wasm")]
+        const _: () = {
+            extern "C" fn install() {
+                $crate::internal::install();
+            }
+
+            // SAFETY: the linker calls each entry of this section as a function without parameters, and `install` is one.
+            #[used]
+            #[unsafe(link_section = ".init_array")]
+            static INSTALL: extern "C" fn() = install;
+        };
+    };
+}

@@ -1,0 +1,45 @@
+//! Sends log records and failures to the host, in the format that Weft's manual calls reports.
+
+use std::panic::Location;
+
+use serde_json::{Map, Value, json};
+
+use crate::host;
+
+/// WASI limits a blocking write to this many bytes.
+const WRITE_LEN_MAX: usize = 4096;
+/// The host shows no more characters of a cause than this.
+const CAUSE_LEN_MAX: usize = 400;
+
+pub(crate) type Fields = Map<String, Value>;
+
+pub(crate) fn log(level: &str, logger: Option<&str>, message: &str, fields: Fields) {
+    send(&json!({ "level": level, "message": message, "logger": logger, "fields": fields }));
+}
+
+/// Reports a panic, or an error that a handler has returned.
+pub(crate) fn uncaught(kind: &str, message: &str, place: Option<&Location<'_>>) {
+    let place = place.map(|place| format!("{}:{}", place.file(), place.line()));
+    let cause = String::from_iter(message.chars().take(CAUSE_LEN_MAX));
+    send(&json!({ "exception": { "type": kind, "message": cause, "place": place, "uncaught": true } }));
+    let place = place.map(|place| format!(" at {place}")).unwrap_or_default();
+    log("error", None, &format!("{kind}{place}: {message}"), Fields::new());
+}
+
+fn send(report: &Value) {
+    if !host::IS_PRESENT {
+        return eprintln!("{report}");
+    }
+    let stream = wasip2::cli::stderr::get_stderr();
+    // This call is the mark of a report. A failure to write the log can be reported nowhere.
+    let _ = stream.write_zeroes(0);
+    for piece in format!("{report}\n").as_bytes().chunks(WRITE_LEN_MAX) {
+        let _ = stream.blocking_write_and_flush(piece);
+    }
+}
+
+/// Converts a number for a field. JSON has no numbers that are not finite, so those become strings.
+#[cfg(any(feature = "log", feature = "tracing"))]
+pub(crate) fn number(value: f64) -> Value {
+    serde_json::Number::from_f64(value).map_or_else(|| value.to_string().into(), Value::Number)
+}

@@ -1,0 +1,69 @@
+//! Reads the reports in which an SDK tells the host about a log record or an exception.
+//!
+//! `docs/reference/reports.md` specifies the format. `bindings/stdio.rs` decides which lines of standard error are reports.
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use tracing::Level;
+
+use super::{Invocation, LogLine};
+
+/// One report. Unknown fields are ignored, because a later SDK may add some.
+#[derive(Deserialize)]
+struct Report {
+    #[serde(default)]
+    level: String,
+    #[serde(default)]
+    message: String,
+    logger: Option<String>,
+    #[serde(default)]
+    fields: Map<String, Value>,
+    exception: Option<Exception>,
+}
+
+#[derive(Deserialize)]
+struct Exception {
+    #[serde(rename = "type")]
+    kind: String,
+    message: String,
+    /// The file and the line in the user's code.
+    place: Option<String>,
+    #[serde(default)]
+    uncaught: bool,
+}
+
+impl Exception {
+    /// The place comes before the message, because a long cause is truncated.
+    fn describe(&self) -> String {
+        let place = self.place.as_ref().map(|place| format!(" at {place}"));
+        format!("{}{}: {}", self.kind, place.unwrap_or_default(), self.message)
+    }
+}
+
+impl Invocation {
+    /// Logs a report, and notes its exception. Returns `false` if `line` is not a valid report.
+    pub(crate) fn take_report(&self, line: &[u8]) -> bool {
+        let Ok(report) = serde_json::from_slice::<Report>(line) else {
+            return false;
+        };
+        if let Some(exception) = &report.exception {
+            self.causes
+                .note_exception(&exception.describe(), exception.uncaught);
+        }
+        if report.exception.is_some() && report.message.is_empty() {
+            return true;
+        }
+        let level = report.level.parse().unwrap_or(Level::INFO);
+        let mut attributes = (!report.fields.is_empty()).then(|| Value::Object(report.fields).to_string());
+        for message in report.message.trim_end().split('\n') {
+            self.log(LogLine {
+                level,
+                source: "log",
+                context: report.logger.as_deref(),
+                attributes: attributes.take().as_deref(),
+                message: message.trim_end_matches('\r').as_bytes(),
+            });
+        }
+        true
+    }
+}
