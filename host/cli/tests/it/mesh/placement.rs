@@ -82,6 +82,15 @@ async fn a_dead_host_is_replaced_in_its_zone_and_listed_until_it_is_forgotten() 
 async fn hosts_that_vanish_together_keep_their_actors_and_others_are_added() {
     let mut lattice = Lattice::in_zones(&["a", "b"]).await;
     lattice.deploy(&placed("hosts: 1, prefer: { zone: a }")).await;
+    // The leader misses only hosts that it has seen. It looks twice a second, and shows no result of that.
+    eventually("all hosts have reported", async || {
+        super::hosts_of(&lattice.hosts[0])
+            .await
+            .iter()
+            .all(|seen| seen["http"] != "")
+    })
+    .await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     // A host that is stopped in order would hand its actor over.
     lattice.hosts.pop().unwrap().kill();
     lattice.hosts.pop().unwrap().kill();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http_body_util::BodyExt as _;
 use weft_servers::{Nats, eventually};
 
-use super::{Lattice, calls, component, hosts_of};
+use super::{Lattice, calls, component};
 use crate::support::guests::{ECHO, SCRIPTED};
 use crate::support::{AppFile, Weft, assert_all_ok, empty, http2, request, under_requests};
 
@@ -41,10 +41,36 @@ fn app(name: &str, guest: &str, hosts: usize, limits: &str, path: &str) -> AppFi
     ))
 }
 
+/// Waits until no call has a slot of `host`. A call keeps its slot for a moment after its instance has ended.
+async fn wait_for_free_slots(host: &Weft) {
+    eventually("no call has a slot", async || {
+        let stats = host.api("/v1/stats?local=true");
+        let mut actors = stats["actors"].as_array().unwrap().iter();
+        actors.all(|actor| actor["load"]["in_flight"].as_u64().unwrap_or_default() == 0)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn requests_with_any_body_pass_a_nearer_host_that_is_full() {
     let lattice = lattice(&["default", "other"]).await;
-    let (front, near) = (&lattice.hosts[0], &lattice.hosts[1]);
+    let (front, near, other) = (&lattice.hosts[0], &lattice.hosts[1], &lattice.hosts[2]);
+    // A host gets no calls until its caller has heard that it serves.
+    for name in ["h2", "h3"] {
+        let probe = format!(
+            "{{ apiVersion: weft/v1, name: {name}, actors: {{ {name}: {{ component: {} }} }}, routes: [{{ actor: {name}, path: /{name} }}] }}",
+            component(SCRIPTED)
+        );
+        lattice.deploy(&AppFile::new(&probe)).await;
+        lattice.place(name, name).await;
+        for host in [front, near] {
+            let path = format!("/{name}?steps=answer");
+            eventually(&format!("{name} gets calls"), async || {
+                host.get(&path).await.status == 200
+            })
+            .await;
+        }
+    }
     for queue in ["queue: 0", "queueWait: 100ms", "queueWait: 10s, timeout: 3s"] {
         lattice
             .deploy(&app(
@@ -55,25 +81,17 @@ async fn requests_with_any_body_pass_a_nearer_host_that_is_full() {
                 "/",
             ))
             .await;
-        // A host gets no calls until its caller has heard that it serves, and the last round's request may still run.
-        for host in [front, near] {
-            eventually("all hosts have reported that they serve", async || {
-                hosts_of(host)
-                    .await
-                    .iter()
-                    .all(|seen| seen["applied_index"].as_u64() > Some(0))
-            })
-            .await;
-        }
-        near.wait_until_idle().await;
+        // The last round's request may still run.
+        wait_for_free_slots(near).await;
         let mut client = http2(near.http).await;
         let quiet = request("GET", &format!("http://weft.test{QUIET}"))
             .body(empty())
             .unwrap();
-        let _held = client.send_request(quiet).await.unwrap();
+        let held = client.send_request(quiet).await.unwrap();
+        assert_eq!(held.status(), 200, "{queue}");
         // The budget for retries would allow a dozen.
         for len in [300_000, 0, 10].repeat(10) {
-            lattice.hosts[2].wait_until_idle().await;
+            wait_for_free_slots(other).await;
             let reply = front.send("POST", "/?steps=read,answer", vec![0; len]).await;
             assert!(
                 reply.text().contains(&format!("read={len} ")),
@@ -81,7 +99,7 @@ async fn requests_with_any_body_pass_a_nearer_host_that_is_full() {
                 reply.text()
             );
         }
-        lattice.hosts[2].wait_until_idle().await;
+        wait_for_free_slots(other).await;
         assert_eq!(near.get("/?steps=answer").await.status, 200, "{queue}");
     }
 }
