@@ -10,16 +10,19 @@ import contextlib
 import datetime
 import decimal
 import importlib
+import re
 from collections.abc import Callable
 from typing import Any
 
 import sqlalchemy
 from sqlalchemy import event, orm
 from sqlalchemy.dialects import registry
+from sqlalchemy.dialects.postgresql import INTERVAL
 from sqlalchemy.dialects.postgresql.base import PGDialect
 from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine.default import DefaultDialect
 from sqlalchemy.pool import NullPool
+from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
 from . import config, dbapi
 
@@ -51,7 +54,7 @@ class _Dialect(DefaultDialect):
     def engine_created(cls, engine: sqlalchemy.Engine) -> None:
         """Prepares the other dialect during the build, so that requests need not."""
         own = vars(engine)["dialect"]
-        for backend, kind in (("sqlite", Sqlite), ("postgres", Postgres)):
+        for backend, kind in (("sqlite", Sqlite), ("postgres", _PostgresAfterSqlite if cls is Sqlite else Postgres)):
             own._twins[backend] = own if kind is cls else kind(**own._options)
 
     @property
@@ -118,6 +121,44 @@ def _number(base: Any) -> Any:
     return type(base.__name__, (base,), {"bind_processor": lambda *_: None, "result_processor": result_processor})
 
 
+_EPOCH = datetime.datetime(1970, 1, 1)
+_DAYS = {"year": 365, "mon": 30, "day": 1}
+
+
+def _interval_of(text: str) -> datetime.timedelta:
+    """Reads an interval of Postgres, or a time after 1970, which is how SQLAlchemy stores an interval on SQLite.
+
+    A month counts as 30 days and a year as 365 days, as in psycopg.
+    """
+    if re.match(r"\d{4}-", text):
+        return datetime.datetime.fromisoformat(text).replace(tzinfo=None) - _EPOCH
+    found = re.fullmatch(r"((?:[-+]?\d+ (?:year|mon|day)s? ?)*)(?:([-+]?)(\d+):(\d+):([\d.]+))?", text)
+    if not found:
+        raise ValueError(f"{text!r} is not an interval that a timedelta can hold")
+    days = sum(int(count) * _DAYS[unit] for count, unit in re.findall(r"([-+]?\d+) (year|mon|day)", found[1]))
+    hours, minutes, seconds = (float(part or 0) for part in found.groups()[2:])
+    time = datetime.timedelta(hours=hours, minutes=minutes, seconds=seconds)
+    return datetime.timedelta(days=days) + (-time if found[2] == "-" else time)
+
+
+def _interval(base: Any, write: Callable[[datetime.timedelta], object]) -> Any:
+    """Like `_parsed`, for a type whose values are intervals."""
+
+    def bind_processor(*_: object) -> Callable[[Any], Any]:
+        return lambda value: write(value) if isinstance(value, datetime.timedelta) else value
+
+    return type(base.__name__, (_parsed(base, _interval_of),), {"bind_processor": bind_processor})
+
+
+_IntervalAsTime = _interval(sqlalchemy.Interval, lambda value: _EPOCH + value)
+_NativeInterval = _interval(
+    INTERVAL, lambda value: f"{value.days} days {value.seconds}.{value.microseconds:06} seconds"
+)
+# The methods of `INTERVAL` would choose SQLAlchemy's own classes, which convert nothing.
+_NativeInterval.adapt_emulated_to_native = lambda interval, **_: _NativeInterval(precision=interval.second_precision)
+_NativeInterval.adapt_native_to_emulated = lambda _interval, **_: _IntervalAsTime(native=False)
+
+
 class Postgres(_Dialect, PGDialect):
     supports_statement_cache = True
     supports_native_uuid = False
@@ -131,6 +172,26 @@ class Postgres(_Dialect, PGDialect):
         sqlalchemy.Time: _parsed(sqlalchemy.Time, datetime.time.fromisoformat),
         sqlalchemy.Numeric: _number(sqlalchemy.Numeric),
         sqlalchemy.Float: _number(sqlalchemy.Float),
+        sqlalchemy.Interval: _NativeInterval,
+        INTERVAL: _NativeInterval,
+    }
+
+
+class _PostgresAfterSqlite(Postgres):
+    """The dialect of an engine for SQLite whose link leads to Postgres.
+
+    A copy keeps the types of the columns, so UUIDs, enums and intervals keep the forms that they have on SQLite.
+    """
+
+    supports_statement_cache = True
+    supports_native_enum = False
+    # This form of `INSERT` would cast each value to the native type of Postgres.
+    insertmanyvalues_implicit_sentinel = InsertmanyvaluesSentinelOpts.NOT_SUPPORTED
+    colspecs = {
+        **Postgres.colspecs,
+        sqlalchemy.Enum: sqlalchemy.Enum,
+        sqlalchemy.Interval: _IntervalAsTime,
+        sqlalchemy.Uuid: sqlalchemy.Uuid,
     }
 
 
