@@ -144,6 +144,11 @@ impl Subjects {
         Subject(format!("weft.{}.traces", self.lattice).into())
     }
 
+    /// The counts of calls that other hosts give to the host at `address`, so that the counts outlive those hosts.
+    pub fn samples(&self, address: &str) -> Result<Subject, SubjectError> {
+        self.subject(&["h", address, "samples"])
+    }
+
     /// Requests to the process that runs under the name `host`. A host asks there before it joins.
     pub fn identity(&self, host: &str) -> Result<Subject, SubjectError> {
         self.subject(&["name", host])

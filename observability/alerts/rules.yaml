@@ -1,5 +1,6 @@
 # Alerts for Prometheus. Each lattice is one `job`. `promtool test rules tests.yaml` tests them.
 # The links to the runbooks require that Prometheus serves this folder: start it with --web.user-assets=FOLDER.
+# A store keeps the last pushed values of a dead host for 5 minutes, so the rules require a sample of the last 3 minutes.
 groups:
   - name: weft
     rules:
@@ -21,14 +22,14 @@ groups:
           summary: "{{ $labels.instance }} has not reported metrics for 3 minutes."
           runbook: "{{ $externalURL }}/user/runbooks.html#wefthostdown"
       - alert: WeftNatsLost
-        expr: min by (job, instance) (weft_lattice_connected) == 0
+        expr: min by (job, instance) (weft_lattice_connected and present_over_time(weft_lattice_connected[3m])) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has lost its connection to NATS."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftnatslost"
       - alert: WeftProviderDown
-        expr: min by (job, weft_provider) (weft_provider_up) == 0
+        expr: min by (job, weft_provider) (weft_provider_up and present_over_time(weft_provider_up[3m])) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -57,7 +58,7 @@ groups:
           summary: "The controllers have no leader, so deploys and other changes are blocked."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftnoleader"
       - alert: WeftQuorumAtRisk
-        expr: min by (job) (weft_controller_failure_tolerance and weft_controller_voters > 1) == 0
+        expr: min by (job) (weft_controller_failure_tolerance and weft_controller_voters > 1 and present_over_time(weft_controller_voters[3m])) == 0
         for: 3m
         labels: { severity: warning }
         annotations:
@@ -77,7 +78,7 @@ groups:
           summary: "Syncs of the control store on {{ $labels.instance }} take over 0.5 s."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftsyncslow"
       - alert: WeftStoreFull
-        expr: max by (job, weft_provider) (weft_provider_usage_bytes / weft_provider_limit_bytes) >= 0.95
+        expr: max by (job, weft_provider) (weft_provider_usage_bytes / weft_provider_limit_bytes and present_over_time(weft_provider_usage_bytes[3m])) >= 0.95
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -87,6 +88,7 @@ groups:
         expr: |
           min by (job, weft_provider) (
             predict_linear(weft_provider_limit_bytes[1h], 4 * 3600) - predict_linear(weft_provider_usage_bytes[1h], 4 * 3600)
+            and present_over_time(weft_provider_usage_bytes[3m])
           ) < 0
         for: 30m
         labels: { severity: warning }
@@ -94,28 +96,28 @@ groups:
           summary: "The store of {{ $labels.weft_provider }} will be full within 4 hours."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftstorefillsup"
       - alert: WeftDiskLow
-        expr: weft_disk_available_bytes / weft_disk_size_bytes < 0.15
+        expr: weft_disk_available_bytes / weft_disk_size_bytes < 0.15 and present_over_time(weft_disk_size_bytes[3m])
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Less than 15 % of the disk of {{ $labels.instance }} is available."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftdisklow"
       - alert: WeftBackupFailing
-        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="backup"}) > 0
+        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="backup"} and present_over_time(weft_condition_active{weft_kind="backup"}[3m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The scheduled backup of {{ $labels.weft_subject }} is failing or overdue."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftbackupfailing"
       - alert: WeftReplicationFault
-        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="replication"}) > 0
+        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="replication"} and present_over_time(weft_condition_active{weft_kind="replication"}[3m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "A replica or a standby has a fault: {{ $labels.weft_subject }}."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftreplicationfault"
       - alert: WeftBuildsMixed
-        expr: max by (job) (weft_lattice_builds) > 1
+        expr: max by (job) (weft_lattice_builds and present_over_time(weft_lattice_builds[3m])) > 1
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -150,14 +152,14 @@ groups:
           summary: "Over 5 % of the requests to {{ $labels.weft_actor }} got a 5xx response."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftroutefailing"
       - alert: WeftAppBelowMinimum
-        expr: min by (job, weft_app) (weft_app_below_minimum) > 0
+        expr: min by (job, weft_app) (weft_app_below_minimum and present_over_time(weft_app_below_minimum[3m])) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.weft_app }} has actors on fewer hosts than their placement requests."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftappbelowminimum"
       - alert: WeftCertificateEnds
-        expr: min by (job, weft_tls_server_name) (weft_tls_certificate_expiry_seconds) - time() < 14 * 86400
+        expr: min by (job, weft_tls_server_name) (weft_tls_certificate_expiry_seconds and present_over_time(weft_tls_certificate_expiry_seconds[3m])) - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.weft_tls_server_name }} expires within 14 days."
@@ -165,7 +167,7 @@ groups:
       - alert: WeftHostIdle
         expr: |
           count by (job, instance) (
-            weft_build_info
+            present_over_time(weft_build_info[3m])
             and on (job, instance) weft_host_state{weft_state="ready"} == 1
             unless on (job, instance) rate(weft_invocation_count_total[10m]) > 0
             unless on (job, instance) rate(weft_http_route_duration_seconds_count[10m]) > 0
@@ -180,20 +182,20 @@ groups:
           summary: "{{ $labels.instance }} receives no calls, although other hosts in its region do."
           runbook: "{{ $externalURL }}/user/runbooks.html#wefthostidle"
       - alert: WeftJobsDead
-        expr: max by (job, weft_actor) (weft_jobs_stored{weft_job_state="dead"}) > 0
+        expr: max by (job, weft_actor) (weft_jobs_stored{weft_job_state="dead"} and present_over_time(weft_jobs_stored{weft_job_state="dead"}[3m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.weft_actor }} has dead jobs, which will not run unless they are retried."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftjobsdead"
       - alert: WeftJobsLate
-        expr: max by (job, weft_actor) (weft_jobs_oldest_age_seconds) > 300
+        expr: max by (job, weft_actor) (weft_jobs_oldest_age_seconds and present_over_time(weft_jobs_oldest_age_seconds[3m])) > 300
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "A job of {{ $labels.weft_actor }} has been due for over 5 minutes."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftjobslate"
       - alert: WeftRouteImpaired
-        expr: max by (job, weft_app, weft_subject) (weft_condition_active{weft_kind=~"push|keys|route"}) > 0
+        expr: max by (job, weft_app, weft_subject) (weft_condition_active{weft_kind=~"push|keys|route"} and present_over_time(weft_condition_active{weft_kind=~"push|keys|route"}[3m])) > 0
         for: 3m
         labels: { severity: warning }
         annotations:

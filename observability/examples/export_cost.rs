@@ -65,6 +65,7 @@ async fn with_sender(collector: &TestCollector) -> Result<Duration, Box<dyn Erro
         service_version: "1",
         host_id: "host".to_owned(),
         lattice: "test".to_owned(),
+        labels: Default::default(),
         log_format: LogFormat::Text,
         extra_layer: None,
     };

@@ -15,6 +15,8 @@ pub(crate) const HTTP_ROUTE: &str = "http.route";
 pub(crate) const URL_SCHEME: &str = "url.scheme";
 /// The status of a failed request, or `cancelled`.
 pub(crate) const ERROR_TYPE: &str = "error.type";
+/// The verbs and the tables of an SQL statement.
+pub(crate) const DB_QUERY_SUMMARY: &str = "db.query.summary";
 /// Resource: an actor, or `weft`.
 pub(crate) const SERVICE_NAME: &str = "service.name";
 /// Resource: the lattice.
@@ -74,6 +76,10 @@ pub(crate) const WEFT_TLS_SERVER_NAME: &str = "weft.tls.server_name";
 pub(crate) const WEFT_LOG_DROPPED: &str = "weft.log.dropped";
 /// The actor that is called, `namespace/app/name`.
 pub(crate) const WEFT_CALLEE: &str = "weft.callee";
+/// The actor or the provider from which a job or a message comes.
+pub(crate) const WEFT_CALLER: &str = "weft.caller";
+/// The backend of a provider, such as `redis`.
+pub(crate) const WEFT_BACKEND: &str = "weft.backend";
 pub(crate) const WEFT_LINK: &str = "weft.link";
 pub(crate) const WEFT_JOB_STATE: &str = "weft.job.state";
 /// The name of a host.

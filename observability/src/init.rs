@@ -44,6 +44,8 @@ pub struct TelemetryConfig {
     pub host_id: String,
     /// The resource attribute `service.namespace`.
     pub lattice: String,
+    /// The host's labels. `region` and `zone` become `cloud.region` and `cloud.availability_zone`.
+    pub labels: std::collections::BTreeMap<String, String>,
     pub log_format: LogFormat,
     /// The filter to use if `WEFT_LOG` is not set. An empty string logs everything at `info` and above.
     pub log_filter: &'static str,

@@ -1,6 +1,6 @@
 //! The metrics of a host: recording and export.
 //!
-//! `catalog.rs` describes every metric in one row each. `host.rs` and `actor.rs` record them; `readings.rs`, `mesh.rs`,
+//! `catalog.rs` describes every metric in one row each. `host.rs`, `actor.rs` and `details.rs` record them; `readings.rs`, `mesh.rs`,
 //! `provider.rs`, `lifecycle.rs` and `quota.rs` take numbers that the host counts elsewhere. `operation.rs` and
 //! `outcome.rs` define the values of attributes, `instrument.rs` the counters and histograms in memory. `snapshot.rs` and
 //! `text.rs` convert them for export. Must not know Wasm, HTTP servers or the lattice.
@@ -8,6 +8,7 @@
 mod actor;
 mod buckets;
 pub mod catalog;
+mod details;
 pub mod guest;
 mod host;
 mod http_series;
@@ -23,12 +24,14 @@ mod provider;
 mod quota;
 mod readings;
 pub(crate) mod snapshot;
+mod table;
 pub(crate) mod text;
 
 use std::time::Duration;
 
 pub use actor::{ActorMetrics, InvocationRecord};
 pub(crate) use buckets::CALL_NANOS;
+pub use details::{Details, EndpointRecord, StatementRecord, UNLISTED, Wait};
 pub use host::{AppSlotsReport, HostMetrics, PoolState, StateReport};
 pub use http_series::{HttpRequest, NO_STATUS, method_name};
 pub(crate) use instrument::BUCKETS_MAX;
@@ -55,6 +58,7 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &APP_REVISION,
         &EVENT_TIME,
         &PROVIDER_DURATION,
+        &PROVIDER_INFO,
         &PROVIDER_USAGE,
         &PROVIDER_LIMIT,
         &BACKUP_AGE,
@@ -119,6 +123,36 @@ mod tests {
     use super::*;
     use crate::attributes::*;
 
+    /// Records more endpoints than fit, a statement and each kind of handover.
+    fn record_details(details: &Details) {
+        let (root, ended) = (crate::trace::InvocationId(1), std::time::Instant::now());
+        for number in 0..201 {
+            details.record_endpoint(&EndpointRecord {
+                name: &format!("GET /{number}"),
+                root,
+                ended,
+                has_failed: false,
+                total: Duration::ZERO.into(),
+                queue: Duration::ZERO,
+                waits: &[],
+            });
+        }
+        details.record_statement(&StatementRecord {
+            statement: &crate::trace::Statement {
+                summary: Some("SELECT orders".into()),
+                ..Default::default()
+            },
+            root,
+            ended,
+            has_failed: false,
+            duration: Duration::ZERO.into(),
+            count: 1,
+        });
+        for kind in crate::stats::Handover::ALL {
+            details.record_handover(kind, "default/hello/other", false, Duration::ZERO);
+        }
+    }
+
     /// Metrics in which every event was recorded once. The caller must hold the actor, because dropping it ends its
     /// series.
     fn everything() -> (HostMetrics, Arc<ActorMetrics>) {
@@ -170,6 +204,7 @@ mod tests {
             Duration::ZERO.into(),
         );
         actor.record_call("default/hello/other", false, Duration::ZERO.into());
+        record_details(actor.details().unwrap());
         metrics.synced(Duration::ZERO);
         ObjectBytes::ALL
             .into_iter()

@@ -19,9 +19,10 @@ use std::time::{Duration, SystemTime};
 
 use opentelemetry_otlp::ExporterBuildError;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_sdk::trace::SpanData;
+use serde_json::Value as Json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -265,9 +266,30 @@ fn any_value(value: &Value) -> AnyValue {
     let value = match value {
         Value::Int(number) => any_value::Value::IntValue(*number),
         Value::Bool(truth) => any_value::Value::BoolValue(*truth),
+        Value::Json(json) => return of_json(serde_json::from_str(json).unwrap_or_default()),
         text => any_value::Value::StringValue(text.to_string()),
     };
     AnyValue { value: Some(value) }
+}
+
+/// The parser limits the depth of `json`.
+fn of_json(json: Json) -> AnyValue {
+    use any_value::Value::{ArrayValue as Array, BoolValue, DoubleValue, IntValue, StringValue};
+    let value = match json {
+        Json::Null => None,
+        Json::Bool(truth) => Some(BoolValue(truth)),
+        Json::Number(number) => number.as_i64().map(IntValue).or(number.as_f64().map(DoubleValue)),
+        Json::String(text) => Some(StringValue(text)),
+        Json::Array(items) => {
+            // An array has one type, but JavaScript writes the float 1.0 as `1`.
+            let has_floats = items.iter().any(Json::is_f64);
+            let item = |item: Json| of_json(item.as_f64().filter(|_| has_floats).map_or(item, Json::from));
+            let values = items.into_iter().map(item).collect();
+            Some(Array(ArrayValue { values }))
+        }
+        object => Some(StringValue(object.to_string())),
+    };
+    AnyValue { value }
 }
 
 pub(crate) fn unix_nanos(time: SystemTime) -> u64 {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use crate::metrics::{BUCKETS_MAX, CALL_NANOS};
+use crate::trace::InvocationId;
 
 /// The seconds between two samples.
 pub const STEP_S: u64 = 10;
@@ -34,6 +35,84 @@ pub enum Series {
     Far(Arc<str>, Arc<str>),
     /// The deliveries to the connections that the host holds for an app.
     Push(Arc<str>),
+    /// The jobs from an actor to another, or the messages between an actor and a provider.
+    Handover(Handover, Arc<str>, Arc<str>),
+    /// The invocations of an actor's endpoint.
+    Endpoint(Arc<str>, Arc<str>),
+    /// A part of the time of an actor's endpoint.
+    Part(Arc<str>, Arc<str>, Part),
+    /// The executions of an actor's statement.
+    Statement(Arc<str>, Arc<str>),
+}
+
+/// A way in which work passes on without a caller that waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Handover {
+    /// An actor stores a job for another actor.
+    Job,
+    /// An actor publishes a message to a provider.
+    Published,
+    /// An actor handles a message from a provider.
+    Consumed,
+}
+
+impl Handover {
+    pub const ALL: [Self; 3] = [Self::Job, Self::Published, Self::Consumed];
+
+    /// The value of the attribute `weft.kind`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Job => "job",
+            Self::Published => "published",
+            Self::Consumed => "consumed",
+        }
+    }
+}
+
+/// Something for which an invocation waits.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Part {
+    pub kind: PartKind,
+    /// The provider, the actor or the server.
+    pub name: Option<Arc<str>>,
+    /// Whether it is in another region.
+    pub is_far: bool,
+}
+
+impl Part {
+    /// The part of this kind that has no name.
+    pub fn of(kind: PartKind) -> Self {
+        Self {
+            kind,
+            name: None,
+            is_far: false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PartKind {
+    /// The wait for a slot.
+    Queue,
+    Provider,
+    Actor,
+    /// A server that the actor names by its address.
+    Server,
+    /// Any other operation of the host, such as hashing a password.
+    Other,
+}
+
+impl PartKind {
+    /// The name of the kind in the admin API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Queue => "queue",
+            Self::Provider => "provider",
+            Self::Actor => "actor",
+            Self::Server => "server",
+            Self::Other => "other",
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +123,10 @@ pub struct Counts {
     pub shed: u64,
     /// The sum of the durations.
     pub nanos: u64,
+    /// For a statement, the invocations that ran it.
+    pub invocations: u64,
+    /// For a statement, the invocations that ran it ten times or more.
+    pub loops: u64,
     /// Calls by duration, in the buckets of the metrics.
     pub buckets: [u64; BUCKETS_MAX],
 }
@@ -54,6 +137,8 @@ pub struct Total {
     pub(crate) since: SystemTime,
     /// When the last error was counted.
     pub last_error: Option<SystemTime>,
+    /// A recent request that was counted.
+    pub example: Option<InvocationId>,
     pub(crate) counts: Counts,
 }
 
@@ -63,6 +148,7 @@ impl Total {
         Self {
             since,
             last_error: None,
+            example: None,
             counts: Counts {
                 calls,
                 errors,
@@ -108,6 +194,8 @@ impl Counts {
             by(self.shed, other.shed),
         );
         self.nanos = by(self.nanos, other.nanos);
+        self.invocations = by(self.invocations, other.invocations);
+        self.loops = by(self.loops, other.loops);
         self.buckets = std::array::from_fn(|at| by(self.buckets[at], other.buckets[at]));
     }
 
@@ -129,7 +217,7 @@ impl Counts {
 }
 
 /// The counts from `start` until `end`. Series without activity are omitted.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
     pub start: u64,
     pub end: u64,
@@ -142,6 +230,7 @@ pub struct History {
     /// When the last sample ended, and the totals then.
     end: u64,
     totals: BTreeMap<Series, Total>,
+    counts_max: usize,
 }
 
 impl History {
@@ -150,7 +239,35 @@ impl History {
             samples: VecDeque::new(),
             end: now,
             totals: BTreeMap::new(),
+            counts_max: COUNTS_MAX,
         }
+    }
+
+    /// Creates a history for the samples of another host, which has an eighth of the usual size.
+    pub fn for_copies() -> Self {
+        Self {
+            counts_max: COUNTS_MAX / 8,
+            ..Self::new(0)
+        }
+    }
+
+    /// Adds a sample of another host. It replaces an earlier state of the same sample.
+    pub fn add_copy(&mut self, sample: Sample) {
+        self.samples
+            .retain(|known| known.start < sample.start && known.end + RETAINED_S > sample.end);
+        // The new sample must not be merged, because a later state may replace it.
+        self.end = self
+            .samples
+            .iter()
+            .map(|known| known.end)
+            .fold(sample.end, u64::max);
+        self.shrink();
+        self.samples.push_back(sample.into());
+    }
+
+    /// The samples that have been added, oldest first.
+    pub fn ended(&self) -> impl DoubleEndedIterator<Item = &Arc<Sample>> {
+        self.samples.iter()
     }
 
     /// Ends a sample at `now`.
@@ -160,12 +277,16 @@ impl History {
             .retain(|sample| sample.end <= now && sample.end + RETAINED_S > now);
         self.samples.push_back(self.since_last(now, &totals));
         (self.end, self.totals) = (now, totals.into_iter().collect());
+        self.shrink();
+    }
+
+    fn shrink(&mut self) {
         while self
             .samples
             .iter()
             .map(|sample| sample.counts.len())
             .sum::<usize>()
-            > COUNTS_MAX
+            > self.counts_max
             && self.merge()
         {}
     }
@@ -233,6 +354,7 @@ mod tests {
         let total = Total {
             since: SystemTime::UNIX_EPOCH + Duration::from_secs(since),
             last_error: None,
+            example: None,
             counts: Counts {
                 calls,
                 ..Counts::default()
@@ -277,6 +399,24 @@ mod tests {
         assert_eq!(calls(&history.samples(3_710, &[])), 1);
         history.push(50, totals(1, 8, 0));
         assert_eq!(calls(&history.samples(50, &[])), 2);
+    }
+
+    #[test]
+    fn later_state_of_a_copied_sample_replaces_the_earlier_state() {
+        let (mut own, mut copies) = (History::new(0), History::for_copies());
+        for second in (2..=3_000).step_by(2) {
+            if second % STEP_S == 0 {
+                own.push(second, totals(100, second, 0));
+            }
+            let samples = own.samples(second, &totals(100, second, 0));
+            let newest = &samples[samples.len() - if second % STEP_S == 0 { 2 } else { 1 }..];
+            newest
+                .iter()
+                .for_each(|sample| copies.add_copy(Sample::clone(sample)));
+        }
+        let kept = Vec::from_iter(copies.ended().cloned());
+        assert_eq!(calls(&kept), 300_000);
+        assert!(kept.len() < 50);
     }
 
     #[test]

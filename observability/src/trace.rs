@@ -12,6 +12,7 @@ mod record;
 mod retention;
 mod ring;
 mod span;
+mod statement;
 pub mod step;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ pub use self::record::{Kind, Name, SpanRecord, service_name};
 use self::retention::Retention;
 use self::ring::Ring;
 pub use self::span::{Current, Entered, Parent, Sampling, Span, current};
+pub use self::statement::Statement;
 use crate::otlp::Queue;
 use crate::propagators::Propagators;
 use crate::sampling::Sampler;
@@ -45,7 +47,7 @@ pub(crate) struct TraceSettings {
 impl Default for TraceSettings {
     fn default() -> Self {
         Self {
-            // This takes 5 MB, and holds about one second of spans at full load on two cores.
+            // This takes 6 MB, and holds about one second of spans at full load on two cores.
             spans: 32_768,
             slow: Duration::from_secs(1),
             propagators: Propagators::default(),

@@ -1,6 +1,7 @@
 //! Generates `observability/dashboards/` from the panels in [`panels`]. `mesh::prometheus` in the tests of `weft` runs
 //! their queries.
 
+mod empty;
 mod panels;
 
 use std::fs;
@@ -14,11 +15,20 @@ use crate::project::Project;
 struct Dashboard {
     name: &'static str,
     title: &'static str,
-    /// The dashboard's selector in addition to the job: the variable's name, and the metric and label that supply its
-    /// values.
-    variable: Option<[&'static str; 3]>,
+    /// The dashboard's filters in addition to the job.
+    variables: Vec<Variable>,
     /// Panels that stand side by side.
     rows: Vec<Vec<Panel>>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Variable {
+    App,
+    Host,
+    /// Any number of apps, by default all.
+    Apps,
+    /// Any number of regions, by default all. Few series have a region, so a hidden variable lists the regions' hosts.
+    Regions,
 }
 
 struct Panel {
@@ -38,11 +48,14 @@ enum Kind {
 }
 
 /// The placeholders in queries, and the label filters that they expand to.
-const FILTERS: [(&str, &str); 5] = [
+const FILTERS: [(&str, &str); 8] = [
+    ("{ACTORS", r#"{REGION, weft_actor=~"$app/.+""#),
+    ("{STORES", r#"{REGION, weft_provider=~"$app/.+""#),
+    ("{APP_HERE", r#"{REGION, weft_app=~"$app""#),
+    ("{REGION", r#"{JOB, instance=~"$instances""#),
+    ("{APP", r#"{JOB, weft_app=~"$app""#),
+    ("{HOST", r#"{JOB, instance="$host""#),
     ("{JOB", r#"{job="$job""#),
-    ("{HOST", r#"{job="$job", instance="$host""#),
-    ("{APP", r#"{job="$job", weft_app="$app""#),
-    ("{ACTORS", r#"{job="$job", weft_actor=~"$app/.+""#),
     (" FAILED}", r#" weft_outcome!~"ok|cancelled"}"#),
 ];
 
@@ -61,7 +74,9 @@ fn only_recent(query: &str) -> String {
     let of_piece = |piece: &str, rest: &str| {
         let (before, labels) = piece.rsplit_once('{').filter(|_| !rest.starts_with('['))?;
         let start = before.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
-        let selector = format!("{}{{{labels}", &before[start.len()..]);
+        // `present_over_time` refuses series that differ only in their names.
+        let name = Some(&before[start.len()..]).filter(|name| !name.is_empty())?;
+        let selector = format!("{name}{{{labels}");
         Some(format!(
             "{start}({selector} and present_over_time({selector}[3m]))"
         ))
@@ -75,20 +90,67 @@ fn only_recent(query: &str) -> String {
     whole + rest
 }
 
+/// Removes the selected app from the names of actors and providers, so that legends fit.
+fn with_short_names(query: &str) -> String {
+    // The labels of the result are those of the outermost aggregation.
+    let kept = query.split("by (").nth(1).and_then(|rest| rest.split(')').next());
+    let labels = ["weft_actor", "weft_callee"].into_iter();
+    let labels = labels.filter(|label| kept.is_some_and(|kept| kept.contains(label)));
+    labels.fold(query.to_owned(), |query, label| {
+        format!(r#"label_replace({query}, "{label}", "$1", "{label}", "$app/(.+)")"#)
+    })
+}
+
+/// The variable `name`, whose values are those of `label` in `series`.
+fn variable(name: &str, series: &str, label: &str) -> Value {
+    let query = format!("label_values({}, {label})", expanded(series));
+    json!({ "name": name, "type": "query", "datasource": datasource(), "query": query, "refresh": 2, "sort": 1 })
+}
+
+impl Variable {
+    fn json(self) -> Vec<Value> {
+        let several = |mut variable: Value, all: Option<&str>| {
+            (variable["multi"], variable["includeAll"]) = (true.into(), true.into());
+            if let Some(all) = all {
+                variable["allValue"] = all.into();
+            }
+            variable["current"] = json!({ "text": "All", "value": "$__all" });
+            variable
+        };
+        let app = variable("app", "weft_app_revision{JOB}", "weft_app");
+        match self {
+            Self::App => vec![app],
+            Self::Host => vec![variable("host", "weft_build_info{JOB}", "instance")],
+            Self::Apps => vec![several(app, Some(".*"))],
+            Self::Regions => {
+                let regions = variable("region", "weft_build_info{JOB}", "weft_region");
+                let hosts = r#"weft_build_info{JOB, weft_region=~"$region"}"#;
+                let mut hosts = several(variable("instances", hosts, "instance"), None);
+                hosts["hide"] = 2.into();
+                vec![several(regions, Some(".*")), hosts]
+            }
+        }
+    }
+}
+
 impl Panel {
-    fn json(&self, id: usize, position: &Value) -> Value {
+    fn json(&self, id: usize, position: &Value, is_of_one_app: bool) -> Value {
         let is_graph = matches!(self.kind, Kind::Graph);
         let targets = self
             .queries
             .iter()
             .zip('A'..)
             .map(|((legend, _, query), letter)| {
+                let mut expression = only_recent(&expanded(query));
+                if is_of_one_app && !matches!(self.kind, Kind::Stat(_)) {
+                    expression = with_short_names(&expression);
+                }
                 json!({
                     "refId": letter,
                     "datasource": datasource(),
-                    "expr": only_recent(&expanded(query)),
+                    "expr": expression,
                     "legendFormat": legend,
-                    "exemplar": is_graph && query.starts_with("histogram_quantile"),
+                    "exemplar": is_graph && query.contains("histogram_quantile"),
                     "format": if matches!(self.kind, Kind::Table) { "table" } else { "time_series" },
                     "instant": !is_graph,
                     "range": is_graph,
@@ -126,14 +188,29 @@ impl Panel {
             }
             Kind::Graph => {
                 panel["type"] = "timeseries".into();
+                // Without this, a line at zero gets an axis up to 100, which is 10000 % for a share.
+                let axis_max = match self.queries[0].1 {
+                    "percentunit" | "s" => 0.01,
+                    _ => 1.0,
+                };
+                panel["fieldConfig"]["defaults"]["custom"] =
+                    json!({ "axisSoftMax": axis_max, "axisWidth": 72 });
                 panel["options"] = json!({ "tooltip": { "mode": "multi", "sort": "desc" } });
             }
             Kind::Table => {
                 let columns = self.queries.iter().zip('A'..).map(|((name, unit, _), letter)| {
-                    let field = if self.queries.len() == 1 { "Value".to_owned() } else { format!("Value #{letter}") };
+                    let field = if self.queries.len() == 1 {
+                        "Value".to_owned()
+                    } else {
+                        format!("Value #{letter}")
+                    };
                     json!({
                         "matcher": { "id": "byName", "options": field },
-                        "properties": [{ "id": "displayName", "value": name }, { "id": "unit", "value": unit }],
+                        "properties": [
+                            { "id": "displayName", "value": name },
+                            { "id": "unit", "value": unit },
+                            { "id": "noValue", "value": "-" },
+                        ],
                     })
                 });
                 panel["type"] = "table".into();
@@ -145,6 +222,7 @@ impl Panel {
                 ]);
             }
         }
+        panel["fieldConfig"]["defaults"]["noValue"] = empty::reason(&self.queries[0].2).into();
         panel
     }
 
@@ -158,7 +236,10 @@ impl Panel {
             .filter_map(|rest| rest.split(')').next())
             .flat_map(|list| list.split(", "));
         let header = |label: &str| {
-            let mut words = label.trim_start_matches("weft_").replace('_', " ");
+            let mut words = label
+                .trim_start_matches("weft_")
+                .trim_start_matches("db_")
+                .replace('_', " ");
             words[..1].make_ascii_uppercase();
             (label.to_owned(), Value::from(words))
         };
@@ -185,19 +266,16 @@ impl Dashboard {
                 panels.push(panel.json(
                     panels.len() + 1,
                     &json!({ "x": column * w, "y": y, "w": w, "h": h }),
+                    self.variables.contains(&Variable::App),
                 ));
             }
             y += h;
         }
-        let mut variables =
-            vec![json!({ "name": "datasource", "type": "datasource", "query": "prometheus" })];
-        for [name, series, label] in [["job", "weft_build_info", "job"]]
-            .into_iter()
-            .chain(self.variable)
-        {
-            let query = format!("label_values({}, {label})", expanded(series));
-            variables.push(json!({ "name": name, "type": "query", "datasource": datasource(), "query": query, "refresh": 2, "sort": 1 }));
-        }
+        let mut variables = vec![
+            json!({ "name": "datasource", "type": "datasource", "query": "prometheus" }),
+            variable("job", "weft_build_info", "job"),
+        ];
+        variables.extend(self.variables.iter().flat_map(|variable| variable.json()));
         json!({
             "uid": format!("weft-{}", self.name),
             "title": format!("Weft / {}", self.title),
@@ -214,7 +292,10 @@ impl Dashboard {
     }
 
     fn annotations(&self) -> Value {
-        let of = if self.name == "app" { "APP" } else { "JOB" };
+        let has_app = [Variable::App, Variable::Apps]
+            .iter()
+            .any(|app| self.variables.contains(app));
+        let of = if has_app { "APP" } else { "JOB" };
         let events = |kinds| {
             format!(
                 r#"max by (weft_kind, weft_app) (weft_event_time_seconds{{{of}, weft_kind=~"{kinds}"}}) * 1000"#

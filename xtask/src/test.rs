@@ -113,7 +113,13 @@ pub(crate) fn faults(project: &Project, seeds: u64, args: &[String]) -> anyhow::
 pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
     setup::run(project, &[What::Collector])?;
     // cargo and nextest both accept these arguments.
-    let args = ["--", "--ignored", "console::all_views::", "mesh::collector::"];
+    let args = [
+        "--",
+        "--ignored",
+        "console::all_views::",
+        "mesh::collector::",
+        "project::telemetry::one_trace",
+    ];
     run(project, &args.map(str::to_owned))
 }
 
@@ -165,7 +171,15 @@ pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
 pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
-        &["--", "--ignored", "project::sdk::", "project::reports::"].map(str::to_owned),
+        &[
+            "--",
+            "--ignored",
+            "project::sdk::",
+            "project::reports::",
+            "project::sqlalchemy::",
+            "project::telemetry::sdk_",
+        ]
+        .map(str::to_owned),
     )
 }
 
@@ -410,7 +424,8 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
         format!(
             "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
              ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
-             ../../../capabilities/provider/tests ../../../host/cli/tests/reports"
+             ../../../capabilities/provider/tests ../../../host/cli/tests/reports \
+             ../../../host/cli/tests/sqlalchemy ../../../host/cli/tests/telemetry"
         )
     };
     Ok([

@@ -30,6 +30,9 @@ NAMES = {
     "wasi:config/store@0.2.0-rc.1": "config",
     "wasi:http/types@0.2.10": "http_types",
     "wasi:keyvalue/store@0.2.0-draft": "store",
+    "wasi:otel/metrics@0.2.0-rc.2": "otel_metrics",
+    "wasi:otel/tracing@0.2.0-rc.2": "otel_tracing",
+    "wasi:otel/types@0.2.0-rc.2": "otel_types",
     "wasmcloud:messaging/types@0.2.0": "messaging_types",
     "wasmcloud:postgres/types@0.1.1-draft": "postgres_types",
     "wasmcloud:secrets/store@0.1.0-draft": "secrets",
@@ -40,6 +43,7 @@ NAMES = {
 # The interfaces that each module of the SDK adds to the actor's world.
 INTERFACES = {
     "": ["wasi:cli/environment@0.2.10", "wasi:cli/stderr@0.2.10", "wasi:http/outgoing-handler@0.2.10"],
+    "_tracer": ["wasi:otel/tracing@0.2.0-rc.2", "wasi:otel/metrics@0.2.0-rc.2"],
     "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
     "config": ["wasi:config/store@0.2.0-rc.1"],
     "dbapi": ["weft:sql/database@0.1.0"],
@@ -215,6 +219,10 @@ def build(actor: str) -> None:
     modules = sorted({found.module for found in imports if found.module.split(".")[0] not in sys.stdlib_module_names})
     if any(map(HASHES_PASSWORDS.search, sources.values())):
         modules.append("weft_sdk.passwords")
+    # A package may use the API although the app does not import it.
+    roots = {module.split(".")[0] for module in modules}
+    if (site_packages() / "opentelemetry").exists() and "opentelemetry" in files_of_packages(roots):
+        modules += ["opentelemetry.trace", "weft_sdk._tracer"]
 
     wit, cache = world_files(actor, modules), Path("build/.cache", actor)
     # The second step can import any module of these packages, so a new module needs no new interpreter.

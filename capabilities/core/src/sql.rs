@@ -11,6 +11,7 @@ pub mod last_row;
 pub mod lexer;
 pub mod replication;
 pub mod schema;
+pub mod state;
 pub mod tables;
 
 use std::error::Error;

@@ -66,6 +66,7 @@ fn of_server(error: &DbError) -> Option<SqlError> {
         message: error.message().to_owned(),
     };
     let code = error.code();
+    weft_capabilities::sql::state::note(code.code());
     let of_code = match *code {
         SqlState::UNIQUE_VIOLATION => constraint(ConstraintKind::Unique),
         SqlState::NOT_NULL_VIOLATION => constraint(ConstraintKind::NotNull),

@@ -199,6 +199,8 @@ pub enum Cause {
     Host(String),
     /// The provider with this full name.
     Provider(String),
+    /// The region with this name, all of whose hosts are lost. Only problems have this cause.
+    Region(String),
 }
 
 /// A difference between the desired and the actual state.

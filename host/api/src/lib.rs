@@ -93,7 +93,7 @@ pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
 pub use sender::describe_sender;
 use serde::{Deserialize, Serialize};
 pub use spy::{SpiedCall, SpyQuery};
-pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample};
+pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample, TimePart};
 pub use store::{StoreOperation, StoreRequest, StoreResult};
 pub use token::{DeleteToken, PutToken, Token, Tokens};
 pub use trace::{ClockCorrection, Span, Trace, TraceQuery, Traces, TracesQuery};

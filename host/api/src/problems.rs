@@ -5,6 +5,7 @@
 //! must work while Weft is down.
 
 mod calls;
+mod causes;
 mod conditions;
 mod distance;
 mod hosts;
@@ -19,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::calls::actors_to_examine;
 use crate::{
-    App, Cause, ConditionKind, Conditions, DeadMessage, Diagnostics, GoneHost, Provider, Rollout, Schedule,
-    Span, Stats, StatsSample,
+    App, Cause, ConditionKind, Conditions, DeadMessage, Diagnostics, GoneHost, Host, Provider, Rollout,
+    Schedule, Span, Stats, StatsSample,
 };
 
 /// Past problems, such as a rollout that was rolled back, are listed for this many seconds.
@@ -34,6 +35,8 @@ const NAMED_MAX: usize = 5;
 pub enum ProblemKind {
     /// A host has lost NATS.
     Nats,
+    /// All hosts of a region are gone or do not answer.
+    Region,
     /// A host is gone or does not answer.
     Host,
     /// A disk is full. A disk that is only nearly full explains no failure, so it ranks after `messages`.
@@ -83,7 +86,7 @@ pub struct LatticeProblem {
     /// The kind of the condition that it stands for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub condition: Option<ConditionKind>,
-    /// Full name of the object concerned, or name of the host. Empty if the problem concerns the lattice.
+    /// Full name of the object concerned, or name of the host or the region. Empty if the problem concerns the lattice.
     pub object: String,
     /// Full name of the app concerned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -175,6 +178,10 @@ pub struct Evidence {
     pub apps: Vec<App>,
     /// The deployed providers.
     pub providers: Vec<Provider>,
+    /// The hosts of the lattice.
+    pub hosts: Vec<Host>,
+    /// The names of the controllers.
+    pub controllers: Vec<String>,
     /// The hosts that are gone.
     pub gone: Vec<GoneHost>,
     /// The checks of the hosts' environment.
@@ -217,6 +224,7 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     all.extend(calls::problems(evidence));
     all.extend(distance::problems(evidence));
     all.extend(work::problems(evidence));
+    causes::assign(evidence, &mut all);
     all.sort_by_key(|problem| rank(problem, evidence));
     all
 }

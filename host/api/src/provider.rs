@@ -33,6 +33,10 @@ pub struct Provider {
     /// server or program decides that, and missing if it is not known or the provider stores no data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survives: Option<String>,
+    /// Number of copies of the data: the healthy replicas on the lattice's NATS servers, a primary and its standbys, or the one copy on a
+    /// host. It is missing if another server decides that, or if the provider stores no data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<usize>,
     /// The labels that the host with its data must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_labels: BTreeMap<String, String>,

@@ -23,6 +23,9 @@ pub struct StatsQuery {
     /// With `history`: count the operations of providers instead of invocations.
     #[serde(default)]
     pub providers: bool,
+    /// Add the lists `endpoints` and `statements`.
+    #[serde(default)]
+    pub details: bool,
     /// Count only on the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
@@ -53,6 +56,22 @@ pub struct Stats {
     /// Deliveries to held connections, for each app with `push`. A dropped message counts as an error.
     #[serde(default)]
     pub push: Vec<StatsRow>,
+    /// Jobs that were stored, by caller and callee.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<StatsRow>,
+    /// Messages that were published, by actor and provider.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub published: Vec<StatsRow>,
+    /// Messages that were handled, by actor and provider.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consumed: Vec<StatsRow>,
+    /// With `details`: invocations by actor and endpoint, sorted by total time. An endpoint is a method with a route, a function,
+    /// or a trigger.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<StatsRow>,
+    /// With `details`: SQL statements by actor and text, sorted by total time. The text has no values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub statements: Vec<StatsRow>,
     /// Invocations over time, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<StatsSample>,
@@ -60,6 +79,14 @@ pub struct Stats {
     pub omitted: usize,
     /// Hosts that did not respond. Their data is missing from the result.
     pub unanswered: Vec<String>,
+    /// Only between hosts: the address of the host that has counted these calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub run: Option<String>,
+    /// Only between hosts: the counts that this host keeps for hosts which seem to have stopped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub copies: Vec<Stats>,
 }
 
 /// The counts of one app, actor, host, route, link or provider.
@@ -67,7 +94,7 @@ pub struct Stats {
 pub struct StatsRow {
     /// Full name of the app, actor, caller or provider, or name of the host.
     pub name: String,
-    /// The route, the callee, or the provider.
+    /// The route, the callee, the provider, the endpoint, or the statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Calls that ended in the window.
@@ -97,12 +124,41 @@ pub struct StatsRow {
     /// In `push`: the connections that hosts hold at the moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections: Option<u64>,
+    /// In `endpoints`: where the time went, largest part first. The parts add up to `total_ms`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<TimePart>,
+    /// In `statements`: the invocations that ran the statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invocations: Option<u64>,
+    /// In `statements`: the invocations that ran the statement ten times or more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loops: Option<u64>,
+    /// In `endpoints` and `statements`: the id of a recent request, for `/v1/trace`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub example: Option<String>,
     /// With `local`: the number of calls in each duration bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<u64>,
     /// With `local`: the calls of the last bucket, which took more than 10 s, in buckets up to one hour.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub long_buckets: Vec<u64>,
+}
+
+/// A part of the time of an endpoint.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TimePart {
+    /// `own` for the actor's own code, `queue` for the wait for a slot, or else the kind of thing that the actor waited for:
+    /// `provider`, `actor`, `server` or `other`.
+    pub kind: String,
+    /// Full name of the provider or the actor, or address of the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Whether the provider or the actor is in another region than the host of the invocation.
+    pub is_far: bool,
+    /// Number of operations or calls.
+    pub calls: u64,
+    /// Sum of the times. Operations that overlap share their time.
+    pub total_ms: f64,
 }
 
 /// Invocations and instances at one moment.

@@ -327,6 +327,16 @@ impl Reconciler {
         self.web = web::WebState::default();
         let open = self.providers.values().chain(&self.retiring);
         for (_, provider) in open.chain(self.targets.values()) {
+            // The last export of metrics still asks for the store's health.
+            if let Some(file) = provider
+                .guard
+                .health
+                .custody()
+                .as_deref()
+                .and_then(|custody| custody.file())
+            {
+                file.note_closing();
+            }
             provider.close().await;
         }
         self.http.close().await;

@@ -15,7 +15,7 @@ use weft_observability::trace::Span;
 use weft_runtime::call::remote::{failed, path};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::Caller;
+use weft_runtime::invocation::{Caller, FrameworkRoute};
 use weft_runtime::record::Record;
 use weft_runtime::standbys::RemoteWrites;
 use weft_runtime::trace_context::wire_trace;
@@ -91,7 +91,14 @@ pub(crate) async fn forward(
         exchange(&reach, call, secure, request, Leaving::Cancels, drain).await
     };
     writes.end(answered.as_ref().map(|(_, answer)| answer));
-    let (response, answer) = answered.map_err(failed)?;
+    let (mut response, answer) = answered.map_err(failed)?;
+    let route = response.extensions_mut().remove::<FrameworkRoute>();
+    if let Some(FrameworkRoute(route)) = route.filter(|_| sender.hops == 0) {
+        span.set_route(route);
+    }
+    if answer.ring == rpc::Ring::Far {
+        weft_providers::usage::note_far();
+    }
     span.describe(|| [("weft.call.path", path(answer.ring).as_str().into())]);
     Ok(response.map(ResponseBody::finished))
 }
@@ -106,7 +113,7 @@ pub(crate) async fn move_on(
     record: Record,
     reason: ShedReason,
     secure: bool,
-    request: Request<RequestBody>,
+    mut request: Request<RequestBody>,
 ) -> Result<Response<ResponseBody>, CallError> {
     let call = record.call.clone();
     let is_forwarded = matches!(call.caller, Some(Caller::Remote(_)));
@@ -114,6 +121,11 @@ pub(crate) async fn move_on(
         return Err(record.shed(reason));
     };
     record.move_on(reason);
+    match call.activity.manifest_route() {
+        Some(route) => drop(request.extensions_mut().insert(route)),
+        // The other host records the server span of a request from an actor.
+        None => call.span.set_internal(),
+    }
     let consistency = call.consistency.get();
     let sender = call
         .caller

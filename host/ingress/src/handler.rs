@@ -23,7 +23,7 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::callee::{ActorIndex, Callee};
 use weft_runtime::entry::CallEnding;
 use weft_runtime::group::RemoteActor;
-use weft_runtime::invocation::Invocation;
+use weft_runtime::invocation::{Invocation, ManifestRoute};
 use weft_runtime::routes::{Route, Routes};
 use weft_runtime::snapshot::Snapshot;
 use weft_util::budget::{Share, Shares};
@@ -113,7 +113,7 @@ impl<'s> Routed<'s> {
     }
 }
 
-/// What the metrics record of a request, apart from its route and its status.
+/// The measurements of a request, apart from its route and its status.
 pub(super) type Measured = (HttpRequest, Timing);
 
 fn name_of(route: &Route) -> [&str; 2] {
@@ -140,7 +140,7 @@ impl Asked<'_> {
     }
 }
 
-/// Records a request when it is dropped, which happens if the client gives up. Forget it when the response is there.
+/// Records a request when it is dropped, which happens if the client gives up. Forget it once the response exists.
 struct Unanswered<'a>(&'a Asked<'a>, &'a Span, &'a ActorMetrics);
 
 impl Drop for Unanswered<'_> {
@@ -384,10 +384,15 @@ impl Handler {
         };
         let mut body = body.into_request_body(info.clone(), &self.limits, head.version);
         body.stream = head.extensions.remove();
-        let request = Request::from_parts(head, body);
+        let mut request = Request::from_parts(head, body);
+        let of_manifest = ManifestRoute {
+            path: route.path.as_str().into(),
+            is_stripped: route.strip_prefix,
+        };
         match target {
             RequestTarget::Local(at) => {
                 let (call, request) = (Invocation::root(state.clone(), at, span), Box::new(request));
+                call.activity.set_manifest_route(of_manifest);
                 if let Some(consistency) = consistency {
                     call.consistency.get_or_init(|| consistency);
                 }
@@ -406,6 +411,7 @@ impl Handler {
             // Boxed, because the future is large and few requests need it.
             RequestTarget::Remote(remote) => Either::Right(Box::pin(async move {
                 span.set_revision(remote.app_revision);
+                request.extensions_mut().insert(of_manifest);
                 let unanswered = Unanswered(&asked, &span, &remote.info.metrics);
                 let sender = Sender::client(consistency.as_ref());
                 let response = forwarded(&self.tasks, remote, &span, sender, secure, request).await;

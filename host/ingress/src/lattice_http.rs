@@ -23,6 +23,7 @@ use weft_lattice::envelope::{Failure, FailureKind, Header, HttpRequest, HttpResp
 use weft_lattice::rpc::{Answer, Call};
 use weft_lattice::stream::{Duplex, Offer, Reader, Writer};
 use weft_runtime::group::GroupClient;
+use weft_runtime::invocation::{FrameworkRoute, ManifestRoute};
 
 pub use self::pieces::PartialBody;
 use self::pieces::{Incoming, send_body};
@@ -88,6 +89,10 @@ where
         method: head.method.as_str().to_owned(),
         uri: head.uri.to_string(),
         secure,
+        route: head
+            .extensions
+            .get()
+            .map(|route: &ManifestRoute| (route.path.to_string(), route.is_stripped)),
         headers: headers_of(&head.headers),
         body: inline,
     };
@@ -128,6 +133,9 @@ where
     *response.status_mut() =
         StatusCode::from_u16(head.status).map_err(|error| malformed(error.to_string()))?;
     *response.headers_mut() = header_map(head.headers).map_err(malformed)?;
+    if let Some(route) = head.route {
+        response.extensions_mut().insert(FrameworkRoute(route.into()));
+    }
     let body = match head.body {
         Some(body) => {
             match unused {
@@ -153,6 +161,8 @@ pub struct IncomingRequest {
     pub request: Request<HostBody>,
     /// Whether the client used TLS.
     pub secure: bool,
+    /// The route of the manifest, if a client has sent the request to the other host.
+    pub route: Option<ManifestRoute>,
     /// The way back for the response's body.
     pub stream: ResponseStream,
 }
@@ -262,6 +272,10 @@ pub fn request_of(bytes: &Bytes, stream: Option<Offer>) -> Result<IncomingReques
     Ok(IncomingRequest {
         request: request.map(|()| body),
         secure: head.secure,
+        route: head.route.map(|(path, is_stripped)| ManifestRoute {
+            path: path.into(),
+            is_stripped,
+        }),
         stream: ResponseStream(way),
     })
 }
@@ -270,6 +284,10 @@ pub fn request_of(bytes: &Bytes, stream: Option<Offer>) -> Result<IncomingReques
 pub fn response_of(head: &http::response::Parts, body: Option<Bytes>) -> Bytes {
     let response = HttpResponse {
         status: head.status.as_u16(),
+        route: head
+            .extensions
+            .get()
+            .map(|FrameworkRoute(route)| route.to_string()),
         headers: headers_of(&head.headers),
         body,
     };

@@ -85,6 +85,7 @@ pub struct OpenFile {
     /// The folder of objects, if the store has one. While it is open, no new folder gets its inode.
     objects: Option<File>,
     is_deleted: AtomicBool,
+    is_closing: AtomicBool,
     /// When the parts and the disk were last looked at for a report, in seconds since 1970.
     looked_at: AtomicU64,
     free_bytes: AtomicU64,
@@ -114,6 +115,7 @@ impl OpenFile {
             parts: parts.collect::<io::Result<_>>()?,
             objects,
             is_deleted: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
             looked_at: AtomicU64::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             failed_write: Mutex::default(),
@@ -126,6 +128,9 @@ impl OpenFile {
             .parts
             .iter()
             .any(|(path, opened)| inode(path).ok() != Some(*opened));
+        if self.is_closing.load(SeqCst) {
+            return self.is_deleted.load(Relaxed);
+        }
         if self.is_deleted.load(Relaxed) != is_deleted
             && self.is_deleted.swap(is_deleted, Relaxed) != is_deleted
         {
@@ -140,6 +145,12 @@ impl OpenFile {
             }
         }
         is_deleted
+    }
+
+    /// Takes a last look at the parts before the host closes the store. SQLite then removes its log, which is no deletion.
+    pub fn note_closing(&self) {
+        self.is_deleted();
+        self.is_closing.store(true, SeqCst);
     }
 
     /// Whether the store is a folder, of which nothing can be read after it was deleted.

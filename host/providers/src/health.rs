@@ -25,7 +25,7 @@ use weft_os::clock::unix_seconds;
 pub(super) use self::errors::{BACKEND_FAILED, StoreError};
 pub use self::errors::{BackendError, BackendStatus};
 use super::custody::{Access, Custody, Trouble};
-use super::usage::{Noted, note_error, note_peer};
+use super::usage::{Noted, is_for_another_host, note_error, note_peer};
 
 /// The time limit of a health check: a second more than a statement waits for a connection when all are busy.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
@@ -102,15 +102,14 @@ pub struct Health {
 
 /// Records a duration on drop, so that the slowest operations are measured too when their callers give up.
 struct Timer<'a> {
-    latency: &'a Latency,
+    health: &'a Health,
     started: Instant,
     has_failed: bool,
 }
 
 impl Drop for Timer<'_> {
     fn drop(&mut self) {
-        self.latency
-            .record(self.has_failed, self.started.elapsed().into());
+        self.health.count(self.has_failed, self.started.elapsed());
     }
 }
 
@@ -192,6 +191,12 @@ impl Health {
         note_error(Noted::Failure(format!("{}: {reason}", self.peer.load())));
     }
 
+    fn count(&self, has_failed: bool, duration: Duration) {
+        if !is_for_another_host() {
+            self.latency.record(has_failed, duration.into());
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, HealthState> {
         self.state.lock()
     }
@@ -260,7 +265,7 @@ impl Health {
             return false;
         };
         self.refused.fetch_add(1, Relaxed);
-        self.latency.record(true, Duration::ZERO.into());
+        self.count(true, Duration::ZERO);
         self.note_failure(reason);
         true
     }
@@ -272,7 +277,7 @@ impl Health {
     ) -> Result<T, E> {
         self.note_use();
         let mut timer = Timer {
-            latency: &self.latency,
+            health: self,
             started: Instant::now(),
             has_failed: false,
         };
@@ -327,7 +332,7 @@ impl Health {
         }
         self.check_custody(access, has_run).map_err(|trouble| {
             self.refused.fetch_add(1, Relaxed);
-            self.latency.record(true, Duration::ZERO.into());
+            self.count(true, Duration::ZERO);
             self.note_failure(trouble.as_str());
             E::refused(has_run && access == Access::Writes)
         })
@@ -346,7 +351,10 @@ impl Health {
         match result {
             Ok(_) => {}
             Err(error) if error.is_expected() => note_error(Noted::Expected),
-            Err(error) => self.note_failure(&cut(error.reason())),
+            Err(error) => {
+                self.note_use();
+                note_error(error.noted(|reason| format!("{}: {}", self.peer.load(), cut(reason))));
+            }
         }
         match result.as_ref().map_err(|error| (error.backend_status(), error)) {
             Ok(_) | Err((BackendStatus::Answers, _)) => {

@@ -5,6 +5,7 @@
 //! the home of an embedded store serves it only while it has its [`custody`]. This crate must not know which actors are linked to a provider.
 
 pub mod blob_store;
+pub mod breaker;
 pub mod bucket;
 pub mod confirmation;
 pub mod custody;
@@ -19,6 +20,7 @@ pub mod quota;
 pub mod reach;
 pub mod room;
 pub mod sql;
+pub mod statements;
 pub mod usage;
 
 mod embedded;

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use weft_capabilities::sql::replication::AnsweredBy;
+use weft_capabilities::sql::state;
 use weft_compose::credentials::first_server;
 use weft_compose::record::ProviderRecord;
 use weft_observability::metrics::CallPath;
@@ -19,6 +20,9 @@ pub struct Note {
     pub peer: Option<Arc<Peer>>,
     pub server: Option<AnsweredBy>,
     pub error: Option<Noted>,
+    pub sql_state: Option<[u8; 5]>,
+    /// Whether a request to an actor has gone to another region.
+    pub is_far: bool,
 }
 
 /// An error of a provider.
@@ -27,19 +31,40 @@ pub enum Noted {
     Expected,
     /// A failure, with the provider's name and the reason.
     Failure(String),
+    /// A failure with a message of a database. Any word of the message may be a value, so no span may show it as it is.
+    OfDatabase {
+        /// The provider's name, as it stands before the reason of a `Failure`.
+        prefix: String,
+        message: String,
+        /// Whether the database has rejected the statement as invalid.
+        is_invalid: bool,
+    },
 }
 
-thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, server: None, error: None }) });
+thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, server: None, error: None, sql_state: None, is_far: false }) });
+
+tokio::task_local!(static FOR_ANOTHER_HOST: ());
+
+/// Runs an operation that another host has asked for. That host measures the operation, so this host does not.
+pub fn for_another_host<F: Future>(operation: F) -> impl Future<Output = F::Output> {
+    FOR_ANOTHER_HOST.scope((), operation)
+}
+
+pub(super) fn is_for_another_host() -> bool {
+    FOR_ANOTHER_HOST.try_with(|()| ()).is_ok()
+}
 
 /// Runs one poll of an operation, and returns what its provider noted meanwhile.
 pub fn noting<T>(poll: impl FnOnce() -> T) -> (T, Note) {
     // Operations of the host itself, such as migrations, leave notes that nobody collects.
     NOTE.take();
     AnsweredBy::take();
+    state::take();
     (
         poll(),
         Note {
             server: AnsweredBy::take(),
+            sql_state: state::take(),
             ..NOTE.take()
         },
     )
@@ -51,6 +76,11 @@ pub(super) fn note_peer(peer: Arc<Peer>) {
 
 pub fn note_error(error: Noted) {
     NOTE.with_borrow_mut(|note| note.error = Some(error));
+}
+
+/// Notes that the operation has gone to another region.
+pub fn note_far() {
+    NOTE.with_borrow_mut(|note| note.is_far = true);
 }
 
 /// Describes the provider of `record`, whose configuration must contain references to secrets instead of their values.

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use weft_engine::engine::Abi;
 use weft_engine::memory::guests::Account;
 use weft_observability::trace::Name;
+use weft_providers::statements::Statements;
 
 use crate::actor_info::ActorInfo;
 use crate::admission::{Admission, PoolSlots};
@@ -37,6 +38,8 @@ pub struct Actor {
     pub(crate) shared: SharedInstances,
     /// The actor's connection pools for servers that the guest names by address.
     pub(crate) servers: Servers,
+    /// The SQL statements that it has run.
+    pub(crate) statements: Statements,
     /// The names of the spans of its calls, by import and function.
     call_names: OnceLock<Vec<Vec<Name>>>,
 }
@@ -62,6 +65,7 @@ impl Actor {
             files: None,
             shared: SharedInstances::default(),
             servers: Servers::default(),
+            statements: Statements::default(),
             call_names: OnceLock::new(),
         }
     }

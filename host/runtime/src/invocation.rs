@@ -4,12 +4,14 @@
 //! turns requests into invocations, and failures into responses. See [`crate::record`] for the measurements of an
 //! invocation, and [`crate::call`] for calls between actors.
 
+mod activity;
 mod causes;
 mod guest_spans;
 mod jobs;
 mod log;
 mod nested;
 mod report;
+mod reported_telemetry;
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -28,6 +30,8 @@ pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_secrets::Secret;
 
+pub(crate) use self::activity::Ending as ActivityEnding;
+pub use self::activity::{Activity, FrameworkRoute, ManifestRoute};
 pub use self::causes::Causes;
 pub(crate) use self::guest_spans::GuestSpans;
 pub use self::jobs::{CurrentJob, JobContext};
@@ -104,6 +108,8 @@ pub struct Invocation {
     pub cpu: CpuAccount,
     /// The failures and panics that occurred during the invocation.
     pub causes: Causes,
+    /// Its routes and its waits.
+    pub activity: Activity,
     /// The links that it selected by name.
     pub selected: SelectedLinks,
     /// Its part in durable calls.
@@ -275,10 +281,10 @@ impl Invocation {
         self.instance.get().map_or(self, |instance| instance)
     }
 
-    /// Starts a span for an operation that the guest requests. Its parent is the guest's innermost span, if any.
+    /// Starts a span for an operation that the guest requests. Its parent is the guest's active span, if any.
     pub(crate) fn child_span(&self, kind: Kind, name: &Name) -> Span {
         let span = self.span.child(kind, &self.actor.caller, name, Instant::now());
-        if let Some(parent) = self.guest_spans.get().and_then(|spans| spans.innermost()) {
+        if let Some(parent) = self.guest_spans.get().and_then(|spans| spans.parent_for_host()) {
             span.set_parent(parent);
         }
         span
@@ -337,6 +343,7 @@ impl Invocation {
             id: span.at().invocation(),
             cpu: CpuAccount::new(actor.limits.cpu_time),
             causes: Causes::default(),
+            activity: Activity::default(),
             selected: SelectedLinks::default(),
             jobs: JobContext::default(),
             unread_bytes: AtomicUsize::new(0),

@@ -4,7 +4,6 @@
 //! immutable: changing a link creates a new table in a new snapshot. See [`check`] for how types are compared, and
 //! `selected` for links that a guest selects by name. [`handling`] applies the options of a link.
 
-pub mod breaker;
 pub mod changes;
 pub mod check;
 pub mod fault;

@@ -9,7 +9,7 @@ use wasmtime::{PoolConcurrencyLimitError, Store};
 use weft_observability::metrics::{CallResult, InvocationRecord, Outcome, ShedReason, nanos};
 
 use crate::error::{CallError, ErrorKind};
-use crate::invocation::{Caller, Invocation};
+use crate::invocation::{ActivityEnding, Caller, Invocation};
 use crate::spy::Capture;
 use crate::store::InstanceState;
 use crate::tape::format::Ending;
@@ -201,6 +201,13 @@ impl Record {
                 result == CallResult::Failed || returned_error && call.caller.is_none(),
             );
         }
+        call.end_open_guest_spans(now);
+        call.end_activity(ActivityEnding {
+            at: now,
+            has_failed: result != CallResult::Ok,
+            total,
+            queue,
+        });
         self.call.actor.metrics.record(&InvocationRecord {
             outcome,
             queue,

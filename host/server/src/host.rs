@@ -362,6 +362,7 @@ impl Host {
         if let Some(control) = &control {
             control.hand_over().await;
         }
+        services.monitoring.send_samples().await;
         // No invocation runs any more, so the reconciler can close the providers. After that, nothing writes to the
         // control store.
         reconciling.cancel();

@@ -1,13 +1,14 @@
 //! Periodic measurements that are too slow for a scrape or need a history: call statistics, store sizes, clock skew,
 //! NATS servers and recent events. [`readings`] reports them as metrics.
 
+mod copies;
 mod disk_limits;
 mod readings;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
@@ -21,6 +22,7 @@ use weft_control_plane::events::Marks;
 use weft_control_plane::mesh::seconds_now;
 use weft_engine::system::{SystemFacts, may_swap};
 use weft_ingress::tls::Certificates;
+use weft_lattice::membership::Standing;
 use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
 use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
@@ -29,6 +31,8 @@ use weft_providers::data_path;
 use weft_providers::lattice_store::{LatticeServers, LatticeStore};
 use weft_runtime::snapshot::Snapshot;
 
+pub(crate) use self::copies::Copied;
+use self::copies::{Copies, Sent};
 use crate::status::HostStatus;
 
 /// The interval at which new stores and events are picked up.
@@ -37,6 +41,8 @@ const TICK: Duration = Duration::from_secs(5);
 const TICKS_PER_ROUND: u64 = 12;
 /// NATS errors are reported by diagnostics for this many rounds.
 const RECENT_ROUNDS: usize = 15;
+/// The interval at which a busy host sends its running sample to another host. A crash loses the counts of this time.
+const COPY_INTERVAL: Duration = Duration::from_secs(2);
 /// Stores that are asked at once.
 const STORES_AT_ONCE: usize = 16;
 
@@ -56,6 +62,10 @@ pub(crate) struct Monitoring {
     providers: PathBuf,
     certificates: Vec<Arc<Certificates>>,
     history: Mutex<History>,
+    /// Endpoints and statements have their own history, so that their number does not make the charts coarser.
+    details: Mutex<History>,
+    sent: tokio::sync::Mutex<Sent>,
+    copies: Mutex<Copies>,
     measured: Mutex<Measured>,
 }
 
@@ -113,6 +123,9 @@ impl Monitoring {
             providers: data.providers(),
             certificates,
             history: Mutex::new(History::new(seconds_now())),
+            details: Mutex::new(History::new(seconds_now())),
+            sent: Default::default(),
+            copies: Mutex::default(),
             measured: Mutex::default(),
         }
     }
@@ -127,7 +140,53 @@ impl Monitoring {
         });
         let other_traces =
             futures::future::OptionFuture::from(mesh.map(|mesh| mesh.monitor().retain_traces(self.tracer)));
-        tokio::join!(self.take_samples(), self.measure(), own_traces, other_traces);
+        tokio::join!(
+            self.take_samples(),
+            self.exchange_samples(),
+            self.measure(),
+            own_traces,
+            other_traces
+        );
+    }
+
+    /// Sends copies of this host's samples, and keeps the copies that other hosts send.
+    async fn exchange_samples(&self) {
+        let Some(mesh) = &self.status.mesh else { return };
+        let sending = async {
+            loop {
+                tokio::time::sleep(COPY_INTERVAL).await;
+                self.send_samples().await;
+            }
+        };
+        let keep = |message: &[u8]| self.copies.lock().keep(message, seconds_now());
+        tokio::join!(sending, mesh.monitor().keep_samples(keep));
+    }
+
+    /// Sends the latest counts to another host. A host that stops calls this after its last invocation.
+    pub(crate) async fn send_samples(&self) {
+        if let Some(mesh) = &self.status.mesh {
+            let sending = async {
+                let mut sent = self.sent.lock().await;
+                let (samples, _) = self.samples();
+                sent.send(mesh, &samples).await;
+            };
+            // A later call sends what this one has left.
+            let _ = tokio::time::timeout(COPY_INTERVAL, sending).await;
+        }
+    }
+
+    /// The copies of the samples of hosts that have stopped, or may have stopped.
+    pub(crate) fn copies_of_absent_hosts(&self) -> Vec<Copied> {
+        let members = self
+            .status
+            .mesh
+            .as_ref()
+            .map(|mesh| mesh.members())
+            .unwrap_or_default();
+        let alive = members.iter().filter(|member| member.standing == Standing::Alive);
+        self.copies
+            .lock()
+            .of(|run| alive.clone().all(|member| member.host.address.as_str() != run))
     }
 
     /// Takes a sample at each multiple of the step, so that the samples of all hosts line up.
@@ -137,23 +196,20 @@ impl Monitoring {
         });
         loop {
             tokio::time::sleep(Duration::from_millis(step_ms - now_ms() % step_ms)).await;
-            self.history
-                .lock()
-                .push((now_ms() + step_ms / 2) / step_ms * STEP_S, self.totals());
+            let end = (now_ms() + step_ms / 2) / step_ms * STEP_S;
+            self.history.lock().push(end, self.totals());
+            self.details.lock().push(end, self.metrics.detail_totals());
         }
     }
 
-    /// The samples of the last hour up to this moment, and the time of the last error of each series.
-    pub(crate) fn samples(&self) -> (Vec<Arc<Sample>>, BTreeMap<Series, SystemTime>) {
-        // The lock comes first, so that no sample ends between the reading of the totals and their use.
-        let history = self.history.lock();
-        let totals = self.totals();
-        let samples = history.samples(seconds_now() + 1, &totals);
-        drop(history);
-        let last_errors = totals
-            .into_iter()
-            .filter_map(|(series, total)| Some((series, total.last_error?)));
-        (samples, last_errors.collect())
+    /// The samples of the last hour up to this moment, and the present total of each series.
+    pub(crate) fn samples(&self) -> Sampled {
+        sampled(&self.history, || self.totals())
+    }
+
+    /// Like [`Self::samples`], for endpoints and statements.
+    pub(crate) fn detail_samples(&self) -> Sampled {
+        sampled(&self.details, || self.metrics.detail_totals())
     }
 
     fn totals(&self) -> Vec<(Series, Total)> {
@@ -302,6 +358,18 @@ impl Monitoring {
             nats: self.nats_facts(),
         }
     }
+}
+
+/// Samples, and the present total of each of their series.
+pub(crate) type Sampled = (Vec<Arc<Sample>>, BTreeMap<Series, Total>);
+
+fn sampled(history: &Mutex<History>, totals: impl FnOnce() -> Vec<(Series, Total)>) -> Sampled {
+    // The lock comes first, so that no sample ends between the reading of the totals and their use.
+    let history = history.lock();
+    let totals = totals();
+    let samples = history.samples(seconds_now() + 1, &totals);
+    drop(history);
+    (samples, totals.into_iter().collect())
 }
 
 fn usable_queues(state: &Snapshot) -> Vec<UsableQueue> {

@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use weft_api::problems::{ActorHistory, Evidence, Problems, actors_to_examine, problems};
 use weft_api::{
-    Apps, DeadMessages, Hosts, Providers, Rollouts, Schedules, Stats, StatsQuery, Traces, TracesQuery,
+    Apps, ConditionKind, Controllers, DeadMessages, Hosts, Providers, Rollouts, Schedules, Stats, StatsQuery,
+    Traces, TracesQuery,
 };
 use weft_os::clock::seconds_now;
 
@@ -20,6 +21,9 @@ use crate::query::with_query;
 
 /// How long a route may take. The routes are read in two rounds, which together stay below the timeouts of clients.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the list of controllers may take. It only groups the problems.
+const CONTROLLERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a `GET` with the permissions of the client, and returns the response or the reason why there is none.
 pub type Get<'a> = &'a (dyn Fn(String) -> BoxFuture<'a, Result<(StatusCode, Bytes), String>> + Sync);
@@ -43,13 +47,15 @@ pub async fn collect(get: Get<'_>) -> Problems {
         reader.read::<DeadMessages>("/v1/messages/dead?limit=20"),
     );
     let (dead_messages, errors) = dead.map(|dead| (dead.messages, dead.errors)).unwrap_or_default();
+    let Hosts { hosts, gone } = hosts.unwrap_or_default();
     let mut evidence = Evidence {
         now: seconds_now(),
         conditions: conditions.unwrap_or_default(),
         windows: [minute, moment].map(Option::unwrap_or_default),
         apps: apps.map(|listed| listed.apps).unwrap_or_default(),
         providers: providers.map(|listed| listed.providers).unwrap_or_default(),
-        gone: hosts.map(|listed| listed.gone).unwrap_or_default(),
+        hosts,
+        gone,
         diagnostics: diagnostics.unwrap_or_default(),
         rollouts: rollouts.map(|listed| listed.rollouts).unwrap_or_default(),
         schedules: schedules.map(|listed| listed.schedules).unwrap_or_default(),
@@ -59,7 +65,20 @@ pub async fn collect(get: Get<'_>) -> Problems {
     let histories = actors_to_examine(&evidence)
         .into_iter()
         .map(|actor| reader.history(actor));
-    evidence.histories = join_all(histories).await.into_iter().collect();
+    // The controllers matter only as the cause of a condition of the lattice.
+    let mut kinds = evidence
+        .conditions
+        .conditions
+        .iter()
+        .map(|condition| condition.kind);
+    let needs_controllers =
+        kinds.any(|kind| matches!(kind, ConditionKind::Lattice | ConditionKind::Election));
+    let (histories, controllers) = tokio::join!(
+        join_all(histories),
+        OptionFuture::from(needs_controllers.then(|| reader.controllers()))
+    );
+    evidence.histories = histories.into_iter().collect();
+    evidence.controllers = controllers.flatten().unwrap_or_default();
     let mut unchecked = reader.unchecked.into_inner();
     unchecked.extend(errors);
     unchecked.sort();
@@ -97,6 +116,20 @@ impl Reader<'_> {
             .unwrap_or_default();
         self.unchecked.lock().push(format!("{route}: {failure}"));
         None
+    }
+
+    /// The names of the controllers. Without them, no problem is missing, so a failure is not noted.
+    async fn controllers(&self) -> Option<Vec<String>> {
+        let answer = tokio::time::timeout(CONTROLLERS_TIMEOUT, (self.get)("/v1/controllers".to_owned()));
+        let (_, body) = answer.await.ok()?.ok()?;
+        let listed: Controllers = serde_json::from_slice(&body).ok()?;
+        Some(
+            listed
+                .controllers
+                .into_iter()
+                .map(|controller| controller.name)
+                .collect(),
+        )
     }
 
     async fn history(&self, actor: String) -> (String, ActorHistory) {

@@ -25,6 +25,8 @@ pub struct HttpRequest {
     pub uri: String,
     /// Whether the client used TLS.
     pub secure: bool,
+    /// The path of the manifest's route, and whether it was stripped from `uri`. Versions up to 0.3 do not send it.
+    pub route: Option<(String, bool)>,
     /// The headers, in order.
     pub headers: Vec<Header>,
     /// The body, if it is sent with the head and not on the stream.
@@ -36,6 +38,8 @@ pub struct HttpRequest {
 pub struct HttpResponse {
     /// The status.
     pub status: u16,
+    /// The route that the actor's framework has matched. Versions up to 0.3 do not send it.
+    pub route: Option<String>,
     /// The headers, in order.
     pub headers: Vec<Header>,
     /// The body, if it is sent with the head and not on the stream.
@@ -48,7 +52,12 @@ impl HttpRequest {
     /// # Errors
     /// If the method is too long.
     pub fn encode(&self) -> Result<Bytes, EnvelopeError> {
-        let optional = [self.secure, self.body.is_some()];
+        let optional = [
+            self.secure,
+            self.body.is_some(),
+            self.route.is_some(),
+            self.route.is_some(),
+        ];
         let len = 4 + optional.into_iter().map(u64::from).sum::<u64>();
         let mut out = Writer::new(len, self.body.as_ref().map_or(0, Bytes::len));
         out.number("v", VERSION);
@@ -57,6 +66,10 @@ impl HttpRequest {
         headers(&mut out, &self.headers);
         if self.secure {
             out.flag("secure", true);
+        }
+        if let Some((path, is_stripped)) = &self.route {
+            out.truncated_text("route", path);
+            out.flag("stripped", *is_stripped);
         }
         self.body.as_ref().inspect(|body| out.bytes("body", body));
         Ok(out.finish())
@@ -73,6 +86,7 @@ impl HttpRequest {
             method: fields.required("method", fields.text("method")?)?,
             uri: String::from_utf8(uri.to_vec()).map_err(|_| field("uri", FieldError::Kind("a URI")))?,
             secure: fields.flag("secure")?.unwrap_or_default(),
+            route: fields.text("route")?.zip(fields.flag("stripped")?),
             headers: fields.array("headers", HEADERS_MAX, header)?,
             body: fields.bytes("body")?,
         })
@@ -82,10 +96,13 @@ impl HttpRequest {
 impl HttpResponse {
     /// Encodes the head.
     pub fn encode(&self) -> Bytes {
-        let len = 3 + u64::from(self.body.is_some());
+        let len = 3 + u64::from(self.body.is_some()) + u64::from(self.route.is_some());
         let mut out = Writer::new(len, self.body.as_ref().map_or(0, Bytes::len));
         out.number("v", VERSION);
         out.number("status", u64::from(self.status));
+        if let Some(route) = &self.route {
+            out.truncated_text("route", route);
+        }
         headers(&mut out, &self.headers);
         self.body.as_ref().inspect(|body| out.bytes("body", body));
         out.finish()
@@ -99,6 +116,7 @@ impl HttpResponse {
         let fields = Reader::new(bytes)?;
         Ok(Self {
             status: fields.required("status", fields.number("status")?)?,
+            route: fields.text("route")?,
             headers: fields.array("headers", HEADERS_MAX, header)?,
             body: fields.bytes("body")?,
         })

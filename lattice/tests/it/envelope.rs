@@ -67,6 +67,7 @@ pub(crate) fn tool_request() -> Request {
         method: "GET".to_owned(),
         uri: "/v1/apps".to_owned(),
         secure: false,
+        route: None,
         headers: Vec::new(),
         body: Some(Bytes::new()),
     };

@@ -22,6 +22,7 @@
 //! | DNS lookups | `http/src/resolve.rs` | [`Turns`], with at most a quarter of the threads |
 //! | windows of streams between hosts | `lattice/src/stream/windows.rs` | a share of the large windows; a small one is never refused |
 //! | series of guests' metrics | `observability/src/metrics/guest.rs` | [`Shares`] |
+//! | series of endpoints and statements | `observability/src/metrics/details.rs` | [`Shares`] |
 //! | lines that wait for standard error | `observability/src/logs/queue.rs` | three times what it leaves free, and none of the host's part |
 //! | lines for `weft logs` | `server/src/logs.rs` | all that others leave: the largest writer gives way |
 //! | recordings in progress | `runtime/src/tape/json.rs` | all of them: another app's calls are served, but their large recordings are incomplete |

@@ -96,20 +96,18 @@ class Chart extends HTMLElement {
     };
   }
 
-  /** Draws a line for each event. Its description is in the tooltip, where it covers no label. @param {uPlot} plot */
+  /** Draws a dot for each event above the chart, where it covers no line. The tooltip has its description. @param {uPlot} plot */
   #markEvents(plot) {
     const { ctx, bbox } = plot;
     ctx.save();
-    ctx.setLineDash([3, 4]);
     for (const event of this.#content?.events ?? []) {
       const x = Math.min(plot.valToPos(event.at, "x", true), bbox.left + bbox.width);
       if (x < bbox.left) continue;
-      ctx.strokeStyle = ctx.fillStyle = this.#color(
+      ctx.fillStyle = this.#color(
         event.kind !== "outage" ? "muted" : event.message.includes(" again ") ? "good" : "bad",
       );
-      ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`));
       ctx.beginPath();
-      ctx.arc(x, bbox.top - 4 * devicePixelRatio, 3.5 * devicePixelRatio, 0, 2 * Math.PI);
+      ctx.arc(x, bbox.top - 6 * devicePixelRatio, 3.5 * devicePixelRatio, 0, 2 * Math.PI);
       ctx.fill();
     }
     ctx.restore();

@@ -6,6 +6,15 @@ export const short = (name) => name.replace(/^default\//, "");
 /** Begins a sentence with a capital, unless it begins with a name such as `shop/orders`. @param {string} text */
 export const capital = (text) => text.replace(/^[a-z](?=[a-z]*( |$))/, (first) => first.toUpperCase());
 
+/** Removes the NATS subjects from the text of an error, because they mean nothing to most readers. @param {string} text */
+export const withoutSubjects = (text) =>
+  text
+    .replace(
+      /no responders on `[^`]*`(: the process that serves this subject is down or unreachable)?/g,
+      "nothing answers",
+    )
+    .replace(/ on `weft\.[^`]*`/g, "");
+
 /** The app of an actor or a provider. @param {string} name */
 export const appOf = (name) => name.slice(0, name.lastIndexOf("/"));
 

@@ -13,6 +13,7 @@ import { events, messages, schedules } from "./views/lists.js";
 import { logs } from "./views/logs.js";
 import { overview } from "./views/overview.js";
 import { provider } from "./views/provider.js";
+import { stores } from "./views/stores.js";
 import { trace, traces } from "./views/traces.js";
 
 const REFRESH_MS = 2000;
@@ -20,7 +21,7 @@ const REFRESH_MS = 2000;
 const LATE_MS = 5000;
 /** The name of the time zone in which the page shows all times. */
 const ZONE = new Intl.DateTimeFormat("en", { timeZoneName: "short" }).formatToParts().at(-1)?.value;
-const MENU = { overview, hosts, apps, traces, logs, schedules, jobs, messages, events };
+const MENU = { overview, hosts, apps, stores, traces, logs, schedules, jobs, messages, events };
 const VIEWS = new Map(Object.entries({ ...MENU, app, actor, provider, host, trace }));
 
 const page = {

@@ -20,14 +20,14 @@ const NARROW = 860;
 /** @param {Api["StatsRow"] | undefined} row */
 const fails = (row) => Boolean(row?.errors) && (row?.last_error_age_ms ?? 0) < FAILING_MS;
 
-/** Nodes are named `KIND NAME`. @typedef {{ from: string, to: string, row?: Api["StatsRow"] }} Arrow */
+/** Nodes are named `KIND NAME`. @typedef {{ from: string, to: string, row?: Api["StatsRow"], things?: string }} Arrow */
 
 /** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats */
 function arrowsOf(app, links, subscriptions, stats) {
   /** @type {Map<string, Arrow>} */
   const arrows = new Map();
-  /** @param {string} from @param {string} to @param {Api["StatsRow"]} [row] */
-  const add = (from, to, row) => arrows.set(`${from} ${to}`, { from, to, row });
+  /** @param {string} from @param {string} to @param {Api["StatsRow"]} [row] @param {string} [things] What passes, unless it is calls. */
+  const add = (from, to, row, things) => arrows.set(`${from} ${to}`, { from, to, row, things });
   for (const { host, path, actor } of app.routes) add(`route ${host ?? ""}${path}`, `actor ${actor}`);
   for (const { actor, provider } of subscriptions)
     if (appOf(actor) === app.name) add(`provider ${provider}`, `actor ${actor}`);
@@ -37,6 +37,13 @@ function arrowsOf(app, links, subscriptions, stats) {
   }
   for (const row of stats.routes) add(`route ${row.target}`, `actor ${row.name}`, row);
   for (const row of stats.calls) add(`actor ${row.name}`, `actor ${row.target}`, row);
+  for (const row of stats.jobs ?? []) {
+    // One arrow cannot show both the calls and the jobs between two actors.
+    if (!arrows.get(`actor ${row.name} actor ${row.target}`)?.row)
+      add(`actor ${row.name}`, `actor ${row.target}`, row, "jobs");
+  }
+  for (const row of stats.published ?? []) add(`actor ${row.name}`, `provider ${row.target}`, row, "messages");
+  for (const row of stats.consumed ?? []) add(`provider ${row.target}`, `actor ${row.name}`, row, "messages");
   return [...arrows.values()];
 }
 
@@ -54,16 +61,17 @@ export function map(app, links, subscriptions, stats, state) {
     marginy: 4,
   });
   // In the order of the links, so that the layout does not change with the figures.
-  for (const { from, to, row } of all.filter((arrow) => shown.has(arrow))) {
+  for (const { from, to, row, things } of all.filter((arrow) => shown.has(arrow))) {
     for (const id of [from, to]) graph.setNode(id, nodeOf(id, app, stats, state));
     graph.setEdge(from, to, {
       row,
+      things,
       condition: links.find(
         ({ actor, target, condition }) =>
           condition && from === `actor ${actor}` && "name" in target && to === `${target.kind} ${target.name}`,
       )?.condition,
       labelpos: "c",
-      width: to.startsWith("actor") && innerWidth >= NARROW ? 116 : 0,
+      width: (things || to.startsWith("actor")) && innerWidth >= NARROW ? 116 : 0,
       height: 32,
     });
   }
@@ -116,8 +124,8 @@ function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
   return kind === "route" || isBuiltIn(name) ? box : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
 }
 
-/** @param {{ row?: Api["StatsRow"], condition?: string, points: { x: number, y: number }[], x: number, y: number }} edge */
-function arrow({ row, condition, points, x, y }) {
+/** @param {{ row?: Api["StatsRow"], things?: string, condition?: string, points: { x: number, y: number }[], x: number, y: number }} edge */
+function arrow({ row, things, condition, points, x, y }) {
   // Draw the line horizontally where it passes below its label.
   const corners = points.flatMap((at) =>
     innerWidth >= NARROW && at.x === x && at.y === y
@@ -126,7 +134,7 @@ function arrow({ row, condition, points, x, y }) {
   );
   const label =
     row &&
-    svg`<text x=${x} y=${y - 6}>${figures(row)}</text>
+    svg`<text x=${x} y=${y - 6}>${things ? `${rate(row.rate)} ${things}` : figures(row)}</text>
     <text x=${x} y=${y + 15}>${row.errors ? `${percent(row)} errors` : ""}</text>`;
   return svg`<g class="arrow ${fails(row) || condition ? "failing" : ""}"><title>${condition}</title>
     <polyline points=${corners.map((at) => `${at.x},${at.y}`).join(" ")} marker-end="url(#tip)" />${label}</g>`;

@@ -1,11 +1,12 @@
 // The cards of problems, on the overview and on the page of each object that a problem concerns. The host decides what
 // is a problem.
 
-import { appOf, capital, clock, count, seconds, short, span } from "./format.js";
+import { appOf, capital, clock, count, seconds, short, span, withoutSubjects } from "./format.js";
 import { link, prose } from "./ui.js";
 import { html } from "./vendor/lit-html.js";
 
 /** @typedef {Api["LatticeProblem"]} Problem */
+/** A problem without a known cause, and the problems that it explains. @typedef {Problem & { explained: Problem[] }} Cause */
 
 /** Problems of these kinds do not necessarily affect any call. */
 const MINOR = new Set(["rollout", "waiting", "policy", "schedule", "messages", "far", "advice"]);
@@ -21,6 +22,31 @@ export async function findProblems(reader) {
   const { problems, unchecked } = await reader.get("/v1/problems");
   for (const gap of unchecked) reader.gaps.add(gap);
   return problems;
+}
+
+/** Whether a problem affects calls now. @param {Problem} problem */
+export const isSerious = (problem) => !hasEnded(problem) && !MINOR.has(problem.kind);
+
+/** The kinds of problems that each kind of cause refers to. @type {Record<string, string[]>} */
+const KINDS_OF_CAUSES = { region: ["region"], host: ["host"], provider: ["store", "slow"] };
+
+/** Puts each problem below the end of its chain of causes. @param {Problem[]} problems @returns {Cause[]} */
+export function byCause(problems) {
+  /** @type {Map<Problem, Cause>} */
+  const roots = new Map();
+  /** @type {(problem: Problem, steps: number) => Problem} */
+  const rootOf = (problem, steps) => {
+    const [[of, name] = []] = Object.entries(problem.cause ?? {});
+    const cause = of && problems.find(({ kind, object }) => object === name && KINDS_OF_CAUSES[of]?.includes(kind));
+    // A chain has at most an actor, a provider, a host and a region.
+    return cause && steps < 3 ? rootOf(cause, steps + 1) : problem;
+  };
+  for (const problem of problems) {
+    const root = rootOf(problem, 0);
+    if (!roots.has(root)) roots.set(root, { ...root, explained: [] });
+    if (root !== problem) roots.get(root)?.explained.push(problem);
+  }
+  return [...roots.values()];
 }
 
 /** Whether an actor runs nowhere, or a provider is not available. @param {Problem[]} problems @param {string} name */
@@ -40,34 +66,66 @@ function pageOf({ kind, app, object }) {
 }
 
 /** @param {Problem} problem */
-export function card(problem) {
-  const { kind, reason, remedy, since, attempts, hosts, effects } = problem;
+function titleOf(problem) {
   const [title, page] = [capital(problem.title), pageOf(problem)];
+  return page ? link(page, title) : title;
+}
+
+/** @param {Problem} problem @param {boolean} withEffects */
+function textOf({ reason, remedy, effects }, withEffects) {
+  const affected = withEffects ? effects?.map((subject) => subject.split(" ").map(short).join(" ")) : [];
+  return html`<p>
+      ${prose(capital(withoutSubjects(reason)))}${affected?.length ? `. Affected: ${some(affected)}.` : ""}
+    </p>
+    ${remedy ? html`<p><b>What to do:</b> ${prose(capital(remedy))}.</p>` : ""}`;
+}
+
+/** @param {Problem[]} explained */
+function folded(explained) {
+  const names = [...new Set(explained.filter(({ app }) => app).map(({ object }) => short(object)))];
+  return html`<details>
+    <summary>${count(explained.length, "effect")}${names.length ? ` on ${some(names)}` : ""}</summary>
+    <ul>
+      ${explained.map(
+        (effect) =>
+          html`<li>
+            <h3>${titleOf(effect)}</h3>
+            ${textOf(effect, true)}
+          </li>`,
+      )}
+    </ul>
+  </details>`;
+}
+
+/** @param {Cause} problem */
+export function card(problem) {
+  const { kind, since, attempts, hosts, explained } = problem;
   const facts = [
     since && `since ${clock(since)} (${span(seconds() - since)})`,
     hosts?.length && `on ${some(hosts)}`,
     attempts && `tried ${count(attempts, "time")}`,
   ];
-  const affected = effects?.map((subject) => subject.split(" ").map(short).join(" "));
   return html`<article class="card ${hasEnded(problem) ? "ended" : MINOR.has(kind) ? "minor" : ""}">
     <div>
-      <h2>${page ? link(page, title) : title}</h2>
+      <h2>${titleOf(problem)}</h2>
       <span class="muted">${facts.filter(Boolean).join(" · ")}</span>
     </div>
-    <p>${prose(capital(reason))}${affected?.length ? `. Affected: ${some(affected)}.` : ""}</p>
-    ${remedy ? html`<p><b>What to do:</b> ${prose(capital(remedy))}.</p>` : ""}
+    ${textOf(problem, kind !== "host")}${explained.length ? folded(explained) : ""}
   </article>`;
 }
 
-/** The problems of an app, an actor or a provider. @param {import("./api.js").Reader} reader @param {string} name */
-export async function problemsOf(reader, name) {
-  const concerns = (/** @type {string} */ affected) => affected === name || appOf(affected) === name;
-  return (await findProblems(reader))
-    .filter(({ kind, app, affects = [] }) => kind === "nats" || app === name || affects.some(concerns))
+/** The cards of the causes that have a problem which `isWanted`. @param {import("./api.js").Reader} reader @param {(problem: Problem) => unknown} isWanted */
+async function cardsFor(reader, isWanted) {
+  return byCause(await findProblems(reader))
+    .filter((cause) => [cause, ...cause.explained].some(isWanted))
     .map(card);
 }
 
-/** @param {import("./api.js").Reader} reader @param {string} host */
-export async function problemsOn(reader, host) {
-  return (await findProblems(reader)).filter(({ hosts }) => hosts?.includes(host)).map(card);
+/** The problems of an app, an actor or a provider. @param {import("./api.js").Reader} reader @param {string} name */
+export function problemsOf(reader, name) {
+  const concerns = (/** @type {string} */ affected) => affected === name || appOf(affected) === name;
+  return cardsFor(reader, ({ kind, app, affects = [] }) => kind === "nats" || app === name || affects.some(concerns));
 }
+
+/** @param {import("./api.js").Reader} reader @param {string} host */
+export const problemsOn = (reader, host) => cardsFor(reader, ({ hosts }) => hosts?.includes(host));

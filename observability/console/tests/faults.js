@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { run, signIn } from "./browser.js";
-import { app, deploy, FOLDER, load, NATS, proxy, send, shop, threeHosts } from "./lattice.js";
+import { app, deploy, FOLDER, host, load, NATS, proxy, send, shop, threeHosts, until, weft } from "./lattice.js";
 import { watch } from "./views.js";
 
 const [scenario, store] = process.argv.slice(2);
@@ -121,6 +121,31 @@ const SCENARIOS = {
       trace: /cause: .*the actor shop\/pricing is unavailable/,
       alert: "WeftHostDown",
     });
+  },
+
+  async region() {
+    const hosts = [...(await threeHosts()), await host("us-2")];
+    const far = { hostLabels: { region: "us" } };
+    const visit = await shop(hosts[0].http, {
+      goods: { capability: "key-value", backend: "redb", ...far },
+      ledger: { capability: "sql", backend: "sqlite", ...far },
+    });
+    load(3, visit);
+    const callsOn = async (/** @type {string} */ name) =>
+      JSON.parse(await weft("top", "--window", "1h")).hosts.find((/** @type {any} */ row) => row.name === name)?.calls;
+    await until("the far host has had calls for some seconds", async () => (await callsOn("us-1")) > 30);
+    const card = await expectNamed(/Region us is down/, () => hosts.slice(2).map(({ child }) => child.kill("SIGKILL")));
+    const page = card.page();
+    await page.setViewportSize({ width: 1440, height: 900 });
+    await card.getByText(/effects on .*shop\/goods/).waitFor();
+    await until("one card is shown", async () => (await page.locator("article.card").count()) === 1);
+    await page.getByRole("heading", { name: "us 2 hosts down" }).waitFor();
+    const chart = await page.locator("weft-chart").first().boundingBox();
+    assert(chart && chart.y + chart.height <= 900, JSON.stringify(chart));
+    assert.doesNotMatch(String(await page.locator("main").textContent()), /weft\.default\./);
+    await until("the past calls of the dead host are counted", async () => (await callsOn("us-1")) > 0);
+    await page.goto("/?view=stores");
+    await page.getByRole("row", { name: /shop\/goods redb on us-\d us down 1 a restart no schedule/ }).waitFor();
   },
 
   // Like a machine that loses power, the host closes no connections.

@@ -200,7 +200,7 @@ const SCENARIOS = {
   async looks() {
     await post((await host("eu-1")).http);
     const [page, { root_id }] = [await signIn(), await deadMessage()];
-    for (const view of `overview hosts host&name=eu-1 provider&name=counts logs apps traces schedules messages events actor&name=api trace&id=${root_id} app&name=post`.split(
+    for (const view of `overview hosts host&name=eu-1 provider&name=counts logs apps stores traces schedules messages events actor&name=api trace&id=${root_id} app&name=post`.split(
       " ",
     )) {
       await page.goto(`/?view=${view}&paused=true`);

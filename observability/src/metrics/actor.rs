@@ -3,22 +3,25 @@
 //! Owns the instruments of an actor. They are bound to their attributes when it is deployed, so that a record is a few
 //! relaxed additions. Must not know other actors, or how long this one lives.
 
+mod points;
+#[cfg(test)]
+pub(super) mod tests;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+pub(super) use self::points::families;
 use super::buckets::*;
-use super::catalog::*;
+use super::details::{Details, Rooms};
 use super::guest::GuestMetrics;
 use super::guest::export::GuestSeries;
-use super::http_series::{HttpKey, HttpRequest, HttpSeries, NO_STATUS};
+use super::http_series::{HttpKey, HttpRequest, HttpSeries};
 use super::instrument::{Counter, Histogram, Timing};
-use super::latency::{LastError, Latencies, Latency};
+use super::latency::{LastError, Latencies};
 use super::nanos;
 use super::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 use super::outcome::{CallResult, DiscardReason, MessageOutcome, Outcome, ShedReason};
-use super::snapshot::{Attributes, Family, Point, PointValue, Value};
-use crate::attributes::*;
 use crate::stats::{Counts, Series, Total};
 
 /// The maximum number of actors with separate histograms, which together render to about 4 MB of text. The first actors
@@ -70,6 +73,7 @@ pub struct ActorMetrics {
     changes: [Counter; MessageOutcome::ALL.len()],
     /// Set at the first call; `None` if [`MEASURED_ACTORS_MAX`] others have histograms.
     own: OnceLock<Option<Box<Measures>>>,
+    details: OnceLock<Box<Details>>,
     shared: Arc<SharedMeasures>,
 }
 
@@ -98,6 +102,7 @@ pub(super) struct SharedMeasures {
     /// The callees and routes that have series.
     names: AtomicUsize,
     rest: Measures,
+    rooms: Arc<Rooms>,
 }
 
 /// The durations of one operation, by outcome.
@@ -129,8 +134,24 @@ impl ActorMetrics {
             messages: Default::default(),
             changes: Default::default(),
             own: name.map_or_else(|| OnceLock::from(None), |_| OnceLock::new()),
+            details: OnceLock::new(),
             shared,
         }
+    }
+
+    /// The actor's endpoints, statements, jobs and messages. The actors beyond the host's limit have none.
+    pub fn details(&self) -> Option<&Details> {
+        let name = self.name.as_ref()?;
+        let new = || Box::new(Details::new(name.clone(), self.shared.rooms.clone()));
+        Some(self.details.get_or_init(new))
+    }
+
+    /// The totals of this actor's endpoints and statements.
+    pub(super) fn detail_totals(&self) -> Vec<(Series, Total)> {
+        self.details
+            .get()
+            .map(|details| details.totals())
+            .unwrap_or_default()
     }
 
     /// The histograms to record into: the actor's own or the shared ones.
@@ -237,7 +258,12 @@ impl ActorMetrics {
             shed,
             ..Counts::default()
         };
-        let mut totals = Vec::new();
+        let mut totals = Vec::from_iter(
+            self.details
+                .get()
+                .iter()
+                .flat_map(|details| details.handover_totals()),
+        );
         if let Some(own) = self.own() {
             own.duration
                 .iter()
@@ -263,6 +289,7 @@ impl ActorMetrics {
             Total {
                 since: self.since,
                 last_error: self.last_error.get(),
+                example: None,
                 counts,
             },
         ));
@@ -292,20 +319,6 @@ impl ActorMetrics {
     /// Counts an instance that was not reused, although its actor enables reuse.
     pub fn reuse_refused(&self, reason: DiscardReason) {
         self.reuse_refused[reason as usize].add(1);
-    }
-
-    /// The points of `counts`, which has a counter for each [`DiscardReason`]. Counters that are 0 have no point.
-    fn reason_points(&self, counts: &[Counter]) -> Vec<Point> {
-        let counts = DiscardReason::ALL
-            .into_iter()
-            .zip(counts.iter().map(Counter::value));
-        let point = |(reason, count): (DiscardReason, u64)| {
-            self.point(
-                vec![(WEFT_REASON, Value::Static(reason.as_str()))],
-                PointValue::Number(count),
-            )
-        };
-        counts.filter(|(_, count)| *count > 0).map(point).collect()
     }
 
     /// Counts bytes of objects that this actor read or wrote.
@@ -381,202 +394,6 @@ impl ActorMetrics {
             series,
         })
     }
-
-    fn point(&self, mut attributes: Attributes, value: PointValue) -> Point {
-        attributes.push(match &self.name {
-            Some(name) => (WEFT_ACTOR, Value::Shared(Arc::clone(name))),
-            None => (OTEL_METRIC_OVERFLOW, Value::Bool(true)),
-        });
-        Point {
-            attributes,
-            since: self.since,
-            value,
-        }
-    }
-
-    fn measured<'a>(
-        &'a self,
-        histogram: impl FnOnce(&'a Measures) -> &'a Histogram,
-        attributes: Attributes,
-    ) -> Vec<Point> {
-        self.own()
-            .and_then(|own| histogram(own).value())
-            .map(|value| self.point(attributes, PointValue::Histogram(value)))
-            .into_iter()
-            .collect()
-    }
-
-    fn counted<const N: usize>(
-        &self,
-        key: &'static str,
-        values: [Value; N],
-        counters: &[Counter; N],
-    ) -> Vec<Point> {
-        // Zeros distinguish a new actor from a missing actor. To limit the output, all-zero counters are omitted for
-        // actors without separate histograms and for the overflow object.
-        let is_one_of_many = self.name.is_none() || self.own().is_none();
-        let is_omitted = is_one_of_many && counters.iter().all(|counter| counter.value() == 0);
-        let shown = values.into_iter().zip(counters).filter(|_| !is_omitted);
-        shown
-            .map(|(value, count)| self.point(vec![(key, value)], PointValue::Number(count.value())))
-            .collect()
-    }
-
-    /// Emits all outcomes from the first call on, because `increase()` ignores the first value of a series.
-    fn outcome_points<const N: usize>(
-        &self,
-        outcomes: [&'static str; N],
-        counters: &[Counter; N],
-    ) -> Vec<Point> {
-        if counters.iter().any(|counter| counter.value() > 0) {
-            self.counted(WEFT_OUTCOME, outcomes.map(Value::Static), counters)
-        } else {
-            Vec::new()
-        }
-    }
-
-    /// Emits every series even if it is zero, so that an alert sees the first failure as an increase.
-    fn result_points<const N: usize>(
-        &self,
-        outcomes: [&'static str; N],
-        counters: &[Counter; N],
-    ) -> Vec<Point> {
-        let is_shown = self.name.is_some() || counters.iter().any(|counter| counter.value() > 0);
-        let shown = outcomes.into_iter().zip(counters).filter(|_| is_shown);
-        let point = |(outcome, count): (&'static str, &Counter)| {
-            self.point(
-                vec![(WEFT_OUTCOME, Value::Static(outcome))],
-                PointValue::Number(count.value()),
-            )
-        };
-        shown.map(point).collect()
-    }
-
-    fn call_error_points(&self) -> Vec<Point> {
-        let callees = self.own().into_iter().flat_map(|own| own.callees.all());
-        let point = |(name, latency): (Option<&Arc<str>>, &Latency)| {
-            let attributes = vec![(WEFT_CALLEE, Value::Shared(name?.clone()))];
-            Some(self.point(attributes, PointValue::Number(latency.total().counts.errors)))
-        };
-        callees.filter_map(point).collect()
-    }
-
-    fn distance_points(&self) -> Vec<Point> {
-        if self.operations.iter().all(|count| count.value() == 0) {
-            return Vec::new();
-        }
-        self.counted(
-            WEFT_DISTANCE,
-            CallPath::ALL.map(|path| Value::Static(path.as_str())),
-            &self.operations,
-        )
-    }
-
-    fn finished_points(&self) -> Vec<Point> {
-        self.outcome_points(Outcome::ALL.map(Outcome::as_str), &self.finished)
-    }
-
-    fn event_points(&self, counters: &[Counter; MessageOutcome::ALL.len()]) -> Vec<Point> {
-        self.outcome_points(MessageOutcome::ALL.map(MessageOutcome::as_str), counters)
-    }
-
-    fn latency_points(&self, key: &'static str, latencies: fn(&Measures) -> &Latencies) -> Vec<Point> {
-        let mut points = vec![];
-        for (name, latency) in self.own().map(latencies).into_iter().flat_map(Latencies::all) {
-            let named = match name {
-                Some(name) => Some((key, Value::Shared(name.clone()))),
-                None => self
-                    .name
-                    .as_ref()
-                    .map(|_| (OTEL_METRIC_OVERFLOW, Value::Bool(true))),
-            };
-            for (outcome, value) in latency.values() {
-                let attributes = named
-                    .iter()
-                    .cloned()
-                    .chain([(WEFT_OUTCOME, Value::Static(outcome))]);
-                points.push(self.point(attributes.collect(), PointValue::Histogram(value)));
-            }
-        }
-        points
-    }
-
-    /// Omits zeros, because most pairs of path and outcome never occur.
-    fn call_points(&self) -> Vec<Point> {
-        let mut points = vec![];
-        for (path, by_outcome) in CallPath::ALL.into_iter().zip(&self.calls) {
-            for (outcome, count) in Outcome::ALL.into_iter().zip(by_outcome) {
-                let attributes = vec![
-                    (WEFT_CALL_PATH, Value::Static(path.as_str())),
-                    (WEFT_OUTCOME, Value::Static(outcome.as_str())),
-                ];
-                match count.value() {
-                    0 => {}
-                    count => points.push(self.point(attributes, PointValue::Number(count))),
-                }
-            }
-        }
-        points
-    }
-
-    fn operation_points(&self) -> Vec<Point> {
-        let mut points = vec![];
-        let by_operation = self.own().map_or(&[][..], |own| &own.operation_duration[..]);
-        for (operation, series) in Operation::ALL.into_iter().zip(by_operation) {
-            let by_outcome = series.get().map_or(&[][..], |series| &series[..]);
-            for (outcome, histogram) in OperationOutcome::ALL.into_iter().zip(by_outcome) {
-                let attributes = vec![
-                    (WEFT_CAPABILITY, Value::Static(operation.capability())),
-                    (WEFT_OPERATION, Value::Static(operation.as_str())),
-                    (WEFT_OUTCOME, Value::Static(outcome.as_str())),
-                ];
-                points.extend(self.measured(|_| histogram, attributes));
-            }
-        }
-        points
-    }
-
-    fn duration_points(&self) -> Vec<Point> {
-        let of = |outcome: Outcome| {
-            let attributes = vec![(WEFT_OUTCOME, Value::Static(outcome.as_str()))];
-            self.measured(|own| &own.duration[outcome as usize], attributes)
-        };
-        Outcome::ALL.into_iter().flat_map(of).collect()
-    }
-
-    fn http_points(&self) -> Vec<Point> {
-        let Some(own) = self.own() else { return Vec::new() };
-        let mut points = vec![];
-        for (table, has_routes) in [(&own.routed_requests, true), (&own.other_requests, false)] {
-            for (key, histogram) in table.series() {
-                let mut attributes = http_attributes(key);
-                let route = own.routes.all().nth(key.route.into()).filter(|_| has_routes);
-                attributes
-                    .extend(route.and_then(|(name, _)| Some((HTTP_ROUTE, Value::Shared(name?.clone())))));
-                points.extend(self.measured(|_| histogram, attributes));
-            }
-        }
-        let overflow = self
-            .name
-            .iter()
-            .map(|_| (OTEL_METRIC_OVERFLOW, Value::Bool(true)));
-        points.extend(self.measured(|own| &own.request_overflow, overflow.collect()));
-        points
-    }
-}
-
-fn http_attributes(HttpKey { request, status, .. }: HttpKey) -> Vec<(&'static str, Value)> {
-    let mut attributes = vec![(HTTP_REQUEST_METHOD, Value::Static(request.method()))];
-    if status != NO_STATUS {
-        attributes.push((HTTP_RESPONSE_STATUS_CODE, Value::Int(status.into())));
-    }
-    attributes.push((URL_SCHEME, Value::Static(request.scheme())));
-    match status {
-        NO_STATUS => attributes.push((ERROR_TYPE, Value::Static("cancelled"))),
-        500.. => attributes.push((ERROR_TYPE, status.to_string().as_str().into())),
-        _ => {}
-    }
-    attributes
 }
 
 impl Drop for ActorMetrics {
@@ -617,368 +434,5 @@ impl Default for Measures {
             memory_peak: Histogram::new(MEMORY_BYTES),
             operation_duration: std::array::from_fn(|_| OnceLock::new()),
         }
-    }
-}
-
-/// The current values of all metrics of `actors`.
-pub(super) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> {
-    let family = |description, points: &dyn Fn(&ActorMetrics) -> Vec<Point>| Family {
-        description,
-        points: actors.iter().flat_map(|actor| points(actor)).collect(),
-    };
-    vec![
-        family(&HTTP_REQUEST_DURATION, &ActorMetrics::http_points),
-        family(&INVOCATION_QUEUE_DURATION, &|actor| {
-            actor.measured(|own| &own.queue_duration, vec![])
-        }),
-        family(&INVOCATION_DURATION, &ActorMetrics::duration_points),
-        family(&INVOCATION_COUNT, &ActorMetrics::finished_points),
-        family(&ACTOR_RESULTS, &|actor| {
-            actor.result_points(CallResult::ALL.map(CallResult::as_str), &actor.results)
-        }),
-        family(&HTTP_RESULTS, &|actor| {
-            actor.result_points(["ok", "failed"], &actor.requests)
-        }),
-        family(&CALL_ERRORS, &ActorMetrics::call_error_points),
-        family(&INVOCATION_CPU_TIME, &|actor| {
-            actor.measured(|own| &own.cpu_time, vec![])
-        }),
-        family(&HTTP_ROUTE_DURATION, &|actor| {
-            actor.latency_points(HTTP_ROUTE, |own| &own.routes)
-        }),
-        family(&CALL_DURATION, &|actor| {
-            actor.latency_points(WEFT_CALLEE, |own| &own.callees)
-        }),
-        family(&CAPABILITY_FAR_DURATION, &|actor| {
-            actor.latency_points(WEFT_PROVIDER, |own| &own.far_providers)
-        }),
-        family(&CAPABILITY_OPERATIONS, &ActorMetrics::distance_points),
-        family(&CALL_COUNT, &ActorMetrics::call_points),
-        family(&MESSAGE_COUNT, &|actor| actor.event_points(&actor.messages)),
-        family(&CHANGE_COUNT, &|actor| actor.event_points(&actor.changes)),
-        family(&CAPABILITY_OPERATION_DURATION, &ActorMetrics::operation_points),
-        family(&INSTANCE_START_DURATION, &|actor| {
-            actor.measured(|own| &own.start_duration, vec![])
-        }),
-        family(&INSTANCE_MEMORY_PEAK, &|actor| {
-            actor.measured(|own| &own.memory_peak, vec![])
-        }),
-        family(&INVOCATION_SHED, &|actor| {
-            let reasons = ShedReason::ALL.map(|reason| Value::Static(reason.as_str()));
-            actor.counted(WEFT_REASON, reasons, &actor.shed)
-        }),
-        family(&INSTANCE_REUSED, &|actor| match actor.reused.value() {
-            0 => vec![],
-            reused => vec![actor.point(vec![], PointValue::Number(reused))],
-        }),
-        family(
-            &CALL_DROPPED_VALUES,
-            &|actor| match actor.dropped_values.value() {
-                0 => vec![],
-                dropped => vec![actor.point(vec![], PointValue::Number(dropped))],
-            },
-        ),
-        family(&INSTANCE_RESTORED, &|actor| match actor.restored.value() {
-            0 => vec![],
-            restored => vec![actor.point(vec![], PointValue::Number(restored))],
-        }),
-        family(&INSTANCE_DISCARDED, &|actor| {
-            actor.reason_points(&actor.discarded)
-        }),
-        family(&INSTANCE_REUSE_REFUSED, &|actor| {
-            actor.reason_points(&actor.reuse_refused)
-        }),
-        family(&CAPABILITY_IO, &|actor| {
-            let moved = ObjectBytes::ALL.into_iter().zip(&actor.object_bytes);
-            let moved = moved.filter(|(_, bytes)| bytes.value() > 0);
-            let point = |(direction, bytes): (ObjectBytes, &Counter)| {
-                let operation = direction.operation();
-                let attributes = vec![
-                    (WEFT_CAPABILITY, Value::Static(operation.capability())),
-                    (WEFT_OPERATION, Value::Static(operation.as_str())),
-                ];
-                actor.point(attributes, PointValue::Number(bytes.value()))
-            };
-            moved.map(point).collect()
-        }),
-        family(&GUEST_SPANS, &|actor| {
-            actor.counted(
-                WEFT_OUTCOME,
-                ["ok", "dropped"].map(Value::Static),
-                &actor.guest_spans,
-            )
-        }),
-        family(&GUEST_POINTS, &|actor| {
-            actor.counted(
-                WEFT_OUTCOME,
-                ["ok", "dropped"].map(Value::Static),
-                &actor.guest_points,
-            )
-        }),
-        family(&GUEST_LOG_LINES, &|actor| {
-            actor.counted(WEFT_LOG_DROPPED, [false, true].map(Value::Bool), &actor.log_lines)
-        }),
-    ]
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use super::super::HostMetrics;
-    use super::super::http_series::HTTP_SERIES_PER_ACTOR_MAX;
-    use super::super::text::prometheus_text;
-    use super::*;
-
-    fn alone(name: &str) -> ActorMetrics {
-        ActorMetrics::new(Some(name), Arc::default())
-    }
-
-    /// An invocation that had an instance.
-    pub(in crate::metrics) fn invocation(outcome: Outcome) -> InvocationRecord {
-        InvocationRecord {
-            outcome,
-            queue: Duration::from_micros(3),
-            start: Some(Duration::from_micros(20)),
-            cpu: Duration::from_micros(40),
-            total: Duration::from_micros(100).into(),
-            peak_memory: Some(1 << 20),
-        }
-    }
-
-    #[test]
-    fn number_of_series_a_guest_can_create_is_limited() {
-        let metrics = HostMetrics::default();
-        let actor = metrics.actor("default/wild/wild");
-        for status in 100..=999 {
-            actor.record_http(
-                HttpRequest::new(&http::Method::POST, false),
-                status,
-                Duration::from_millis(1),
-            );
-        }
-        let points = actor.http_points();
-        assert_eq!(points.len(), HTTP_SERIES_PER_ACTOR_MAX + 1);
-        let total: u64 = points
-            .iter()
-            .map(|point| match &point.value {
-                PointValue::Histogram(histogram) => histogram.count(),
-                PointValue::Number(_) => panic!("a number"),
-            })
-            .sum();
-        assert_eq!(total, 900, "pairs beyond the limit are counted in the overflow");
-        let overflow = points.last().unwrap();
-        assert!(
-            overflow
-                .attributes
-                .contains(&(OTEL_METRIC_OVERFLOW, Value::Bool(true)))
-        );
-    }
-
-    #[test]
-    fn requests_keep_their_status_when_too_many_have_routes() {
-        let metrics = HostMetrics::default();
-        let actor = metrics.actor("default/wide/wide");
-        for number in 0..40 {
-            for status in [200, 503, NO_STATUS] {
-                let request = HttpRequest::new(&http::Method::PUT, true);
-                actor.record_route(
-                    ["", &format!("/{number}")],
-                    request,
-                    status,
-                    Duration::ZERO.into(),
-                );
-            }
-        }
-        let text = super::super::text::prometheus_text(&metrics.snapshot(), &[]);
-        let count = |part: &str| -> u64 {
-            let lines = text
-                .lines()
-                .filter(|line| line.starts_with("http_server_request_duration_seconds_count"));
-            let counts = lines
-                .filter(|line| line.contains(part))
-                .map(|line| line.rsplit(' ').next().unwrap());
-            counts.map(|count| count.parse::<u64>().unwrap()).sum()
-        };
-        let parts = [
-            r#"scheme="https""#,
-            r#"route="/1""#,
-            r#"code="200""#,
-            r#"type="503""#,
-            r#"type="cancelled""#,
-        ];
-        assert_eq!(parts.map(count), [120, 3, 40, 40, 40]);
-    }
-
-    #[test]
-    fn unknown_http_methods_share_one_series() {
-        let actor = alone("default/hello/hello");
-        for method in ["BREW", "PROPFIND", "get"] {
-            actor.record_http(
-                HttpRequest::new(&http::Method::from_bytes(method.as_bytes()).unwrap(), false),
-                200,
-                Duration::ZERO,
-            );
-        }
-        let points = actor.http_points();
-        assert_eq!(points.len(), 1);
-        assert!(
-            points[0]
-                .attributes
-                .contains(&(HTTP_REQUEST_METHOD, Value::Static(HTTP_METHOD_OTHER)))
-        );
-    }
-
-    #[test]
-    fn concurrent_threads_create_each_series_once() {
-        let actor = alone("default/hello/hello");
-        std::thread::scope(|scope| {
-            for _ in 0..4 {
-                scope.spawn(|| {
-                    for round in 0..1_000 {
-                        actor.record_http(
-                            HttpRequest::new(&http::Method::GET, false),
-                            200 + round % 50,
-                            Duration::ZERO,
-                        );
-                    }
-                });
-            }
-        });
-        let points = actor.http_points();
-        assert_eq!(points.len(), 50);
-        for point in points {
-            let PointValue::Histogram(histogram) = point.value else {
-                panic!("a number")
-            };
-            assert_eq!(histogram.count(), 80);
-        }
-    }
-
-    #[test]
-    fn refused_invocation_records_no_instance_metrics() {
-        let actor = alone("default/hello/hello");
-        actor.record(&InvocationRecord {
-            start: None,
-            peak_memory: None,
-            ..invocation(Outcome::Overloaded)
-        });
-        let own = actor.own().unwrap();
-        assert_eq!(own.queue_duration.value().unwrap().count(), 1);
-        assert_eq!(
-            own.duration[Outcome::Overloaded as usize]
-                .value()
-                .unwrap()
-                .count(),
-            1
-        );
-        for histogram in [&own.start_duration, &own.cpu_time, &own.memory_peak] {
-            assert_eq!(histogram.value(), None);
-        }
-    }
-
-    /// Histograms of 4,096 actors would be 50 MB of text, which takes seconds to render.
-    #[test]
-    fn actors_over_the_limit_have_own_counters_and_shared_histograms() {
-        let metrics = HostMetrics::default();
-        let name = |n| format!("default/many/{n}");
-        let mut actors: Vec<_> = (0..=MEASURED_ACTORS_MAX)
-            .map(|n| metrics.actor(&name(n)))
-            .collect();
-        for actor in &actors {
-            actor.record(&invocation(Outcome::Ok));
-            actor.record_http(HttpRequest::new(&http::Method::GET, false), 200, Duration::ZERO);
-        }
-        let counts = |actor: &str| {
-            format!("weft_invocation_count_total{{weft_outcome=\"ok\",weft_actor=\"{actor}\"}} 1\n")
-        };
-        let measures = |of: &str| format!("weft_invocation_cpu_time_seconds_count{{{of}}} 1\n");
-        let text = prometheus_text(&metrics.snapshot(), &[]);
-        let (last, beyond) = (name(MEASURED_ACTORS_MAX - 1), name(MEASURED_ACTORS_MAX));
-        assert!(text.contains(&counts(&last)) && text.contains(&counts(&beyond)));
-        assert!(text.contains(&measures(&format!("weft_actor=\"{last}\""))));
-        assert!(
-            text.contains(&measures("otel_metric_overflow=\"true\"")),
-            "{text}"
-        );
-        assert_eq!(
-            text.lines()
-                .filter(|line| line.contains(&format!("\"{beyond}\"")))
-                .count(),
-            // `weft.http.results` adds the last two series.
-            Outcome::ALL.len() + CallResult::ALL.len() + 2
-        );
-
-        // Dropping an actor frees its histograms for the next actor that is called for the first time.
-        actors.remove(0);
-        let next = metrics.actor(&name(MEASURED_ACTORS_MAX + 1));
-        next.record(&invocation(Outcome::Ok));
-        assert!(next.own().is_some());
-    }
-
-    #[test]
-    fn calls_are_counted_by_path_and_outcome() {
-        let metrics = HostMetrics::default();
-        let actor = metrics.actor("default/shop/storefront");
-        assert!(actor.call_points().is_empty());
-        actor.call(CallPath::Local, Outcome::Ok);
-        actor.call(CallPath::Local, Outcome::Ok);
-        actor.call(CallPath::Local, Outcome::Denied);
-        let text = prometheus_text(&metrics.snapshot(), &[]);
-        let lines: Vec<_> = text
-            .lines()
-            .filter(|line| line.starts_with("weft_call_count_total{"))
-            .collect();
-        assert_eq!(
-            lines,
-            [
-                "weft_call_count_total{weft_call_path=\"local\",weft_outcome=\"ok\",\
-                 weft_actor=\"default/shop/storefront\"} 2",
-                "weft_call_count_total{weft_call_path=\"local\",weft_outcome=\"denied\",\
-                 weft_actor=\"default/shop/storefront\"} 1",
-            ]
-        );
-    }
-
-    #[test]
-    fn operations_are_counted_by_capability_name_and_outcome() {
-        let metrics = HostMetrics::default();
-        let actor = metrics.actor("default/shop/catalog");
-        assert!(actor.operation_points().is_empty());
-        actor.operation(
-            Operation::KeyValueGet,
-            OperationOutcome::Ok,
-            Duration::from_micros(3),
-        );
-        actor.operation(
-            Operation::SqlCommit,
-            OperationOutcome::Error,
-            Duration::from_secs(1),
-        );
-        let text = prometheus_text(&metrics.snapshot(), &[]);
-        for line in [
-            "weft_capability_operation_duration_seconds_bucket{weft_capability=\"key-value\",\
-             weft_operation=\"get\",weft_outcome=\"ok\",weft_actor=\"default/shop/catalog\",\
-             le=\"0.000005\"} 1\n",
-            "weft_capability_operation_duration_seconds_sum{weft_capability=\"sql\",\
-             weft_operation=\"commit\",weft_outcome=\"error\",weft_actor=\"default/shop/catalog\"} 1\n",
-        ] {
-            assert!(text.contains(line), "{line:?} is not in\n{text}");
-        }
-        assert_eq!(actor.operation_points().len(), 2);
-    }
-
-    #[test]
-    fn series_of_operations_are_allocated_at_first_use() {
-        let actor = alone("default/shop/pricing");
-        let held = || {
-            let own = actor.own().unwrap();
-            own.operation_duration
-                .iter()
-                .filter(|series| series.get().is_some())
-                .count()
-        };
-        actor.record(&invocation(Outcome::Ok));
-        assert_eq!(held(), 0);
-        actor.operation(Operation::HttpRequest, OperationOutcome::Ok, Duration::ZERO);
-        assert_eq!(held(), 1);
     }
 }

@@ -43,6 +43,10 @@ catalog! {
         HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
             "Time from the request headers to the response headers, by route. The outcome is `failed` for a status of \
              500 or higher, and otherwise `ok`.";
+        HTTP_ENDPOINT_DURATION: Histogram, SECONDS, "weft.http.endpoint.duration",
+            [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_ROUTE, WEFT_OUTCOME],
+            "Time of the whole invocation for a request, on the host that runs the actor. The route is the framework's route if \
+             the SDK has reported one, and otherwise the manifest's route. The outcome is `ok` or `failed`.";
         HTTP_RESULTS: Counter, count("{request}"), "weft.http.results", [WEFT_ACTOR, WEFT_OUTCOME],
             "Requests for the routes of an actor: `failed` for a status of 500 or higher, and otherwise `ok`. Both \
              series exist as soon as the actor is deployed.";
@@ -105,6 +109,12 @@ catalog! {
             "Calls from this actor to other actors, by distance: `local` (same host), `zone`, `region`, `far`. Outcomes as for invocations.";
         CALL_DURATION: Histogram, SECONDS, "weft.call.duration", [WEFT_ACTOR, WEFT_CALLEE, WEFT_OUTCOME],
             "Time that an actor waited for another actor, including network time: `ok`, `failed`.";
+        HANDOVERS: Counter, count("{handover}"), "weft.handovers",
+            [WEFT_ACTOR, WEFT_KIND, WEFT_CALLER, WEFT_CALLEE, WEFT_OUTCOME],
+            "Work that passes on without a caller that waits: a `job` that the actor stored for another actor, a message that it \
+             `published` to a provider, or a message that it `consumed` from a provider. The outcome is `ok` or `failed`.";
+        ACTOR_UNLISTED: Counter, count("{measurement}"), "weft.actor.unlisted", [WEFT_ACTOR, WEFT_KIND],
+            "Measurements without their own series or row, because a limit was reached: `endpoint`, `statement`, `summary` or `handover`.";
         CALL_DROPPED_VALUES: Counter, count("{value}"), "weft.call.dropped_values", [WEFT_ACTOR],
             "Optional fields and parameters with a value that were dropped, because the receiver's version of the \
              interface lacks them. The actor is the receiver, or the caller of a custom provider.";
@@ -115,10 +125,10 @@ catalog! {
         GUEST_LOG_LINES: Counter, count("{line}"), "weft.guest.log.lines", [WEFT_ACTOR, WEFT_LOG_DROPPED],
             "Lines that guests logged. Dropped lines exceeded the rate limit.";
         GUEST_SPANS: Counter, count("{span}"), "weft.guest.spans", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Spans that guests ended through `wasi:otel`: `ok`, or `dropped` because the span was invalid or its \
+            "Spans that guests ended: `ok`, or `dropped` because the span was invalid or its \
              invocation had too many spans.";
         GUEST_POINTS: Counter, count("{point}"), "weft.guest.points", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Data points that guests exported through `wasi:otel`: `ok`, or `dropped` because the point was invalid \
+            "Data points that guests exported: `ok`, or `dropped` because the point was invalid \
              or its actor had too many series.";
     }
     "Rollouts, placements and schedules" {
@@ -146,6 +156,8 @@ catalog! {
         CAPABILITY_OPERATION_DURATION: Histogram, SECONDS, "weft.capability.operation.duration",
             [WEFT_ACTOR, WEFT_CAPABILITY, WEFT_OPERATION, WEFT_OUTCOME],
             "Time that the actor waited for an operation of a capability. Outcomes: `ok`, `error`.";
+        SQL_STATEMENT_DURATION: Histogram, SECONDS, "weft.sql.statement.duration", [WEFT_ACTOR, DB_QUERY_SUMMARY, WEFT_OUTCOME],
+            "Time that the actor waited for an SQL statement, by its verbs and tables: `ok`, `failed`.";
         CAPABILITY_OPERATIONS: Counter, count("{operation}"), "weft.capability.operations", [WEFT_ACTOR, WEFT_DISTANCE],
             "Operations of providers whose region is known, by the distance of the store: `local`, `zone`, `region`, `far`.";
         CAPABILITY_FAR_DURATION: Histogram, SECONDS, "weft.capability.far.duration", [WEFT_ACTOR, WEFT_PROVIDER, WEFT_OUTCOME],
@@ -158,7 +170,9 @@ catalog! {
             "1 while the provider answers this host, and 0 if it does not answer or cannot be opened. At most 1,024 providers have series.";
         PROVIDER_DURATION: Histogram, SECONDS, "weft.provider.duration", [WEFT_PROVIDER, WEFT_OUTCOME],
             "Time of an operation of the provider: `ok`, or `failed` because of a backend error. An operation on \
-             another host's store is measured on both hosts.";
+             another host's store is measured only on the caller's host.";
+        PROVIDER_INFO: Gauge, count("{provider}"), "weft.provider.info", [WEFT_PROVIDER, WEFT_BACKEND],
+            "Always 1. A join on `weft_provider` gives other series the provider's backend.";
         PROVIDER_USAGE: Gauge, Unit::Bytes, "weft.provider.usage", [WEFT_PROVIDER],
             "Size of a store in memory, in a file, in Redis, or in a JetStream bucket or message stream, measured \
              once a minute. For `fs`, the used space of its disk.";

@@ -305,6 +305,12 @@ impl HostMetrics {
         actors.iter().flat_map(|actor| actor.totals()).collect()
     }
 
+    /// All that was recorded of the endpoints and statements of each actor.
+    pub fn detail_totals(&self) -> Vec<(Series, Total)> {
+        let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
+        actors.iter().flat_map(|actor| actor.detail_totals()).collect()
+    }
+
     /// Registers the closure that counts the requests in progress. Each `observe_` call replaces the previous closure.
     /// A closure must neither block nor panic, and must hold what it reads by `Weak`, since it lives as long as these
     /// metrics.

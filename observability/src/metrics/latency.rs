@@ -91,6 +91,7 @@ impl Latency {
         Total {
             since: self.since,
             last_error: self.last_error.get(),
+            example: None,
             counts,
         }
     }

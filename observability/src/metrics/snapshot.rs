@@ -71,11 +71,25 @@ pub enum Value {
     Shared(Arc<str>),
     Int(i64),
     Bool(bool),
+    /// A float or an array, as JSON.
+    Json(Arc<str>),
 }
 
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
         Self::Shared(text.into())
+    }
+}
+
+impl From<serde_json::Value> for Value {
+    fn from(json: serde_json::Value) -> Self {
+        match json {
+            serde_json::Value::String(text) => text.as_str().into(),
+            serde_json::Value::Bool(truth) => Self::Bool(truth),
+            other => other
+                .as_i64()
+                .map_or_else(|| Self::Json(other.to_string().into()), Self::Int),
+        }
     }
 }
 
@@ -89,7 +103,7 @@ impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Static(text) => text.fmt(f),
-            Self::Shared(text) => text.fmt(f),
+            Self::Shared(text) | Self::Json(text) => text.fmt(f),
             Self::Int(number) => number.fmt(f),
             Self::Bool(truth) => truth.fmt(f),
         }

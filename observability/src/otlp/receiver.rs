@@ -9,6 +9,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::header::{self, ACCEPT_ENCODING, CONTENT_ENCODING};
@@ -80,8 +81,23 @@ impl Receiver {
             (false, true) => format!("http://{}", endpoint.value),
             (false, false) => format!("https://{}", endpoint.value),
         };
+        let login = take_login(&mut address);
         if is_http && endpoint.name == COMMON_ENDPOINT {
-            address = format!("{}/v1/{signal}", address.trim_end_matches('/'));
+            let (base, query) = address.split_at(address.find('?').unwrap_or(address.len()));
+            address = format!("{}/v1/{signal}{query}", base.trim_end_matches('/'));
+        }
+        // An error must not quote the password.
+        let endpoint = Variable {
+            value: if login.is_some() {
+                address.clone()
+            } else {
+                endpoint.value
+            },
+            ..endpoint
+        };
+        let mut headers = get("HEADERS").map(headers).transpose()?.unwrap_or_default();
+        if let Some(login) = login {
+            headers.entry(header::AUTHORIZATION).or_insert(login);
         }
         let is_usable = |uri: &Uri| !is_http || matches!(uri.scheme_str(), Some("http" | "https"));
         let uri = address.parse().ok().filter(is_usable);
@@ -119,7 +135,7 @@ impl Receiver {
                 },
                 source,
             })?,
-            headers: get("HEADERS").map(headers).transpose()?.unwrap_or_default(),
+            headers,
             gzip: is(get("COMPRESSION"), "gzip", "none")?,
             timeout,
         }))
@@ -166,6 +182,18 @@ impl Receiver {
         let answered = tokio::time::timeout(self.timeout, exchange).await;
         answered.unwrap_or_else(|_| Err(self.late()))
     }
+}
+
+/// Removes `user:password@` from `address`, and returns the header of basic authentication for that login.
+fn take_login(address: &mut String) -> Option<HeaderValue> {
+    let start = address.find("://")? + 3;
+    let len = address[start..].split(['/', '?']).next()?.rfind('@')?;
+    let login = String::from_iter(address.drain(start..=start + len));
+    let (user, password) = login[..len].split_once(':').unwrap_or((&login[..len], ""));
+    let decoded = Vec::from_iter(percent_encoding::percent_decode_str(&format!(
+        "{user}:{password}"
+    )));
+    HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(decoded))).ok()
 }
 
 fn decompressed(headers: &HeaderMap, body: Bytes) -> Bytes {
@@ -238,4 +266,21 @@ fn headers(variable: Variable) -> Result<HeaderMap, InitError> {
         ..variable
     };
     headers.ok_or_else(|| hidden.expected("comma-separated key=value pairs, percent-encoded"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn address_may_have_a_login_and_a_query() {
+        let lookup = |name: &str| match name {
+            COMMON_ENDPOINT => Some("http://ada:p%40ss@127.0.0.1:9/otlp/?tenant=a@b".to_owned()),
+            "OTEL_EXPORTER_OTLP_PROTOCOL" => Some("http/protobuf".to_owned()),
+            _ => None,
+        };
+        let receiver = Receiver::of("logs", Environment(&lookup)).unwrap().unwrap();
+        assert_eq!(receiver.uri, "http://127.0.0.1:9/otlp/v1/logs?tenant=a@b");
+        assert_eq!(receiver.headers[header::AUTHORIZATION], "Basic YWRhOnBAc3M=");
+    }
 }

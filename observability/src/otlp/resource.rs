@@ -34,6 +34,9 @@ impl Source {
         let pairs = pairs.filter(|(key, _)| !key.is_empty());
         let pairs = pairs.map(|(key, value)| (key, String::from_utf8_lossy(&value).into_owned()));
         let mut all: BTreeMap<&str, String> = machine().collect();
+        for (label, key) in [("region", "cloud.region"), ("zone", "cloud.availability_zone")] {
+            all.extend(config.labels.get(label).map(|value| (key, value.clone())));
+        }
         all.extend(pairs);
         all.extend(
             environment

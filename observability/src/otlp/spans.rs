@@ -82,7 +82,7 @@ fn span(record: &SpanRecord, now: (Instant, SystemTime)) -> Span {
         kind: kind.into(),
         start_time_unix_nano: unix_nanos(start),
         end_time_unix_nano: unix_nanos(start + record.duration),
-        attributes: attributes(record.attributes()),
+        attributes: attributes(record.exported_attributes()),
         events: record
             .guest()
             .iter()

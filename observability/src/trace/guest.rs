@@ -42,28 +42,29 @@ pub(crate) struct GuestDetails {
     pub(crate) attributes: Vec<(String, Value)>,
     pub(crate) events: Vec<GuestEvent>,
     pub(crate) links: Vec<(u128, u64)>,
+    /// The part of [`DETAILS_BYTES_MAX`] that is used.
+    bytes: usize,
 }
 
 impl GuestDetails {
     /// Copies as many details as fit. The lists are not moved, because the guest's vectors may have any capacity.
-    pub(super) fn of(span: &GuestSpan) -> Self {
-        let mut room = Room(DETAILS_BYTES_MAX);
-        Self {
-            attributes: room.attributes(&span.attributes),
-            events: span
-                .events
-                .iter()
-                .map_while(|event| {
-                    let name = truncated(&event.name, NAME_LEN_MAX);
-                    room.take(name.len()).then(|| GuestEvent {
-                        name,
-                        at: event.at,
-                        attributes: room.attributes(&event.attributes),
-                    })
-                })
-                .collect(),
-            links: span.links.iter().copied().take_while(|_| room.take(0)).collect(),
+    pub(super) fn add(&mut self, span: &GuestSpan) {
+        let mut room = Room(DETAILS_BYTES_MAX - self.bytes);
+        for (key, value) in room.attributes(&span.attributes) {
+            self.attributes.retain(|(known, _)| *known != key);
+            self.attributes.push((key, value));
         }
+        self.events.extend(span.events.iter().map_while(|event| {
+            let name = truncated(&event.name, NAME_LEN_MAX);
+            room.take(name.len()).then(|| GuestEvent {
+                name,
+                at: event.at,
+                attributes: room.attributes(&event.attributes),
+            })
+        }));
+        self.links
+            .extend(span.links.iter().copied().take_while(|_| room.take(0)));
+        self.bytes = DETAILS_BYTES_MAX - room.0;
     }
 }
 
@@ -83,10 +84,10 @@ impl Room {
             .filter(|(key, _)| !key.starts_with("weft."))
             .filter_map(|(key, value)| {
                 let text = truncated(&value.to_string(), VALUE_LEN_MAX);
-                let value = if matches!(value, Value::Shared(_)) {
-                    text.as_str().into()
-                } else {
-                    value.clone()
+                let value = match value {
+                    Value::Json(json) if json.len() == text.len() => value.clone(),
+                    Value::Json(_) | Value::Shared(_) => text.as_str().into(),
+                    other => other.clone(),
                 };
                 self.take(key.len() + text.len()).then(|| (key.clone(), value))
             })

@@ -5,11 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::Position;
 use super::guest::GuestDetails;
 use super::peer::{Peer, operation_attributes};
+use super::{Position, Statement};
 use crate::attributes::{HTTP_METHOD_OTHER, HTTP_REQUEST_METHOD, HTTP_ROUTE};
 use crate::metrics::{Operation, Outcome, Value, method_name};
+
+/// The attribute with the framework's route in the admin API, whose `http.route` is the manifest's route.
+const ENDPOINT: &str = "weft.endpoint";
 
 /// The role of a span, as in OpenTelemetry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +106,16 @@ pub struct SpanRecord {
     pub is_sampled: bool,
     /// Whether it makes all hosts retain the spans of its request; `None` while it is neither slow nor an error.
     pub(super) retains: Option<bool>,
+    pub(super) subject: Option<Subject>,
     pub(crate) details: Option<Box<Details>>,
+}
+
+/// What the app was doing within a span.
+#[derive(Debug, Clone)]
+pub(super) enum Subject {
+    /// The route that the app's framework has matched, such as `/articles/:slug`.
+    Route(Arc<str>),
+    Statement(Arc<Statement>),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -141,7 +153,13 @@ impl SpanRecord {
                 .map(|(_, value)| value.to_string())
         };
         let http = |method: &str| method.replace(HTTP_METHOD_OTHER, "HTTP");
-        match (&self.name, attribute(HTTP_ROUTE)) {
+        if let Some(Subject::Statement(statement)) = &self.subject
+            && let Some(summary) = &statement.summary
+        {
+            return summary.to_string();
+        }
+        let route = self.framework_route().map(str::to_owned);
+        match (&self.name, route.or_else(|| attribute(HTTP_ROUTE))) {
             (Name::Request(method), Some(route)) => format!("{} {route}", http(method)),
             (Name::Request(method), None) => http(method),
             (Name::Operation(Operation::HttpRequest, _), _) => {
@@ -152,6 +170,26 @@ impl SpanRecord {
             }
             (name, _) => name.to_string(),
         }
+    }
+
+    fn framework_route(&self) -> Option<&str> {
+        match &self.subject {
+            Some(Subject::Route(route)) => Some(route),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::attributes`], but `http.route` is the framework's route, and `weft.route` is the manifest's route.
+    pub(crate) fn exported_attributes(&self) -> Vec<(&str, Value)> {
+        let mut all = self.attributes();
+        for (key, _) in all.iter_mut().filter(|_| self.framework_route().is_some()) {
+            *key = match *key {
+                HTTP_ROUTE => "weft.route",
+                ENDPOINT => HTTP_ROUTE,
+                other => other,
+            };
+        }
+        all
     }
 
     /// Whether it is the span of an invocation.
@@ -203,6 +241,11 @@ impl SpanRecord {
             }
             Name::Event(_) | Name::Guest(_) => {}
         }
+        match &self.subject {
+            Some(Subject::Route(route)) => all.push((ENDPOINT, Value::Shared(route.clone()))),
+            Some(Subject::Statement(statement)) => all.extend(statement.attributes()),
+            None => {}
+        }
         if self.status != 0 {
             all.push(("http.response.status_code", Value::Int(self.status.into())));
         }
@@ -216,12 +259,13 @@ impl SpanRecord {
                 .iter()
                 .flat_map(|details| details.attributes.iter().cloned()),
         );
-        all.extend(
-            self.guest()
-                .iter()
-                .flat_map(|guest| &guest.attributes)
-                .map(|(key, value)| (key.as_str(), value.clone())),
-        );
+        let of_host = all.len();
+        for (key, value) in self.guest().iter().flat_map(|guest| &guest.attributes) {
+            let is_route = key == HTTP_ROUTE && self.framework_route().is_some();
+            if !is_route && all[..of_host].iter().all(|(own, _)| own != key) {
+                all.push((key.as_str(), value.clone()));
+            }
+        }
         all
     }
 

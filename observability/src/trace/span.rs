@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use http::HeaderMap;
 use parking_lot::Mutex;
 
-use super::guest::{GuestDetails, GuestSpan, NAME_LEN_MAX};
-use super::{Kind, Name, Peer, Position, Recorder, SpanRecord};
+use super::guest::{GuestSpan, NAME_LEN_MAX};
+use super::record::Subject;
+use super::{Kind, Name, Peer, Position, Recorder, SpanRecord, Statement};
 use crate::metrics::{Outcome, Timing, Value};
 use crate::propagators::{Propagators, has_context};
 use crate::{TraceContext, truncated};
@@ -66,6 +67,8 @@ pub struct Span {
     inherited: Inherited,
     start: Instant,
     recording: Option<(&'static Recorder, Mutex<SpanRecord>)>,
+    /// The name of an invocation whose span is not recorded.
+    unrecorded_name: Option<Box<Name>>,
 }
 
 /// The values that a span passes on to the spans within it.
@@ -123,6 +126,7 @@ impl Span {
             },
             start,
             recording: None,
+            unrecorded_name: None,
         };
         if let Some(recorder) = recorder.filter(|recorder| is_sampled || recorder.recent.is_used()) {
             // An exported span must have a parent that is also exported.
@@ -131,6 +135,8 @@ impl Span {
             // Nobody waits for a message's handler, so its failure is no failure of its publisher.
             record.is_entry = parent.at.is_none() || kind == Kind::Consumer;
             span.recording = Some((recorder, Mutex::new(record)));
+        } else {
+            span.unrecorded_name = Some(name.into());
         }
         span
     }
@@ -144,12 +150,15 @@ impl Span {
             inherited: self.inherited.clone(),
             start,
             recording: None,
+            unrecorded_name: None,
         };
         if let Some((recorder, _)) = self.recording {
             span.recording = Some((
                 recorder,
                 Mutex::new(span.record(self.at.span_id, kind, actor, name.clone())),
             ));
+        } else if kind == Kind::Server {
+            span.unrecorded_name = Some(name.clone().into());
         }
         span
     }
@@ -166,6 +175,35 @@ impl Span {
             && let Name::Operation(_, known) = &mut record.lock().name
         {
             *known = Some(peer);
+        }
+    }
+
+    /// Records the route that the app's framework has matched.
+    pub fn set_route(&self, route: Arc<str>) {
+        self.change(|record| record.subject = Some(Subject::Route(route)));
+    }
+
+    /// Records the statement that this operation runs.
+    pub fn set_statement(&self, statement: Arc<Statement>) {
+        self.change(|record| record.subject = Some(Subject::Statement(statement)));
+    }
+
+    /// Makes the span internal, because another span is the server span of its request.
+    pub fn set_internal(&self) {
+        self.change(|record| record.kind = Kind::Internal);
+    }
+
+    /// Adds the attributes and the events that a guest has given to the span of its invocation.
+    pub fn add_from_guest(&self, guest: &GuestSpan) {
+        self.change(|record| {
+            let details = record.details.get_or_insert_default();
+            details.guest.get_or_insert_default().add(guest);
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut SpanRecord)) {
+        if let Some((_, record)) = &self.recording {
+            change(&mut record.lock());
         }
     }
 
@@ -209,7 +247,8 @@ impl Span {
         let mut record = record.lock();
         (record.at.span_id, record.parent_id) = (guest.id, guest.parent.unwrap_or(self.at.span_id));
         if span.is_described(recorder, &record) {
-            record.details.get_or_insert_default().guest = Some(Box::new(GuestDetails::of(&guest)));
+            let details = record.details.get_or_insert_default();
+            details.guest.get_or_insert_default().add(&guest);
         }
     }
 
@@ -238,7 +277,16 @@ impl Span {
             is_entry: false,
             is_sampled: self.is_sampled,
             retains: None,
+            subject: None,
             details: None,
+        }
+    }
+
+    /// Calls `read` with the name of the span, which must be the span of an invocation.
+    pub fn with_name<T>(&self, read: impl FnOnce(&Name) -> T) -> Option<T> {
+        match &self.recording {
+            Some((_, record)) => Some(read(&record.lock().name)),
+            None => self.unrecorded_name.as_deref().map(read),
         }
     }
 

@@ -205,6 +205,7 @@ fn record(span: &SpanData) -> SpanRecord {
         is_entry: is_request || parent_id == 0,
         is_sampled: true,
         retains: None,
+        subject: None,
         details: Some(Box::new(Details {
             of_step: of_step.collect(),
             cause: cause.unwrap_or_default(),

@@ -155,7 +155,7 @@ fn span_that_is_not_sampled_passes_on_the_context_that_it_received() {
 
 #[test]
 fn records_stay_small_whatever_guests_write() {
-    assert!(size_of::<SpanRecord>() <= 160);
+    assert!(size_of::<SpanRecord>() <= 184);
     let (tracer, long) = (tracer(16, None), "ä".repeat(100_000));
     let span = start(tracer, Parent::default());
     span.end(Outcome::Trap, Instant::now());

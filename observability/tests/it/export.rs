@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use http::HeaderValue;
 use weft_observability::init::TextFormat;
-use weft_observability::metrics::HttpRequest;
 use weft_observability::metrics::{
     AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, DiscardReason, Eviction,
     LifecycleReport, MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState,
     ProcessReport, ProviderReport, QuotaReport, RolloutReport, ShedReason, StateReport, names,
 };
+use weft_observability::metrics::{EndpointRecord, HttpRequest, StatementRecord};
+use weft_observability::stats::Handover;
 use weft_observability::test_collector::{SpanKind, TestCollector};
-use weft_observability::trace::{Kind, Name};
+use weft_observability::trace::{InvocationId, Kind, Name, Statement};
 use weft_observability::{InvocationRecord, LogFormat, Outcome, TraceContext};
 
 use crate::{request, start};
@@ -208,6 +209,30 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     actor.changes(1, MessageOutcome::Handled);
     actor.object_bytes(ObjectBytes::Read, 64);
     actor.operation(Operation::KeyValueGet, OperationOutcome::Ok, time);
+    let (details, root, ended) = (actor.details().unwrap(), InvocationId(1), Instant::now());
+    details.record_endpoint(&EndpointRecord {
+        name: "GET /",
+        root,
+        ended,
+        has_failed: false,
+        total: time.into(),
+        queue: time,
+        waits: &[],
+    });
+    let statement = &Statement {
+        summary: Some("SELECT a".into()),
+        ..Statement::default()
+    };
+    details.record_statement(&StatementRecord {
+        statement,
+        root,
+        ended,
+        has_failed: false,
+        duration: time.into(),
+        count: 1,
+    });
+    // These callees exceed the limit of the list.
+    (0..100).for_each(|callee| details.record_handover(Handover::Job, &callee.to_string(), false, time));
     telemetry.shutdown().await;
 
     let missing: Vec<_> = names()

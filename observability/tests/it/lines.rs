@@ -101,6 +101,7 @@ fn extra_layer_gets_only_the_logged_events() {
         service_version: "1.2.3",
         host_id: "host-1".to_owned(),
         lattice: "test".to_owned(),
+        labels: Default::default(),
         log_format: LogFormat::Text,
         extra_layer: Some(
             tracing_subscriber::fmt::layer()

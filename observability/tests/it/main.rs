@@ -24,6 +24,7 @@ fn start(
         service_version: "1.2.3",
         host_id: "host-1".to_owned(),
         lattice: "test".to_owned(),
+        labels: Default::default(),
         log_format,
         extra_layer: None,
     };

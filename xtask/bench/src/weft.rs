@@ -65,6 +65,7 @@ impl Weft {
             service_version: "bench",
             host_id: "bench".to_owned(),
             lattice: "bench".to_owned(),
+            labels: Default::default(),
             log_format: LogFormat::Text,
             extra_layer: None,
         })?;

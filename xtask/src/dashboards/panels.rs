@@ -1,6 +1,8 @@
-//! The panels of the dashboards. `JOB`, `HOST`, `APP`, `ACTORS` and `FAILED` stand for labels ([`super::FILTERS`]).
+//! The panels of the dashboards. Words in capitals, such as `JOB` and `FAILED`, stand for labels ([`super::FILTERS`]).
 
-use super::{Dashboard, Kind, Panel};
+mod app;
+
+use super::{Dashboard, Kind, Panel, Variable};
 
 const PLAIN: &[(f64, &str)] = &[];
 const NONE_IS_GOOD: &[(f64, &str)] = &[(0.0, "green"), (1.0, "red")];
@@ -63,13 +65,10 @@ fn rate(by: &str, series: &str) -> String {
     format!("sum by ({by}) (rate({series}[$__rate_interval]){join})")
 }
 
-/// The share of `series` that failed.
+/// The share of `series` that failed. It is zero if no series of failures exists yet.
 fn failed(by: &str, series: &str) -> String {
-    format!(
-        "{} / ({} > 0)",
-        rate(by, &series.replace('}', ", FAILED}")),
-        rate(by, series)
-    )
+    let (failures, all) = (rate(by, &series.replace('}', ", FAILED}")), rate(by, series));
+    format!("({failures} or {all} * 0) / ({all} > 0)")
 }
 
 fn quantile(share: f64, by: &str, series: &str) -> String {
@@ -79,42 +78,38 @@ fn quantile(share: f64, by: &str, series: &str) -> String {
     )
 }
 
+/// The ten highest series of `query` at each time.
+fn highest(query: &str) -> String {
+    format!("topk(10, {query} > 0)")
+}
+
 pub(super) fn dashboards() -> [Dashboard; 6] {
+    use Variable::{App, Apps, Host, Regions};
     [
-        ("lattice", "Lattice", None, lattice()),
-        (
-            "app",
-            "App",
-            Some(["app", "weft_app_revision{JOB}", "weft_app"]),
-            app(),
-        ),
-        (
-            "host",
-            "Host",
-            Some(["host", "weft_build_info{JOB}", "instance"]),
-            host(),
-        ),
-        ("stores", "Stores and providers", None, stores()),
-        ("control-plane", "Control plane", None, control_plane()),
-        ("nats", "NATS", None, nats()),
+        ("lattice", "Lattice", vec![Apps, Regions], lattice()),
+        ("app", "App", vec![App, Regions], app::rows()),
+        ("host", "Host", vec![Host], host()),
+        ("stores", "Stores and providers", vec![Apps, Regions], stores()),
+        ("control-plane", "Control plane", vec![], control_plane()),
+        ("nats", "NATS", vec![Regions], nats()),
     ]
-    .map(|(name, title, variable, rows)| Dashboard {
+    .map(|(name, title, variables, rows)| Dashboard {
         name,
         title,
-        variable,
+        variables,
         rows,
     })
 }
 
 fn lattice() -> Vec<Vec<Panel>> {
-    let requests = "weft_http_route_duration_seconds_count{JOB}";
+    let requests = "weft_http_route_duration_seconds_count{ACTORS}";
     vec![
         vec![
             stat(
                 "Hosts ready",
                 "none",
                 ONE_IS_GOOD,
-                r#"sum(weft_host_state{JOB, weft_state="ready"})"#,
+                r#"sum(weft_host_state{REGION, weft_state="ready"})"#,
                 "If hosts are missing, `weft get hosts` shows which hosts are gone or cordoned.",
             ),
             stat(
@@ -142,14 +137,14 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "Apps below their minimum",
                 "none",
                 NONE_IS_GOOD,
-                "sum(max by (weft_app) (weft_app_below_minimum{JOB}) > bool 0)",
+                "sum(max by (weft_app) (weft_app_below_minimum{APP}) > bool 0)",
                 "If this is above zero, start or uncordon a host that matches the placement of those apps.",
             ),
             stat(
                 "Providers down",
                 "none",
                 NONE_IS_GOOD,
-                "sum(1 - min by (weft_provider) (weft_provider_up{JOB}))",
+                "sum(1 - min by (weft_provider) (weft_provider_up{STORES}))",
                 "If a provider is down, `weft get providers` shows the reason.",
             ),
         ],
@@ -173,7 +168,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "p95 by region",
                 "s",
                 "{{weft_region}}",
-                &quantile(0.95, "weft_region", "weft_http_route_duration_seconds{JOB}"),
+                &quantile(0.95, "weft_region", "weft_http_route_duration_seconds{ACTORS}"),
                 "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
         ],
@@ -184,7 +179,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "{{weft_actor}}",
                 &format!(
                     "topk(10, {})",
-                    rate("weft_actor", "weft_actor_results_total{JOB, FAILED}")
+                    rate("weft_actor", "weft_actor_results_total{ACTORS, FAILED}")
                 ),
                 "Open the dashboard of the actor's app. An actor also fails when an actor that it calls fails.",
             ),
@@ -192,19 +187,20 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "Calls by distance",
                 "ops",
                 "{{weft_call_path}}",
-                &rate("weft_call_path", "weft_call_count_total{JOB}"),
+                &rate("weft_call_path", "weft_call_count_total{ACTORS}"),
                 "If many calls are `far`, set `spread: region` on the callee.",
             ),
             graph(
                 "Hosts by region",
                 "none",
                 "{{weft_region}}",
-                "count by (weft_region) (weft_build_info{JOB})",
+                // A region that has lost all hosts falls to zero, instead of vanishing.
+                "count by (weft_region) (weft_build_info{REGION}) or 0 * count by (weft_region) (present_over_time(weft_build_info{REGION}[1h]))",
                 "If a region has fewer hosts than wanted, add hosts to that region.",
             )
             .and(
                 "{{weft_region}} wanted",
-                "max by (weft_region) (weft_capacity_hosts_wanted{JOB})",
+                "max by (weft_region) (weft_capacity_hosts_wanted{JOB, weft_region=~\"$region\"})",
             ),
         ],
         vec![
@@ -222,166 +218,10 @@ fn lattice() -> Vec<Vec<Panel>> {
                 vec![(
                     "Hosts",
                     "none",
-                    "count by (weft_region, weft_version, weft_feature_level) (weft_build_info{JOB})".into(),
+                    "count by (weft_region, weft_version, weft_feature_level) (weft_build_info{REGION})"
+                        .into(),
                 )],
                 "If hosts run different versions, finish the upgrade.",
-            ),
-        ],
-    ]
-}
-
-fn app() -> Vec<Vec<Panel>> {
-    let (pair, calls) = (
-        "weft_actor, weft_callee",
-        "weft_call_duration_seconds_count{ACTORS}",
-    );
-    let (requests, invocations) = (
-        "weft_http_route_duration_seconds_count{ACTORS}",
-        "weft_actor_results_total{ACTORS}",
-    );
-    let call_errors = rate(pair, "weft_call_errors_total{ACTORS}");
-    vec![
-        vec![
-            stat(
-                "Revision",
-                "none",
-                PLAIN,
-                "max(weft_app_revision{APP})",
-                "If this is not the revision that you expect, see `weft history APP`.",
-            ),
-            stat(
-                "Invocations",
-                "ops",
-                PLAIN,
-                &rate("", invocations),
-                "If there are no invocations, check the app's routes and subscriptions.",
-            ),
-            stat(
-                "Failed",
-                "percentunit",
-                FEW_ARE_GOOD,
-                &failed("", invocations),
-                "If the failures began with a deploy, run `weft rollback APP`.",
-            ),
-            stat(
-                "Actors below their minimum",
-                "none",
-                NONE_IS_GOOD,
-                "max(weft_app_below_minimum{APP})",
-                "If this is above zero, start or uncordon a host that matches the placement of those actors.",
-            ),
-        ],
-        vec![
-            table(
-                "Who calls whom",
-                vec![
-                    ("Success", "percentunit", format!("1 - {call_errors} / ({} > 0)", rate(pair, calls))),
-                    ("Rate", "ops", rate(pair, calls)),
-                    (
-                        "p95",
-                        "s",
-                        quantile(0.95, pair, "weft_call_duration_seconds{ACTORS}"),
-                    ),
-                ],
-                "Follow the slow or failing calls to the last callee, and then run `weft get traces --actor NAME`.",
-            ),
-            graph(
-                "p95 of calls",
-                "s",
-                "{{weft_actor}} → {{weft_callee}}",
-                &quantile(0.95, pair, "weft_call_duration_seconds{ACTORS}"),
-                "If calls take much longer than the callee's invocations, check NATS, or place both actors on the \
-                 same hosts.",
-            ),
-        ],
-        vec![
-            graph(
-                "Requests by route",
-                "reqps",
-                "{{http_route}}",
-                &rate("http_route", requests),
-                "If a route stops receiving requests, see `weft events APP`.",
-            ),
-            graph(
-                "Failed by route",
-                "percentunit",
-                "{{http_route}}",
-                &failed("http_route", requests),
-                "Run `weft get traces --failed --actor NAME` to find the cause.",
-            ),
-            graph(
-                "p95 by route",
-                "s",
-                "{{http_route}}",
-                &quantile(0.95, "http_route", "weft_http_route_duration_seconds{ACTORS}"),
-                "To investigate a peak, click an exemplar (a dot) and open its trace.",
-            ),
-        ],
-        vec![
-            graph(
-                "Failures",
-                "ops",
-                "{{weft_actor}} {{weft_outcome}}",
-                &(rate(
-                    "weft_actor, weft_outcome",
-                    "weft_invocation_count_total{ACTORS, FAILED}",
-                ) + " > 0"),
-                "For `trap`, see the actor's log. For `cpu`, `memory`, `deadline` or `overloaded`, check the actor's \
-                 limits.",
-            )
-            .and("all, with 5xx and store failures", &rate("", "weft_actor_results_total{ACTORS, FAILED}")),
-            graph(
-                "p95 by actor",
-                "s",
-                "{{weft_actor}}",
-                &quantile(0.95, "weft_actor", "weft_invocation_duration_seconds{ACTORS}"),
-                "To investigate a peak, click an exemplar (a dot) and open its trace.",
-            ),
-            graph(
-                "p95 in the queue",
-                "s",
-                "{{weft_actor}}",
-                &quantile(
-                    0.95,
-                    "weft_actor",
-                    "weft_invocation_queue_duration_seconds{ACTORS}",
-                ),
-                "If the wait grows, raise the actor's `concurrency`, or run the actor on more hosts.",
-            ),
-        ],
-        vec![
-            graph(
-                "Processors",
-                "none",
-                "{{weft_actor}}",
-                &rate("weft_actor", "weft_invocation_cpu_time_seconds_sum{ACTORS}"),
-                "If processor use rises after a deploy, compare the two revisions.",
-            ),
-            graph(
-                "Instances restored and discarded",
-                "ops",
-                "{{weft_actor}} restored",
-                &rate("weft_actor", "weft_instance_restored_total{ACTORS}"),
-                "Each discarded instance has to be replaced by a new instance, which is slower. If the reason is \
-                 `component`, `weft inspect` shows why.",
-            )
-            .and(
-                "{{weft_actor}} {{weft_reason}}",
-                &rate("weft_actor, weft_reason", "weft_instance_discarded_total{ACTORS}"),
-            ),
-            graph(
-                "Hosts of placed actors",
-                "none",
-                "{{weft_actor}} {{weft_state}}",
-                "max by (weft_actor, weft_state) (weft_placement_hosts{ACTORS})",
-                "If an actor runs on fewer hosts than wanted, see `weft get conditions`.",
-            ),
-            graph(
-                "Calls of a rollout",
-                "ops",
-                "{{weft_outcome}}",
-                &rate("weft_outcome", "weft_rollout_calls_total{APP}"),
-                "If calls fail, run `weft rollout abort APP`. This panel is empty unless a rollout is in progress.",
             ),
         ],
     ]
@@ -531,7 +371,7 @@ fn stores() -> Vec<Vec<Panel>> {
     let (by, name, operations) = (
         "weft_provider",
         "{{weft_provider}}",
-        "weft_provider_duration_seconds_count{JOB}",
+        "weft_provider_duration_seconds_count{STORES}",
     );
     vec![
         vec![
@@ -553,7 +393,7 @@ fn stores() -> Vec<Vec<Panel>> {
                 "p95",
                 "s",
                 name,
-                &quantile(0.95, by, "weft_provider_duration_seconds{JOB}"),
+                &quantile(0.95, by, "weft_provider_duration_seconds{STORES}"),
                 "If latency rises, check the provider's server or disk, and its `connections` setting.",
             ),
         ],
@@ -561,7 +401,7 @@ fn stores() -> Vec<Vec<Panel>> {
             "Operations by distance",
             "ops",
             "{{weft_distance}}",
-            &rate("weft_distance", "weft_capability_operations_total{JOB}"),
+            &rate("weft_distance", "weft_capability_operations_total{ACTORS}"),
             "If many operations are `far`, run `weft doctor`, which names the actors that need `near` in their placement.",
         )],
         vec![
@@ -569,28 +409,28 @@ fn stores() -> Vec<Vec<Panel>> {
                 "Hosts that can't reach it",
                 "none",
                 name,
-                "sum by (weft_provider) (1 - weft_provider_up{JOB})",
+                "sum by (weft_provider) (1 - weft_provider_up{STORES})",
                 "If no host can reach a provider, check its server. If only some hosts cannot, check their network.",
             ),
             graph(
                 "How full",
                 "percentunit",
                 name,
-                "max by (weft_provider) (weft_provider_usage_bytes{JOB} / weft_provider_limit_bytes{JOB})",
+                "max by (weft_provider) (weft_provider_usage_bytes{STORES} / weft_provider_limit_bytes{STORES})",
                 "If a provider is nearly full, raise its limit or move its data.",
             ),
             graph(
                 "Size",
                 "bytes",
                 name,
-                "max by (weft_provider) (weft_provider_usage_bytes{JOB})",
-                "If a message stream keeps growing, its handlers are too slow or are not running.",
+                r#"max by (weft_provider) (weft_provider_usage_bytes{STORES} unless on (weft_provider) weft_provider_info{JOB, weft_backend="fs"})"#,
+                "If a message stream keeps growing, its handlers are too slow or are not running. The backend `fs` knows only how full its disk is.",
             ),
             graph(
                 "Age of the last backup",
                 "s",
                 name,
-                "min by (weft_provider) (weft_backup_age_seconds{JOB})",
+                "min by (weft_provider) (weft_backup_age_seconds{STORES})",
                 "If a backup is older than its schedule allows, `weft get conditions` shows the reason.",
             ),
         ],
@@ -599,18 +439,18 @@ fn stores() -> Vec<Vec<Panel>> {
                 "p95 by actor and operation",
                 "s",
                 "{{weft_actor}} {{weft_operation}}",
-                &quantile(
+                &highest(&quantile(
                     0.95,
                     "weft_actor, weft_operation",
-                    "weft_capability_operation_duration_seconds{JOB}",
-                ),
+                    "weft_capability_operation_duration_seconds{ACTORS}",
+                )),
                 "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
             graph(
                 "Messages",
                 "ops",
                 "{{weft_outcome}}",
-                &rate("weft_outcome", "weft_message_count_total{JOB}"),
+                &rate("weft_outcome", "weft_message_count_total{ACTORS}"),
                 "For `returned` messages, see `weft get messages --dead`. For `dropped` messages, raise the actor's \
                  `concurrency`.",
             ),
@@ -620,14 +460,14 @@ fn stores() -> Vec<Vec<Panel>> {
                 "Jobs",
                 "none",
                 "{{weft_actor}} {{weft_job_state}}",
-                "sum by (weft_actor, weft_job_state) (max by (weft_app, weft_actor, weft_provider, weft_job_state) (weft_jobs_stored{JOB}))",
+                "sum by (weft_actor, weft_job_state) (max by (weft_app, weft_actor, weft_provider, weft_job_state) (weft_jobs_stored{APP}))",
                 "For `dead` jobs, `weft get jobs --dead --payloads` shows the reasons.",
             ),
             graph(
                 "Wait of the oldest job",
                 "s",
                 "{{weft_actor}}",
-                "max by (weft_actor) (weft_jobs_oldest_age_seconds{JOB})",
+                "max by (weft_actor) (weft_jobs_oldest_age_seconds{APP})",
                 "If the wait grows, raise the link's `concurrency`, or run the actor on more hosts.",
             ),
             graph(
@@ -636,7 +476,7 @@ fn stores() -> Vec<Vec<Panel>> {
                 "{{weft_actor}} {{weft_link}} {{weft_outcome}}",
                 &rate(
                     "weft_actor, weft_link, weft_outcome",
-                    "weft_link_interventions_total{JOB}",
+                    "weft_link_interventions_total{ACTORS}",
                 ),
                 "The caller survives these failures. For `rejected` calls, `weft get conditions` names the destination.",
             ),
@@ -646,21 +486,21 @@ fn stores() -> Vec<Vec<Panel>> {
                 "Held connections",
                 "none",
                 "{{weft_app}}",
-                "sum by (weft_app) (weft_push_connections{JOB})",
+                "sum by (weft_app) (weft_push_connections{APP_HERE})",
                 "After a sudden fall, the panel of closed connections shows the reason.",
             ),
             graph(
                 "Pushed messages",
                 "ops",
                 "{{weft_app}} {{weft_outcome}}",
-                &rate("weft_app, weft_outcome", "weft_push_messages_total{JOB}"),
+                &rate("weft_app, weft_outcome", "weft_push_messages_total{APP_HERE}"),
                 "A message is `dropped` if its client is too slow, or if `weft get conditions` shows a failure of push.",
             ),
             graph(
                 "Closed connections",
                 "ops",
                 "{{weft_app}} {{weft_reason}}",
-                &rate("weft_app, weft_reason", "weft_push_closed_total{JOB}"),
+                &rate("weft_app, weft_reason", "weft_push_closed_total{APP_HERE}"),
                 "For `failed` and `limit`, `weft get conditions` shows the cause.",
             ),
         ],
@@ -669,21 +509,21 @@ fn stores() -> Vec<Vec<Panel>> {
                 "Recordings",
                 "ops",
                 "{{weft_app}} {{weft_outcome}}",
-                &rate("weft_app, weft_outcome", "weft_recordings_total{JOB}"),
+                &rate("weft_app, weft_outcome", "weft_recordings_total{APP_HERE}"),
                 "For `failed`, the host's log has the cause. For `incomplete`, `weft get recordings` has it.",
             ),
             graph(
                 "Size of recordings",
                 "bytes",
                 "{{weft_app}}",
-                "sum by (weft_app) (weft_recordings_size_bytes{JOB})",
+                "sum by (weft_app) (weft_recordings_size_bytes{APP_HERE})",
                 "A host deletes the oldest recordings when it reaches its limits.",
             ),
             graph(
                 "Rehearsed recordings",
                 "none",
                 "{{weft_app}} {{weft_outcome}}",
-                "sum by (weft_app, weft_outcome) (weft_rehearsed_total{JOB})",
+                "sum by (weft_app, weft_outcome) (weft_rehearsed_total{APP})",
                 "A `broken` recording stops its rollout. `weft get rollouts` names the recording.",
             ),
         ],
@@ -742,8 +582,7 @@ fn control_plane() -> Vec<Vec<Panel>> {
                 "s",
                 "{{instance}}",
                 &quantile(0.99, "instance", "weft_controller_sync_duration_seconds{JOB}"),
-                "If syncs take over 100 ms, move the data folder to a faster disk. This panel is empty while nothing \
-                 changes.",
+                "If syncs take over 100 ms, move the data folder to a faster disk.",
             ),
         ],
         vec![
@@ -780,14 +619,14 @@ fn nats() -> Vec<Vec<Panel>> {
                 "Connections down",
                 "none",
                 NONE_IS_GOOD,
-                "sum(1 - weft_lattice_connected{JOB})",
+                "sum(1 - weft_lattice_connected{REGION})",
                 "If connections are down, check the NATS servers and the hosts' credentials.",
             ),
             stat(
                 "Servers not heard",
                 "none",
                 NONE_IS_GOOD,
-                r#"max(weft_lattice_servers{JOB, weft_state="expected"} - ignoring (weft_state) weft_lattice_servers{JOB, weft_state="heard"})"#,
+                r#"max(weft_lattice_servers{REGION, weft_state="expected"} - ignoring (weft_state) weft_lattice_servers{REGION, weft_state="heard"})"#,
                 "If this is above zero, some configured NATS servers do not accept connections. Start them, or \
                  correct `--nats`.",
             ),
@@ -795,7 +634,7 @@ fn nats() -> Vec<Vec<Panel>> {
                 "Isolated hosts",
                 "none",
                 NONE_IS_GOOD,
-                "sum(weft_lattice_blind{JOB})",
+                "sum(weft_lattice_blind{REGION})",
                 "If a host is isolated, check its network. An isolated host keeps serving the actors that it already \
                  runs.",
             ),
@@ -805,7 +644,7 @@ fn nats() -> Vec<Vec<Panel>> {
                 "Round trip",
                 "s",
                 host,
-                "max by (instance) (weft_lattice_round_trip_seconds{JOB})",
+                "max by (instance) (weft_lattice_round_trip_seconds{REGION})",
                 "If a round trip takes more than a few milliseconds, use a closer NATS server, or check the server's \
                  load.",
             ),
@@ -813,14 +652,14 @@ fn nats() -> Vec<Vec<Panel>> {
                 "Reconnects",
                 "ops",
                 host,
-                &rate("instance", "weft_lattice_disconnects_total{JOB}"),
+                &rate("instance", "weft_lattice_disconnects_total{REGION}"),
                 "If a host reconnects repeatedly, the NATS server's log shows why it closes the connections.",
             ),
             graph(
                 "Slow consumers",
                 "ops",
                 host,
-                &rate("instance", "weft_lattice_slow_consumers_total{JOB}"),
+                &rate("instance", "weft_lattice_slow_consumers_total{REGION}"),
                 "A slow consumer is a host that lacks processor time. Add hosts.",
             ),
         ],
@@ -829,22 +668,22 @@ fn nats() -> Vec<Vec<Panel>> {
                 "Hosts that each one sees",
                 "none",
                 host,
-                r#"weft_lattice_hosts{JOB, weft_host_standing="alive"}"#,
+                r#"weft_lattice_hosts{REGION, weft_host_standing="alive"}"#,
                 "If the hosts report different numbers, check the routes between the NATS servers.",
             ),
             graph(
                 "Calls between hosts",
                 "ops",
                 "{{weft_outcome}}",
-                &rate("weft_outcome", "weft_rpc_served_total{JOB}"),
+                &rate("weft_outcome", "weft_rpc_served_total{REGION}"),
                 "If calls are `late` or `shed`, add hosts.",
             )
-            .and("retried", &rate("", "weft_rpc_retries_total{JOB}")),
+            .and("retried", &rate("", "weft_rpc_retries_total{REGION}")),
             graph(
                 "Errors of servers",
                 "ops",
                 host,
-                &rate("instance", "weft_lattice_denied_total{JOB}"),
+                &rate("instance", "weft_lattice_denied_total{REGION}"),
                 "These errors are permission violations. Give the host's NATS user the permissions listed in \
                  docs/reference/wire.md.",
             ),

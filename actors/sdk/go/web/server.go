@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"weft/internal/report"
 	types "weft/internal/wit/wasi_http_types"
 	"weft/wit"
 )
@@ -36,7 +37,10 @@ func Respond(requestHandle, responseHandle int32) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		request.Body, writer.isHead = body, request.Method == http.MethodHead
-		handler.ServeHTTP(writer, request.WithContext(ctx))
+		writer.request = request.WithContext(ctx)
+		// A handler that panics has a route too.
+		defer writer.reportRoute()
+		handler.ServeHTTP(writer, writer.request)
 	}
 	writer.finish()
 }
@@ -71,7 +75,9 @@ func toRequest(incoming *types.IncomingRequest) (*http.Request, error) {
 type responseWriter struct {
 	to     *types.ResponseOutparam
 	isHead bool
-	header http.Header
+	// request is nil once its route has been reported.
+	request *http.Request
+	header  http.Header
 	// status is 0 until WriteHeader, which also copies the header to final.
 	status   int
 	final    http.Header
@@ -129,7 +135,18 @@ func (w *responseWriter) FlushError() (err error) {
 	return err
 }
 
+// reportRoute reports the path of the pattern that a ServeMux has matched.
+func (w *responseWriter) reportRoute() {
+	if w.request != nil {
+		if start := strings.IndexByte(w.request.Pattern, '/'); start >= 0 {
+			report.Route(w.request.Pattern[start:])
+		}
+		w.request = nil
+	}
+}
+
 func (w *responseWriter) sendHeader() {
+	w.reportRoute()
 	if _, isSet := w.final["Content-Type"]; !isSet && len(w.buffered) > 0 && w.final.Get("Content-Encoding") == "" {
 		w.final.Set("Content-Type", http.DetectContentType(w.buffered))
 	}

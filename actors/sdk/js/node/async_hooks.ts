@@ -1,9 +1,28 @@
 // `AsyncLocalStorage` and `AsyncResource`. polyfills/context.ts carries their context from one callback to the next.
 
-type Context = ReadonlyMap<object, unknown>;
+/** A list with one entry for each storage that has a store. Copying a `Map` would be slow in an interpreter. */
+type Context = { storage: object; store: unknown; rest: Context } | undefined;
 type Action = (...args: never[]) => unknown;
 
-let current: Context = new Map();
+let current: Context;
+
+function without(context: Context, storage: object): Context {
+  if (context === undefined) return undefined;
+  return context.storage === storage ? context.rest : { ...context, rest: without(context.rest, storage) };
+}
+
+const withStore = (storage: object, store: unknown): Context => ({ storage, store, rest: without(current, storage) });
+
+/** Like `AsyncLocalStorage.run` with one argument, but creates no closure and no array. */
+export function runWith<A, T>(storage: object, store: unknown, action: (argument: A) => T, argument: A): T {
+  const before = current;
+  current = withStore(storage, store);
+  try {
+    return action(argument);
+  } finally {
+    current = before;
+  }
+}
 
 function within<T>(context: Context, action: () => T): T {
   const before = current;
@@ -37,11 +56,13 @@ class AsyncLocalStorage<T> {
   }
 
   getStore(): T | undefined {
-    return current.get(this) as T | undefined;
+    let entry = current;
+    while (entry !== undefined && entry.storage !== this) entry = entry.rest;
+    return entry?.store as T | undefined;
   }
 
   run<Result, Args extends unknown[]>(store: T | undefined, action: (...args: Args) => Result, ...args: Args): Result {
-    return within(new Map(current).set(this, store), () => action(...args));
+    return within(withStore(this, store), () => action(...args));
   }
 
   exit<Result, Args extends unknown[]>(action: (...args: Args) => Result, ...args: Args): Result {
@@ -49,7 +70,7 @@ class AsyncLocalStorage<T> {
   }
 
   enterWith(store: T | undefined): void {
-    current = new Map(current).set(this, store);
+    current = withStore(this, store);
   }
 
   disable(): void {

@@ -30,3 +30,5 @@ declare module "path-browserify" {
 declare module "unenv/node/url" {
   export { default } from "node:url";
 }
+
+declare module "wasi:otel/*";

@@ -30,6 +30,15 @@ interface Hooks {
   handle(request: number, outparam: number): Promise<void>;
   /** Sends the queries that were started and have not reached the host yet. The bindings call it before each import. */
   sendStarted?: () => void;
+  /** It exists if the app uses OpenTelemetry's tracer. */
+  tracing?: {
+    /** The span of the running code. */
+    active(): object;
+    /** Makes the common parent of `spans` the parent of the host's next spans. By default, that is the active span. */
+    tell(spans?: object[]): void;
+    /** Whether `tell` must not be called before an import, because the caller has chosen the parent. */
+    isChosen?: boolean;
+  };
   /** It is missing if the build runs without `weft build`. */
   settings?: Settings;
   /** Reports that top-level code reads a setting, and returns a placeholder. */

@@ -5,7 +5,7 @@
 /** Shares the app's classes, so that `instanceof` works on the values that imports return and throw. */
 const HEAD = `
 const { Error, TypeError, Uint8Array, $weft } = Object.assign(contentGlobal, { $weft: { isBuilding: true } });
-Object.assign($weft, { isReused: false, resume: undefined, checkVariables: undefined, sendStarted: undefined, warmers: [], finishers: [], queueJob: contentGlobal.queueMicrotask });
+Object.assign($weft, { isReused: false, resume: undefined, checkVariables: undefined, sendStarted: undefined, tracing: undefined, warmers: [], finishers: [], queueJob: contentGlobal.queueMicrotask });
 // componentize-js generates no class for a resource without methods.
 globalThis.import_store_0_1_0_draft$Secret ??= class Secret {};
 `;
@@ -19,6 +19,8 @@ function coreFunctions(natives) {
   return natives.flatMap((native) => {
     const [, drop] = native.match(/^\$resource_import\$(?:error|poll|streams|types)_0_2_\d+\$(drop\$\w+)$/) ?? [];
     const [, from, name] = native.match(/^\$import_wasi_(?:cli(?=_stderr)|clocks|http|io)_(\w+?)_0_2_\d+\$(.+)$/) ?? [];
+    const [, ofOtel] = native.match(/^\$import_wasi_otel_(\w+?)_0_2_0_rc_2\$/) ?? [];
+    if (ofOtel) return [`${ofOtel}$${native.split("$").at(-1)}: ${native}`];
     if (!name) return drop ? [`${drop}: ${native}`] : [];
     const owner = from.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
     return [`${name.includes("$") ? name.replace(/\$(method|static)\$/, "$") : `${owner}$${name}`}: ${native}`];
@@ -77,14 +79,19 @@ function withErrors(code) {
  * @param {string} bindings
  * @param {import("./bundle.js").Script} script
  */
-export function corrected(bindings, { map, hasOwnHandler, settings }) {
+export function corrected(bindings, { map, hasOwnHandler, settings, imports: interfaces }) {
+  const hasSpans = interfaces.some((name) => name.startsWith("wasi:otel/"));
+  const beforeImport = `$weft.sendStarted?.();${hasSpans ? " if (!$weft.tracing?.isChosen) $weft.tracing?.tell();" : ""}`;
   const natives = bindings.match(/^let \[(.*)\] = \$bindings;/m)?.[1].split(", ") ?? [];
   const exports = [...bindings.matchAll(/^async function (export_[\w$]+)\(/gm)].map(([, name]) => name);
   const code = bindings
     // These calls allocate their arguments even if nothing is logged.
     .replace(/^\s*_debugLog\('\s?\[Instruction::[^]*?\);$/gm, "")
     // No call of the host may overtake a query that was started before it.
-    .replace(/^(function import_[\w$]+| {2}(static )?[\w$]+)\((arg\d+(, )?)*\) \{$/gm, "$& $weft.sendStarted?.();")
+    .replace(
+      /^(function import_[\w$]+| {2}(static )?[\w$]+)\((arg\d+(, )?)*\) \{$/gm,
+      (head) => `${head} ${beforeImport}`,
+    )
     // A string may begin with U+FEFF, which the decoder would remove.
     .replace("UTF8 = new TextDecoder()", 'UTF8 = new TextDecoder("utf-8", { ignoreBOM: true })')
     .replace("`${String(value)} (see error.payload)`", "$weft.describe(value)")

@@ -136,6 +136,11 @@ export function polyfillsFor(actor, bundle) {
   // The SDK's own modules import what they need.
   const code = parts.filter((part) => !OF_SDK.test(part)).join("// ");
   const imports = POLYFILLS.filter(([, isNeeded]) => isNeeded(code)).map(([file]) => SDK + file);
+  const context = `${SDK}polyfills/context.ts`;
+  const hasSpans = Object.entries(bundle.output.inputs).some(
+    ([file, { bytesInOutput }]) => file.endsWith("/otel/context.ts") && bytesInOutput > 0,
+  );
+  if (hasSpans && !imports.includes(context)) imports.unshift(context);
   const hasBuffer = Object.keys(bundle.output.inputs).some((file) => file.endsWith("/node/buffer.ts"));
   if (hasBuffer || needsGlobal("Buffer")(code)) imports.push(`${SDK}polyfills/buffer.ts`);
   if (code.includes("getBuiltinModule")) imports.push(generated(actor, "builtins", builtinsModule(code)));
@@ -157,7 +162,7 @@ export function polyfillsFor(actor, bundle) {
   }
   return {
     imports,
-    tracksContext: imports.includes(`${SDK}polyfills/context.ts`),
+    tracksContext: imports.includes(context),
     define: WITHOUT_WASM,
     // esbuild overlooks an escape inside a character class, so it must convert every literal that could have one.
     supported: hasProperties ? { "regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false } : undefined,

@@ -18,8 +18,52 @@ function withViewEngines(text) {
   return `${text.replace("require(mod)", "(weftEngines[mod] ?? require(mod))")}\nvar weftEngines = { ${loaded} };`;
 }
 
+/**
+ * Replaces `from` in the text of a module with `to`, which uses the export `name` of the SDK's `file`. No line moves.
+ * @type {(from: RegExp, to: string, name: string, file: string) => (text: string) => string}
+ */
+const using = (from, to, name, file) => (text) => {
+  const [path, isModule] = [JSON.stringify(SDK + file), /^(import|export) /m.test(text)];
+  if (!from.test(text)) return text;
+  return isModule
+    ? `${text.replace(
+        from,
+        to.replaceAll("NAME", () => "weftOwn"),
+      )}\nimport { ${name} as weftOwn } from ${path};`
+    : text.replace(
+        from,
+        to.replaceAll("NAME", () => `require(${path}).${name}`),
+      );
+};
+
+/** @type {(file: string) => RegExp} */
+const inOtel = (file) => new RegExp(`node_modules/@opentelemetry/api/.*/${file}\\.[cm]?js$`);
+
 /** @type {[RegExp, (text: string) => string][]} */
 const PATCHES = [
+  // These are the API's defaults for an app that registers no provider.
+  [inOtel("trace/ProxyTracer"), using(/new [\w.]*NoopTracer\(\)/, "NAME", "tracer", "otel/tracer.ts")],
+  [inOtel("api/context"), using(/new [\w.]*NoopContextManager\(\)/, "NAME", "manager", "otel/context.ts")],
+  [inOtel("metrics/NoopMeterProvider"), using(/new NoopMeterProvider\(\)/, "NAME", "provider", "otel/meter.ts")],
+  [
+    /node_modules\/hono\/dist\/(cjs\/)?hono-base\.js$/,
+    using(
+      /const matchResult = this\.router\.match\(method, path\);/,
+      "$& NAME(matchResult);",
+      "noteHono",
+      "runtime/routes.ts",
+    ),
+  ],
+  [
+    /node_modules\/(express\/lib\/router|router\/lib)\/layer\.js$/,
+    (text) =>
+      using(
+        /\.handle(_r|R)equest = function \w+ ?\(req, res, next\) \{/,
+        "$& NAME(this, req, next);",
+        "noteExpress",
+        "runtime/routes.ts",
+      )(text.replace("this.handle = fn", "this.weftPattern = path; $&")),
+  ],
   [/node_modules\/drizzle-orm\/utils\.js$/, withFastRows],
   // Hono's `env(c)` returns nothing on a platform that it does not know.
   [

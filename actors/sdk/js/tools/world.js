@@ -39,6 +39,9 @@ const OF_RUNTIME = [
   "wasi:http/outgoing-handler@0.2.10",
 ];
 
+/** The interfaces that only an actor with `@opentelemetry/api` imports. */
+const OF_TELEMETRY = ["wasi:otel/metrics@0.2.0-rc.2", "wasi:otel/tracing@0.2.0-rc.2"];
+
 /** @type {Record<string, string>} */
 const IMPLIED = {
   "wasi:blobstore/blobstore@0.2.0-draft": "wasi:blobstore/container@0.2.0-draft",
@@ -116,7 +119,7 @@ export function worldFiles(target, imports) {
     : [["actor.wit", `package app:actors; world ${actor}-actor { export wasi:http/incoming-handler@0.2.10; }`]];
   const packages = new Set(own.map(([, text]) => packageOf(text)));
   const added = witFiles(join(SDK, "wit/deps")).filter(([, text]) => !packages.has(packageOf(text)));
-  const lines = [...OF_RUNTIME, ...INTERFACES.filter((name) => imports.includes(name))].map(
+  const lines = [...OF_RUNTIME, ...[...INTERFACES, ...OF_TELEMETRY].filter((name) => imports.includes(name))].map(
     (name) => `import ${name};`,
   );
   if (isWorker) {

@@ -8,7 +8,7 @@ import types
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from . import image
+from . import image, routes
 
 
 @contextlib.contextmanager
@@ -220,12 +220,17 @@ def install() -> None:
             "anyio.to_thread": _anyio,
             "asyncio": _asyncio,
             "django.conf.global_settings": _django_settings,
+            "django.core.handlers.base": routes.django,
             "django.core.signals": _django_signals,
+            "flask.app": routes.flask,
             "hashlib": _hashlib,
             "httpx": _httpx,
             "logging": _logging,
+            "opentelemetry.metrics": lambda _: importlib.import_module("weft_sdk._meter").install(),
+            "opentelemetry.trace": lambda _: importlib.import_module("weft_sdk._tracer").install(),
             "requests.adapters": _requests,
             "socket": _socket,
+            "starlette.routing": routes.starlette,
             "tempfile": _tempfile,
             "urllib.request": _urllib,
         }

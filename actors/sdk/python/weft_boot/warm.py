@@ -15,10 +15,10 @@ from componentize_py_types import Err, Ok
 from wit_world.imports import http_types as http
 from wit_world.imports import streams
 
-from weft_sdk import _server
+from weft_sdk import _report, _server
 from weft_sdk.http import Request, Response
 
-from . import exports
+from . import exports, routes
 
 # Python specializes an instruction after it has run a few times, but waits longer after a failed attempt.
 ROUNDS = 60
@@ -69,12 +69,14 @@ def warm_frameworks(finalizer: Callable[..., object]) -> None:
         "OutgoingBody.write": lambda: Ok(handle(streams.OutputStream)),
         "OutgoingResponse.__init__": lambda: handle(http.OutgoingResponse),
         "OutgoingResponse.body": lambda: Ok(handle(http.OutgoingBody)),
+        "OutputStream.check_write": lambda: Ok(_report.HOST_WITH_ROUTES),
+        "get_stderr": lambda: handle(streams.OutputStream),
     }
     real = componentize_py_runtime.call_import
     componentize_py_runtime.call_import = lambda *_: answers.get(
         sys._getframe(1).f_code.co_qualname, lambda: Ok(None)
     )()
-    exports._has_started = True
+    exports._has_started = routes.is_warming = True
     try:
         for app in _apps():
             serve = exports.wrapped(_server.Server(app).handle, None)
@@ -83,7 +85,7 @@ def warm_frameworks(finalizer: Callable[..., object]) -> None:
                 serve(handle(http.IncomingRequest), handle(http.ResponseOutparam))
     finally:
         componentize_py_runtime.call_import = real
-        exports._has_started = False
+        exports._has_started = routes.is_warming = False
     logging.Logger.manager.loggerDict.pop("weft_boot", None)
 
 

@@ -1,4 +1,4 @@
-"""Sends log records and exceptions to the host, in the format that Weft's manual calls reports."""
+"""Sends log records, exceptions and routes to the host, in the format that Weft's manual calls reports."""
 
 import json
 import logging
@@ -14,6 +14,10 @@ from wit_world.imports import wasi_stderr
 _WRITE_LEN_MAX = 4096
 # The host shows no more characters of a cause than this.
 _CAUSE_LEN_MAX = 400
+# The result of `check-write` by which a host says that it reads reports of routes.
+HOST_WITH_ROUTES = 65_539
+# The host ignores a route of this length.
+_ROUTE_LEN_MAX = 257
 # Fields that are nested more deeply become strings, which also ends cycles.
 _DEPTH_MAX = 5
 _STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "asctime", "message"}
@@ -33,6 +37,14 @@ def _send(**report: object) -> None:
         stream.write_zeroes(0)
         for start in range(0, len(line), _WRITE_LEN_MAX):
             stream.blocking_write_and_flush(line[start : start + _WRITE_LEN_MAX])
+
+
+def route(pattern: str) -> None:
+    """Reports the route that a framework has matched, unless the host would only log the report."""
+    with wasi_stderr.get_stderr() as stream:
+        if stream.check_write() == HOST_WITH_ROUTES:
+            stream.write_zeroes(0)
+            stream.blocking_write_and_flush(b'{"route":%s}\n' % json.dumps(pattern[:_ROUTE_LEN_MAX]).encode())
 
 
 def _text(value: object) -> str:

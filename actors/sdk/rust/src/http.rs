@@ -14,6 +14,8 @@
 //! ```
 
 mod client;
+#[cfg(feature = "axum")]
+mod route;
 pub(crate) mod server;
 
 pub use wstd::http::{Body, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};

@@ -4,6 +4,8 @@
 mod logger;
 #[cfg(feature = "tracing")]
 mod subscriber;
+#[cfg(feature = "tracing")]
+mod telemetry;
 
 use std::sync::Once;
 

@@ -1,4 +1,4 @@
-//! Sends log records and failures to the host, in the format that Weft's manual calls reports.
+//! Sends log records, failures and telemetry to the host, in the format that Weft's manual calls reports.
 
 use std::panic::Location;
 
@@ -30,10 +30,32 @@ fn send(report: &Value) {
     if !host::IS_PRESENT {
         return eprintln!("{report}");
     }
+    write(
+        &wasip2::cli::stderr::get_stderr(),
+        format!("{report}\n").as_bytes(),
+    );
+}
+
+/// Sends a route, a change of a span or a measurement, unless the host would only log the report.
+#[cfg(any(feature = "axum", feature = "tracing"))]
+pub(crate) fn telemetry(key: &str, value: &(impl serde::Serialize + ?Sized)) {
+    /// The result of `check-write` by which a host says that it reads these reports.
+    const HOST_WITH_TELEMETRY: u64 = 65_539;
+    if !host::IS_PRESENT {
+        return;
+    }
     let stream = wasip2::cli::stderr::get_stderr();
+    if stream.check_write().is_ok_and(|len| len == HOST_WITH_TELEMETRY)
+        && let Ok(value) = serde_json::to_string(value)
+    {
+        write(&stream, ["{\"", key, "\":", &value, "}\n"].concat().as_bytes());
+    }
+}
+
+fn write(stream: &wasip2::io::streams::OutputStream, line: &[u8]) {
     // This call is the mark of a report. A failure to write the log can be reported nowhere.
     let _ = stream.write_zeroes(0);
-    for piece in format!("{report}\n").as_bytes().chunks(WRITE_LEN_MAX) {
+    for piece in line.chunks(WRITE_LEN_MAX) {
         let _ = stream.blocking_write_and_flush(piece);
     }
 }

@@ -86,6 +86,58 @@ fn effects_are_grouped_under_their_cause_which_comes_first() {
 }
 
 #[test]
+fn lost_region_explains_its_hosts_their_stores_and_the_failing_actors() {
+    let mut evidence = shop(9_000);
+    let host = |name: &str| {
+        let labels = BTreeMap::from([("region".to_owned(), name[..2].to_owned())]);
+        crate::Host {
+            host: name.to_owned(),
+            seen: Some(crate::Seen {
+                labels: Some(labels),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
+    };
+    evidence.hosts = ["eu-1", "eu-2", "us-1", "us-2"].map(host).into();
+    evidence.controllers = vec!["eu-1".to_owned(), "us-1".to_owned()];
+    evidence.windows[0].actors = vec![row(API, 300), row(PAGE, 300)];
+    evidence.conditions.conditions = vec![
+        condition(ConditionKind::Lattice, "", None),
+        condition(
+            ConditionKind::LinkDown,
+            API,
+            Some(Cause::Provider(STORE.to_owned())),
+        ),
+        condition(
+            ConditionKind::LostHome,
+            STORE,
+            Some(Cause::Host("eu-2".to_owned())),
+        ),
+    ];
+    let unexplained = |evidence: &Evidence| {
+        let all = problems(evidence)
+            .into_iter()
+            .filter(|problem| problem.cause.is_none());
+        all.map(|problem| problem.object).collect::<Vec<_>>()
+    };
+    assert_eq!(unexplained(&evidence), ["eu-2", "", PAGE]);
+    evidence.conditions.unanswered = vec!["eu-1".to_owned(), "eu-2".to_owned()];
+    assert_eq!(unexplained(&evidence), ["eu", PAGE]);
+    assert_eq!(problems(&evidence)[0].title, "Region eu is down");
+
+    evidence
+        .conditions
+        .conditions
+        .push(condition(ConditionKind::Nats, "", None));
+    assert!(
+        problems(&evidence)
+            .iter()
+            .all(|problem| problem.kind != ProblemKind::Region)
+    );
+}
+
+#[test]
 fn effect_whose_cause_the_client_may_not_see_still_names_that_cause() {
     let mut evidence = shop(9_000);
     let cause = Cause::Provider("other/stores/db".to_owned());

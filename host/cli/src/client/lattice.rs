@@ -338,6 +338,7 @@ async fn send_with_namespace_rights(
         status,
         headers,
         body,
+        ..
     } = HttpResponse::decode(&answer.body).map_err(|error| failed(&error))?;
     let parts = ResponseParts {
         asking: client.subject_targets(reads),
@@ -463,6 +464,7 @@ async fn encoded(request: Request<Full<Bytes>>) -> Result<Bytes, Failure> {
         method: head.method.as_str().to_owned(),
         uri: head.uri.to_string(),
         secure: false,
+        route: None,
         headers: headers.collect(),
         body: Some(body),
     };

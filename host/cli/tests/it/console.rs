@@ -86,6 +86,11 @@ fn names_a_dead_host() {
 }
 
 #[test]
+fn names_a_lost_region_once() {
+    run(&["faults.js", "region"]);
+}
+
+#[test]
 fn names_a_silent_controller() {
     run(&["faults.js", "silent"]);
 }

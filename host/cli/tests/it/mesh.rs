@@ -11,6 +11,7 @@ mod copies;
 mod credentials;
 mod custom_providers;
 mod data;
+mod details;
 mod drain;
 mod examples;
 mod faults;

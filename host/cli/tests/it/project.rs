@@ -11,6 +11,8 @@ mod providers;
 mod reports;
 mod rust;
 mod sdk;
+mod sqlalchemy;
+mod telemetry;
 mod test;
 mod workers;
 

@@ -70,6 +70,7 @@ pub(crate) mod guests {
     pub(crate) const PUSHER: &str = "pusher";
     pub(crate) const REPLY: &str = "reply";
     pub(crate) const RAFFLE: &str = "raffle";
+    pub(crate) const INSTRUMENTED: &str = "instrumented";
     pub(crate) const REPORTING: &str = "reporting";
     pub(crate) const RESILIENT: &str = "resilient";
     pub(crate) const RUST_SDK: &str = "rust-sdk";

@@ -1,15 +1,18 @@
-//! Provides monitoring data about the lattice: traces to retain, the clocks and builds of hosts, and NATS servers.
+//! Provides monitoring data about the lattice: traces to retain, copies of samples, the clocks and builds of hosts, and NATS servers.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use weft_api::NatsFacts;
-use weft_compose::release::Feature;
+use weft_compose::release::{Feature, Release};
+use weft_lattice::membership::Standing;
+use weft_lattice::subject::Subject;
 use weft_lattice::transport::Transport as _;
 use weft_lattice::transport::nats::{Exposure, NatsTransport, address_in};
 use weft_observability::trace::{InvocationId, Tracer};
 
-use super::Mesh;
+use super::{Member, Mesh};
 
 /// Announcements that wait to be read: each host sends at most five per second.
 const ANNOUNCEMENTS_MAX: usize = 1_024;
@@ -36,18 +39,66 @@ impl LatticeMonitor<'_> {
 
     /// Retains the spans that hosts announce, until this is dropped.
     pub async fn retain_traces(self, tracer: Tracer) {
+        let retain = |ids: &[u8]| {
+            for id in ids.as_chunks().0 {
+                tracer.retain(InvocationId(u128::from_be_bytes(*id)));
+            }
+        };
+        self.listen(|| Some(self.mesh.settings.subjects.traces()), retain)
+            .await;
+    }
+
+    /// The address of the host that should keep copies of this host's samples. That is a host in another region if there is one, so that
+    /// the copies survive the loss of this region. `previous` stays while it is alive.
+    pub fn keeper(self, previous: Option<&str>) -> Option<String> {
+        let (members, own) = (self.mesh.members(), self.mesh.name.as_str());
+        let region = self.mesh.place().region;
+        let others = members.iter().filter(|member| {
+            member.standing == Standing::Alive
+                && member.host.name != own
+                && member.details.level >= Release::CURRENT.level()
+        });
+        let keeper = others.max_by_key(|Member { host, .. }| {
+            let lot = BuildHasherDefault::<DefaultHasher>::new().hash_one((own, &host.name));
+            (
+                previous == Some(host.address.as_str()),
+                host.place.region != region,
+                lot,
+            )
+        });
+        keeper.map(|member| member.host.address.to_string())
+    }
+
+    /// Sends a sample to the host at the address `keeper`. Returns whether it was sent.
+    pub async fn send_sample(self, keeper: &str, sample: Vec<u8>) -> bool {
+        match (
+            self.mesh.joined.load_full(),
+            self.mesh.settings.subjects.samples(keeper),
+        ) {
+            (Some(joined), Ok(subject)) => joined
+                .for_messages()
+                .publish(&subject, sample.into())
+                .await
+                .is_ok(),
+            _ => false,
+        }
+    }
+
+    /// Passes each sample that another host sends to `keep`, until this is dropped.
+    pub async fn keep_samples(self, keep: impl Fn(&[u8])) {
+        let subject = || self.mesh.settings.subjects.samples(&self.mesh.address()?).ok();
+        self.listen(subject, keep).await;
+    }
+
+    /// Passes each message on a subject to `take`, and subscribes again when the subscription ends.
+    async fn listen(self, subject: impl Fn() -> Option<Subject>, take: impl Fn(&[u8])) {
         loop {
             let transport = self.mesh.joined.load_full().map(|joined| joined.for_messages());
-            if let Some(transport) = transport.filter(NatsTransport::is_connected)
-                && let Ok(mut announced) = transport
-                    .subscribe(self.mesh.settings.subjects.traces(), ANNOUNCEMENTS_MAX)
-                    .await
+            if let Some((transport, subject)) = transport.filter(NatsTransport::is_connected).zip(subject())
+                && let Ok(mut messages) = transport.subscribe(subject, ANNOUNCEMENTS_MAX).await
             {
-                while let Some(ids) = announced.next().await {
-                    ids.as_chunks()
-                        .0
-                        .iter()
-                        .for_each(|id| tracer.retain(InvocationId(u128::from_be_bytes(*id))));
+                while let Some(message) = messages.next().await {
+                    take(&message);
                 }
             }
             tokio::time::sleep(RETRY_PAUSE).await;

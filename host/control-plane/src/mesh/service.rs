@@ -207,7 +207,8 @@ impl HostService {
             served.may_be_used_by(&invocation.caller)?;
             Ok(served)
         });
-        served.await?.provided.call(invocation).await
+        let answer = served.await?.provided.call(invocation);
+        weft_providers::usage::for_another_host(answer).await
     }
 
     /// The description of the component with this digest as JSON, if this host has it.
@@ -322,14 +323,25 @@ impl HostService {
         let IncomingRequest {
             request,
             secure,
+            route,
             stream,
         } = request_of(&invocation.body, invocation.stream.take())?;
         let call = self.call_of(state, at, &invocation, Name::request(request.method()));
+        // The host that has received a client's request records its server span.
+        if invocation.caller == "http" {
+            call.span.set_internal();
+        }
+        if let Some(route) = route {
+            call.activity.set_manifest_route(route);
+        }
         let limits = &self.limits;
         let request = request.map(|body| RequestBody::of_host(body, call.actor.clone(), limits));
         let scheme = if secure { Scheme::Https } else { Scheme::Http };
         let answered = answer(&self.tasks, &call, scheme, Box::new(request)).await;
-        let response = answered.map_err(|error| failure_of(&error))?;
+        let mut response = answered.map_err(|error| failure_of(&error))?;
+        if let Some(route) = call.activity.framework_route() {
+            response.extensions_mut().insert(route);
+        }
         report_writes(&call);
         call.span.respond(response.status().as_u16(), Instant::now());
         self.respond(response, stream, invocation.reply_len_max).await

@@ -3,6 +3,8 @@
 use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError, error_chain};
 use weft_sqlite::DISK_FULL;
 
+use crate::usage::Noted;
+
 /// The state of the backend that an error indicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackendStatus {
@@ -34,6 +36,11 @@ pub trait BackendError {
 
     /// The cause, for operators.
     fn reason(&self) -> String;
+
+    /// Describes the error for a span, which any reader may see. `cause` adds the provider to a reason.
+    fn noted(&self, cause: impl Fn(String) -> String) -> Noted {
+        Noted::Failure(cause(self.reason()))
+    }
 
     /// Removes details that guests must not see, such as addresses and file names. Operators find them in the log.
     #[must_use]
@@ -177,6 +184,17 @@ impl BackendError for MessagingError {
 impl BackendError for SqlError {
     fn is_expected(&self) -> bool {
         matches!(self, Self::Constraint { .. })
+    }
+
+    fn noted(&self, cause: impl Fn(String) -> String) -> Noted {
+        match self {
+            Self::Syntax { .. } | Self::Denied { .. } | Self::Backend { .. } => Noted::OfDatabase {
+                prefix: cause(String::new()),
+                message: self.reason(),
+                is_invalid: matches!(self, Self::Syntax { .. }),
+            },
+            _ => Noted::Failure(cause(self.reason())),
+        }
     }
 
     fn backend_status(&self) -> BackendStatus {

@@ -19,6 +19,7 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttp, WasiHttpHook
 use weft_compose::AllowPattern;
 use weft_http::{HttpError, Options, Policy, Verdict};
 use weft_observability::metrics::{Operation, Value, method_name};
+use weft_observability::stats::PartKind;
 use weft_observability::trace::Span;
 
 use super::function::begin_async;
@@ -198,7 +199,8 @@ async fn attempt(
     due: Option<std::time::Instant>,
 ) -> Result<Response, HttpError> {
     let (running, to) = (
-        Running::start(call, Operation::HttpRequest),
+        Running::start(call, Operation::HttpRequest)
+            .waiting_for(PartKind::Server, server(request.uri()).into()),
         request.uri().clone(),
     );
     running.span.inject(request.headers_mut());

@@ -15,6 +15,7 @@ use weft_capabilities::messaging::{HEADERS_LEN_MAX, Message, MessagingError};
 use weft_compose::Capability;
 use weft_observability::baggage_of;
 use weft_observability::metrics::Operation;
+use weft_observability::stats::Handover;
 use weft_observability::trace::{Parent, Position, Span};
 
 use super::function::Interface;
@@ -174,7 +175,7 @@ where
             ("messaging.message.body.size", (message.body.len() as u64).into()),
         ]
     });
-    running
+    let sent = running
         .run(async {
             super::operation::inject::<MessagingError>(call, operation).await?;
             let link = links.messaging.as_ref().ok_or_else(|| {
@@ -194,7 +195,12 @@ where
             add_baggage(&mut message, &running.span);
             Ok(by(link, message).await?)
         })
-        .await
+        .await;
+    if let (Some(details), Some(link)) = (call.details(), &links.messaging) {
+        let (provider, duration) = (link.provider.name.as_str(), running.span.started().elapsed());
+        details.record_handover(Handover::Published, provider, sent.is_err(), duration);
+    }
+    sent
 }
 
 /// Whether a header is the host's or the broker's, so that guests neither see nor set it.

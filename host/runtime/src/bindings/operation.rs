@@ -7,12 +7,15 @@ use std::time::Instant;
 use weft_capabilities::sql::consistency::Consistency;
 use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
-use weft_observability::metrics::{Operation, OperationOutcome, Outcome, Value};
-use weft_observability::trace::{Kind, Name, Peer, Span, current};
+use weft_observability::metrics::{CallPath, Operation, OperationOutcome, Outcome, Timing, Value};
+use weft_observability::stats::{Part, PartKind};
+use weft_observability::trace::{Kind, Name, Peer, Span, Statement, current};
+use weft_providers::statements::without_values;
 use weft_providers::usage::{Noted, noting, peer_answering};
 use weft_remote::called_by;
 
 use crate::invocation::Invocation;
+use crate::link::Import;
 use crate::link::fault::Injectable;
 
 /// Runs one operation of `call`. A provider on another host gets the caller's name.
@@ -27,17 +30,52 @@ pub(super) async fn observed<T, E: Display>(
 }
 
 /// Like [`observed`], for an operation of a linked provider, which an injected fault can delay or fail.
-pub(super) async fn on_provider<T, E: Display + Injectable>(
+pub(super) fn on_provider<T, E: Display + Injectable>(
     call: &Invocation,
     operation: Operation,
     future: impl Future<Output = Result<T, E>>,
+) -> impl Future<Output = Result<T, E>> {
+    with_statement(call, operation, None, future)
+}
+
+/// Like [`on_provider`], for the SQL statement `text` on the database that `import` is linked to.
+pub(super) fn on_database<'c, T, E: Display + Injectable, F: Future<Output = Result<T, E>>>(
+    call: &'c Invocation,
+    operation: Operation,
+    (import, text): (Import, &str),
+    future: F,
+) -> impl Future<Output = Result<T, E>> + use<'c, T, E, F> {
+    let statement = call
+        .target()
+        .actor
+        .statements
+        .describe(text, sql_backend(call, import));
+    with_statement(call, operation, Some(statement), future)
+}
+
+/// The backend of the database that `import` is linked to, or an empty string.
+pub(super) fn sql_backend(call: &Invocation, import: Import) -> &str {
+    call.links(import)
+        .sql
+        .as_ref()
+        .map_or("", |link| &link.provider.backend_name)
+}
+
+/// Like [`on_provider`], and names `statement` in the span and in the metrics.
+pub(super) async fn with_statement<T, E: Display + Injectable>(
+    call: &Invocation,
+    operation: Operation,
+    statement: Option<Arc<Statement>>,
+    future: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
     let future = std::pin::pin!(future);
-    observed(call, operation, async {
+    let mut running = Running::start(call, operation);
+    running.statement = statement;
+    let future = std::pin::pin!(called_by(call.actor.caller.clone(), async {
         inject(call, operation).await?;
         future.await
-    })
-    .await
+    }));
+    running.run(future).await
 }
 
 /// Applies the faults of the operation's capability. The end of a transaction is exempt, because a backend may already have
@@ -74,7 +112,12 @@ impl Server {
         operation: Operation,
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let running = Running::start(call, operation);
+        self.start(call, operation).run(future).await
+    }
+
+    /// Starts an operation on this server.
+    pub(super) fn start<'c>(&self, call: &'c Invocation, operation: Operation) -> Running<'c> {
+        let running = Running::start(call, operation).waiting_for(PartKind::Server, self.host.clone());
         running.span.set_attributes([
             ("server.address", Value::Shared(self.host.clone())),
             ("server.port", Value::Int(self.port.into())),
@@ -82,7 +125,7 @@ impl Server {
             ("db.system.name", Value::Static(self.system)),
             ("db.operation.name", Value::Static(operation.as_str())),
         ]);
-        running.run(future).await
+        running
     }
 }
 
@@ -91,6 +134,20 @@ pub(crate) struct Running<'a> {
     call: &'a Invocation,
     operation: Operation,
     pub(crate) span: Span,
+    pub(super) statement: Option<Arc<Statement>>,
+    /// What the guest waits for, unless a provider notes that it serves the operation.
+    part: Part,
+}
+
+/// Records an operation when it is dropped, so that an operation which uses up the time of its invocation is recorded too.
+struct Measured<'r, 'a> {
+    running: &'r Running<'a>,
+    provider: Option<Arc<Peer>>,
+    is_far: bool,
+    /// Whether the database could not read the statement.
+    is_invalid: bool,
+    /// The outcomes for the span and for the metric, once the operation has ended.
+    outcomes: Option<(Outcome, OperationOutcome)>,
 }
 
 impl<'a> Running<'a> {
@@ -105,7 +162,15 @@ impl<'a> Running<'a> {
             call,
             operation,
             span,
+            statement: None,
+            part: Part::of(PartKind::Other),
         }
+    }
+
+    /// Names the actor or the server that answers.
+    pub(crate) fn waiting_for(mut self, kind: PartKind, name: Arc<str>) -> Self {
+        (self.part.kind, self.part.name) = (kind, Some(name));
+        self
     }
 
     /// Runs `future` within its span, and records how it ends.
@@ -114,53 +179,73 @@ impl<'a> Running<'a> {
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let mut future = std::pin::pin!(future);
-        let (mut noted, mut provider, mut server) = (None, None, None);
+        self.call.activity.begin_wait(self.span.started());
+        let mut measured = Measured {
+            running: self,
+            provider: None,
+            is_far: false,
+            is_invalid: false,
+            outcomes: None,
+        };
+        let (mut noted, mut server, mut sql_state) = (None, None, None);
         let result = std::future::poll_fn(|cx| {
             let _entered = self.span.enter();
             let (polled, note) =
                 noting(|| Consistency::during(self.call.consistency.get(), || future.as_mut().poll(cx)));
             if let Some(peer) = note.peer {
-                provider = peer.distance.map(|_| peer.clone());
-                self.span.set_peer(peer);
+                measured.provider = Some(peer);
             }
+            measured.is_far |= note.is_far;
             server = note.server.or(server);
+            sql_state = note.sql_state.or(sql_state);
             noted = note.error.or(noted.take());
             polled
         })
         .await;
-        if let (Some(provider), Some(server)) = (&mut provider, server) {
+        if let (Some(provider), Some(server)) = (&mut measured.provider, server)
+            && provider.distance.is_some()
+        {
             *provider = Arc::new(peer_answering(provider, server));
-            self.span.set_peer(provider.clone());
         }
-        self.end(
-            result.as_ref().err().map(|error| (error as &dyn Display, noted)),
-            provider.as_deref(),
-        );
+        // The class 22 is about the data of a statement that the database has understood.
+        measured.is_invalid = result.is_err()
+            && matches!(noted, Some(Noted::OfDatabase { is_invalid: true, .. }))
+            && !sql_state.is_some_and(|code| code.starts_with(b"22"));
+        measured.outcomes = Some(match &result {
+            Ok(_) => (Outcome::Ok, OperationOutcome::Ok),
+            Err(error) => self.judge(error, noted, sql_state),
+        });
         result
     }
 
-    /// Records the end of the operation. An error comes with what its provider noted about it.
-    fn end(&self, error: Option<(&dyn Display, Option<Noted>)>, provider: Option<&Peer>) {
-        let (of_span, outcome) = match error {
-            None => (Outcome::Ok, OperationOutcome::Ok),
-            Some((error, Some(Noted::Expected))) => {
+    /// Describes an error in the span. The error comes with what its provider noted about it.
+    #[cold]
+    fn judge(
+        &self,
+        error: &dyn Display,
+        noted: Option<Noted>,
+        sql_state: Option<[u8; 5]>,
+    ) -> (Outcome, OperationOutcome) {
+        if let Some(code) = sql_state {
+            let code = Value::from(&*String::from_utf8_lossy(&code));
+            self.span.set_attributes([("db.response.status_code", code)]);
+        }
+        let summary = self
+            .statement
+            .as_ref()
+            .and_then(|statement| statement.summary.as_deref());
+        let shown = |message: &str| without_values(message, summary.unwrap_or_default());
+        match noted {
+            Some(Noted::Expected) => {
                 // The text after the colon comes from the database, and can quote the actor's data.
                 let kind = || error.to_string().split(':').next().unwrap_or_default().into();
                 self.span.describe(|| [("weft.result", kind())]);
                 (Outcome::Ok, OperationOutcome::Error)
             }
-            Some((_, Some(Noted::Failure(cause)))) => self.fail(&cause),
-            Some((error, None)) => self.fail(error),
-        };
-        let (metrics, duration) = (&self.call.actor.metrics, self.span.end(of_span, Instant::now()));
-        metrics.operation(self.operation, outcome, duration);
-        if let Some(Peer {
-            provider,
-            distance: Some(distance),
-            ..
-        }) = provider
-        {
-            metrics.record_distance(provider, *distance, of_span != Outcome::Ok, duration);
+            Some(Noted::Failure(cause)) => self.fail(&cause),
+            Some(Noted::OfDatabase { prefix, message, .. }) => self.fail(&(prefix + &shown(&message))),
+            None if self.statement.is_some() => self.fail(&shown(&error.to_string())),
+            None => self.fail(error),
         }
     }
 
@@ -168,6 +253,77 @@ impl<'a> Running<'a> {
         self.span.set_cause(cause);
         self.call.causes.dependency_failed(cause);
         (Outcome::Unavailable, OperationOutcome::Error)
+    }
+}
+
+impl Measured<'_, '_> {
+    fn record_statement(&self, has_failed: bool, duration: Timing) {
+        let Running {
+            call,
+            span,
+            statement,
+            ..
+        } = self.running;
+        let Some(statement) = statement else { return };
+        let statement = if self.is_invalid {
+            // Any word of an invalid statement may be a value that lacks its quotes.
+            let verb = statement
+                .summary
+                .as_deref()
+                .and_then(|summary| summary.split(' ').next());
+            Arc::new(Statement {
+                text: None,
+                summary: verb.map(Arc::from),
+                ..Statement::clone(statement)
+            })
+        } else {
+            statement.clone()
+        };
+        call.record_statement(&statement, has_failed, span.started(), duration);
+        span.set_statement(statement);
+    }
+}
+
+impl Drop for Measured<'_, '_> {
+    fn drop(&mut self) {
+        let Running {
+            call,
+            operation,
+            span,
+            part,
+            ..
+        } = self.running;
+        let now = Instant::now();
+        let (of_span, outcome) = self.outcomes.unwrap_or_else(|| {
+            let reason = if now < call.deadline() {
+                Outcome::Cancelled
+            } else {
+                Outcome::Deadline
+            };
+            (reason, OperationOutcome::Error)
+        });
+        let (metrics, duration) = (&call.actor.metrics, span.end(of_span, now));
+        metrics.operation(*operation, outcome, duration);
+        self.record_statement(of_span.is_failure(), duration);
+        let part = match self.provider.take() {
+            Some(peer) => {
+                if let Some(distance) = peer.distance {
+                    metrics.record_distance(&peer.provider, distance, of_span.is_failure(), duration);
+                }
+                let part = Part {
+                    kind: PartKind::Provider,
+                    name: Some(peer.provider.clone()),
+                    is_far: peer.distance == Some(CallPath::Far),
+                };
+                span.set_peer(peer);
+                part
+            }
+            None => Part {
+                is_far: self.is_far,
+                ..part.clone()
+            },
+        };
+        call.end_wait(part, span.started(), duration.duration);
     }
 }
 

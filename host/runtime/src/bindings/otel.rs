@@ -2,7 +2,7 @@
 //! metrics.
 //!
 //! A guest's spans always belong to its invocation's trace and to its actor, regardless of the IDs and resource that
-//! the guest supplies.
+//! the guest supplies. A guest makes a span the parent of the host's next spans by calling `on-start` with it, also repeatedly.
 
 mod metrics;
 
@@ -21,8 +21,6 @@ use super::function::Interface;
 use crate::invocation::{Invocation, LogLine};
 use crate::store::current_call;
 
-/// The most guest spans of one invocation. All invocations share one ring buffer for spans.
-const SPANS_MAX: usize = 256;
 /// The longest value that is parsed. Longer ones are cut anyway.
 const JSON_LEN_MAX: usize = 8 << 10;
 
@@ -54,12 +52,17 @@ pub(super) fn add(interface: &mut Interface<'_>, name: &str) -> wasmtime::Result
                 Ok((outer(&current_call(&mut context)),))
             })?;
             interface.func_wrap("on-start", |mut context, (span,): (SpanContext,)| {
-                start(&current_call(&mut context), &span);
+                if let Some(id) = span_id(&span.span_id) {
+                    current_call(&mut context).activate_guest_span(id);
+                }
                 Ok(())
             })?;
-            interface.func_wrap("on-end", |mut context, (span,)| {
+            interface.func_wrap("on-end", |mut context, (span,): (SpanData,)| {
                 let call = current_call(&mut context);
-                call.actor.metrics.guest_span(end(&call, span).is_none());
+                match span_id(&span.span_context.span_id) {
+                    Some(id) => end(&call, id, span),
+                    None => call.actor.metrics.guest_span(true),
+                }
                 Ok(())
             })
         }
@@ -83,23 +86,7 @@ fn span_id(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|id| *id != 0)
 }
 
-/// Returns the index of a span within the invocation, or `None` if the span is invalid or exceeds [`SPANS_MAX`].
-fn start(call: &Invocation, span: &SpanContext) -> Option<usize> {
-    let id = span_id(&span.span_id).filter(|id| *id != call.span.at().span_id)?;
-    let mut spans = call.guest_spans.get_or_init(Box::default).lock();
-    if spans.len() < SPANS_MAX && spans.iter().all(|(known, _)| *known != id) {
-        spans.push((id, false));
-    }
-    spans.iter().position(|(known, _)| *known == id)
-}
-
-/// `None` if the span is dropped.
-fn end(call: &Invocation, span: SpanData) -> Option<()> {
-    let at = start(call, &span.span_context)?;
-    let mut spans = call.guest_spans.get()?.lock();
-    if std::mem::replace(&mut spans[at].1, true) {
-        return None;
-    }
+fn end(call: &Invocation, id: u64, span: SpanData) {
     let (now, wall) = (
         Instant::now(),
         SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
@@ -115,44 +102,38 @@ fn end(call: &Invocation, span: SpanData) -> Option<()> {
             span_id(&to.span_id)?,
         ))
     };
-    call.span.record_guest(
-        &call.actor.caller,
-        GuestSpan {
-            id: spans[at].0,
-            // The parent must have started earlier, which rules out cycles.
-            parent: span_id(&span.parent_span_id)
-                .filter(|parent| spans[..at].iter().any(|(id, _)| id == parent)),
-            name: span.name,
-            kind: match span.span_kind {
-                SpanKind::Client => Kind::Client,
-                SpanKind::Server => Kind::Server,
-                SpanKind::Producer => Kind::Producer,
-                SpanKind::Consumer => Kind::Consumer,
-                SpanKind::Internal => Kind::Internal,
-            },
-            time: instant(span.start_time)..instant(span.end_time),
-            error: match span.status {
-                Status::Error(text) => Some(text),
-                Status::Ok | Status::Unset => None,
-            },
-            attributes: attributes(span.attributes),
-            events: span
-                .events
-                .into_iter()
-                .map(|event| GuestEvent {
-                    name: event.name,
-                    at: instant(event.time),
-                    attributes: attributes(event.attributes),
-                })
-                .collect(),
-            links: span
-                .links
-                .iter()
-                .filter_map(|to| link(&to.span_context))
-                .collect(),
+    call.end_guest_span(GuestSpan {
+        id,
+        parent: span_id(&span.parent_span_id),
+        name: span.name,
+        kind: match span.span_kind {
+            SpanKind::Client => Kind::Client,
+            SpanKind::Server => Kind::Server,
+            SpanKind::Producer => Kind::Producer,
+            SpanKind::Consumer => Kind::Consumer,
+            SpanKind::Internal => Kind::Internal,
         },
-    );
-    Some(())
+        time: instant(span.start_time)..instant(span.end_time),
+        error: match span.status {
+            Status::Error(text) => Some(text),
+            Status::Ok | Status::Unset => None,
+        },
+        attributes: attributes(span.attributes),
+        events: span
+            .events
+            .into_iter()
+            .map(|event| GuestEvent {
+                name: event.name,
+                at: instant(event.time),
+                attributes: attributes(event.attributes),
+            })
+            .collect(),
+        links: span
+            .links
+            .iter()
+            .filter_map(|to| link(&to.span_context))
+            .collect(),
+    });
 }
 
 fn attributes(pairs: Vec<KeyValue>) -> Vec<(String, Value)> {
@@ -162,14 +143,10 @@ fn attributes(pairs: Vec<KeyValue>) -> Vec<(String, Value)> {
         .collect()
 }
 
-/// Converts a JSON value. Values other than strings, integers and booleans are kept as JSON text.
+/// Converts a value, which should be JSON. Anything else is a string.
 fn value(json: &str) -> Value {
     let json = &json[..json.floor_char_boundary(JSON_LEN_MAX)];
-    match serde_json::from_str(json) {
-        Ok(Json::String(text)) => text.as_str().into(),
-        Ok(Json::Bool(truth)) => Value::Bool(truth),
-        _ => json.parse().map_or_else(|_| json.into(), Value::Int),
-    }
+    serde_json::from_str::<Json>(json).map_or_else(|_| json.into(), Value::from)
 }
 
 fn log(call: &Invocation, record: LogRecord) {

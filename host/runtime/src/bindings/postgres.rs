@@ -4,7 +4,6 @@
 //! The interface has a value case for each Postgres type, and no transactions. `param` converts parameters, `value`
 //! converts results, and `batch` splits a batch into statements.
 
-mod batch;
 mod param;
 mod value;
 
@@ -15,14 +14,15 @@ use weft_capabilities::sql::lexer::pieces;
 use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{Rows, STATEMENT_LEN_MAX, Sql, SqlError, SqlValue};
 use weft_observability::metrics::Operation;
+use weft_providers::statements::batch;
+use weft_providers::statements::control::Control;
 
 use self::wit::wasmcloud::postgres::prepared::{
     Host as Prepared, PreparedStatementExecError, StatementPrepareError,
 };
 use self::wit::wasmcloud::postgres::query::Host as Query;
 use self::wit::wasmcloud::postgres::types::{PgValue, QueryError, ResultRowEntry};
-use super::operation::on_provider;
-use super::sql::control::Control;
+use super::operation::on_database;
 use super::sql::database;
 use crate::invocation::Invocation;
 use crate::link::Import;
@@ -120,7 +120,7 @@ impl Query for InstanceState {
                 failure => failure,
             })
         };
-        Ok(on_provider(&call, Operation::SqlQuery, asked).await?)
+        Ok(on_database(&call, Operation::SqlQuery, (QUERY, &query), asked).await?)
     }
 
     async fn query_batch(&mut self, query: String) -> Result<(), QueryError> {
@@ -133,7 +133,7 @@ impl Query for InstanceState {
             }
             execute_all(&*database, &call, &batch::statements(&query)).await
         };
-        Ok(on_provider(&call, Operation::SqlExecute, asked).await?)
+        Ok(on_database(&call, Operation::SqlExecute, (QUERY, &query), asked).await?)
     }
 }
 
@@ -162,7 +162,7 @@ impl Prepared for InstanceState {
                 .await?;
             Ok::<_, Failure>(done.rows_affected)
         };
-        let done = on_provider(&call, Operation::SqlExecute, asked).await;
+        let done = on_database(&call, Operation::SqlExecute, (PREPARED, statement), asked).await;
         done.map_err(|failure| PreparedStatementExecError::QueryError(failure.into()))
     }
 }

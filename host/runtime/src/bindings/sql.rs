@@ -4,7 +4,6 @@
 //! guest drops it or the invocation ends.
 
 pub(super) mod batch;
-pub(super) mod control;
 mod json;
 pub(super) mod timeout;
 
@@ -17,7 +16,7 @@ use weft_compose::{Capability, platform};
 use weft_observability::metrics::Operation;
 
 use self::timeout::{take_deadline, within_transaction};
-use super::operation::on_provider;
+use super::operation::{on_database, on_provider};
 use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::store::{InstanceState, current_call};
@@ -159,7 +158,13 @@ async fn rows_of(
 ) -> Result<Rows, SqlError> {
     let deadline = take_deadline(call, call.deadline());
     let asked = async { database?.query(statement, values(params), Some(deadline)).await };
-    on_provider(call, Operation::SqlQuery, call.last_row().scope(asked)).await
+    on_database(
+        call,
+        Operation::SqlQuery,
+        (DATABASE, statement),
+        call.last_row().scope(asked),
+    )
+    .await
 }
 
 fn query<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value>)) -> Answer<'a, ResultSet> {
@@ -179,7 +184,13 @@ fn execute<'a>(mut context: Context<'a>, (statement, params): (String, Vec<Value
                 .execute(&statement, values(params), Some(deadline))
                 .await
         };
-        let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;
+        let executed = on_database(
+            &call,
+            Operation::SqlExecute,
+            (DATABASE, &statement),
+            call.last_row().scope(asked),
+        )
+        .await;
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))
     })
 }
@@ -218,7 +229,13 @@ async fn rows_within(
     let call = current_call(&mut context);
     let mut transaction = take(&mut context, &handle)?;
     let asked = within_transaction(&call, transaction.query(statement, values(params)));
-    let rows = on_provider(&call, Operation::SqlQuery, call.last_row().scope(asked)).await;
+    let rows = on_database(
+        &call,
+        Operation::SqlQuery,
+        (DATABASE, statement),
+        call.last_row().scope(asked),
+    )
+    .await;
     context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
     Ok(rows.map_err(Error::from))
 }
@@ -242,7 +259,13 @@ fn execute_within<'a>(
         let call = current_call(&mut context);
         let mut transaction = take(&mut context, &handle)?;
         let asked = within_transaction(&call, transaction.execute(&statement, values(params)));
-        let executed = on_provider(&call, Operation::SqlExecute, call.last_row().scope(asked)).await;
+        let executed = on_database(
+            &call,
+            Operation::SqlExecute,
+            (DATABASE, &statement),
+            call.last_row().scope(asked),
+        )
+        .await;
         context.data_mut().table().get_mut(&handle)?.0 = Some(transaction);
         Ok((executed.map(|done| done.rows_affected).map_err(Error::from),))
     })

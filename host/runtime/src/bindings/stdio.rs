@@ -25,8 +25,9 @@ use crate::invocation::{Invocation, LogLine};
 const LINE_LEN_MAX: usize = 8 << 10;
 /// A longer report is logged like other output. This is the default log budget of an invocation.
 const REPORT_LEN_MAX: usize = 256 << 10;
-/// Bytes that a guest may write at once.
-const WRITE_LEN_MAX: usize = 64 << 10;
+/// Bytes that a guest may write at once. By this unusual number, an SDK recognizes a host that reads reports of routes and spans. Any
+/// other host would log a line for each request.
+const WRITE_LEN_MAX: usize = 65_539;
 
 /// Standard output and standard error of one instance.
 pub(crate) struct Stdio(Mutex<Lines>);

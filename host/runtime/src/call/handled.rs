@@ -7,6 +7,7 @@ use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{ARGS_LEN_MAX, NewJob};
 use weft_lattice::codec::{Severity, Value};
 use weft_observability::metrics::Operation;
+use weft_observability::stats::Handover;
 use weft_observability::trace::service_name;
 use weft_remote::called_by;
 
@@ -149,10 +150,21 @@ async fn enqueue(
         trace,
         schedule,
     };
+    let callee = queue.state.name.actor.as_str();
     running.span.set_attributes([
         ("weft.job.id", job.id.as_str().into()),
-        ("weft.callee", queue.state.name.actor.as_str().into()),
+        ("weft.callee", callee.into()),
     ]);
+    let count = |has_failed| {
+        if let Some(details) = caller.details() {
+            details.record_handover(
+                Handover::Job,
+                callee,
+                has_failed,
+                running.span.started().elapsed(),
+            );
+        }
+    };
     let job = async {
         handling
             .inject(caller.span.fault_marks())
@@ -171,13 +183,20 @@ async fn enqueue(
                 transaction.store(queue, job.await).await
             }))
             .await;
-        if stored.is_err() {
+        if stored.is_ok() {
+            transaction
+                .count_at_commit(caller, queue, running.span.started().elapsed())
+                .await;
+        } else {
+            count(true);
             caller.allows_unrecorded("a durable call could not be stored in its transaction");
         }
         return Ok(());
     }
     let stored = called_by(name, async { store(caller, queue, job.await?).await });
-    running.run(stored).await.map_err(|error| match error {
+    let stored = running.run(stored).await;
+    count(stored.is_err());
+    stored.map_err(|error| match error {
         // Trying again would not help.
         SqlError::TooLarge { .. } => CallError {
             kind: ErrorKind::Denied,

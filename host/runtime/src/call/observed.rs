@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use weft_compose::ProviderName;
 use weft_observability::metrics::{CallPath, Outcome, Timing, Value};
+use weft_observability::stats::{Part, PartKind};
 use weft_observability::trace::{Kind, Name, Span, service_name};
 
 use super::ImportedFunction;
@@ -28,6 +29,7 @@ impl<'a> Observed<'a> {
     pub(super) fn start(caller: &'a Invocation, at: ImportedFunction) -> Self {
         let name = caller.target().actor.call_name(at.import, at.function);
         let span = caller.child_span(Kind::Client, name);
+        caller.activity.begin_wait(span.started());
         Self {
             caller,
             name,
@@ -70,6 +72,13 @@ impl Drop for Observed<'_> {
             };
             (outcome, self.span.end(outcome, now))
         });
+        let (kind, name) = match self.provider {
+            Some(provider) => (PartKind::Provider, Some(provider.as_str().into())),
+            None => (PartKind::Actor, self.callee.map(|callee| callee.caller.clone())),
+        };
+        let is_far = self.path == CallPath::Far;
+        self.caller
+            .end_wait(Part { kind, name, is_far }, self.span.started(), timing.duration);
         if let Some(provider) = self.provider {
             // The provider's own metrics count this call.
             let name = provider.as_str();

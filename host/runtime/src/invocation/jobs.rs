@@ -4,13 +4,15 @@
 //! transaction's database, the transaction is therefore shared with the invocation, and jobs are stored through it.
 
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use weft_capabilities::sql::jobs::{JobsTable, NewJob, Schedule};
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
+use weft_observability::metrics::ActorMetrics;
+use weft_observability::stats::Handover;
 
 use super::Invocation;
 use crate::link::queue::QueueLink;
@@ -122,6 +124,7 @@ impl Invocation {
             transaction: Ok(transaction),
             table: table.map_err(Some),
             queues: Vec::new(),
+            jobs: Vec::new(),
         };
         let shared = Arc::new(Shared::new(open));
         self.jobs.edit(|known| {
@@ -143,7 +146,11 @@ struct Open {
     table: Result<Arc<JobsTable>, Option<SqlError>>,
     /// The queues to wake after the commit.
     queues: Vec<Arc<QueueLink>>,
+    /// The stored jobs, which count only after the commit: the caller's metrics, the queue, and the time to store the job.
+    jobs: Vec<StoredJob>,
 }
+
+type StoredJob = (Arc<ActorMetrics>, Arc<QueueLink>, Duration);
 
 fn ended(error: Option<SqlError>) -> SqlError {
     error.unwrap_or(SqlError::RolledBack {
@@ -186,6 +193,17 @@ impl JobTransaction {
         Ok(())
     }
 
+    /// Counts a stored job of `caller` when the transaction commits.
+    pub(crate) async fn count_at_commit(&self, caller: &Invocation, queue: &Arc<QueueLink>, took: Duration) {
+        if caller.details().is_some() {
+            self.0
+                .lock()
+                .await
+                .jobs
+                .push((caller.actor.metrics.clone(), queue.clone(), took));
+        }
+    }
+
     async fn take(self) -> (Result<Box<dyn SqlTransaction>, SqlError>, Vec<Arc<QueueLink>>) {
         let mut open = self.0.lock().await;
         let transaction = std::mem::replace(&mut open.transaction, Err(None));
@@ -226,8 +244,14 @@ impl SqlTransaction for JobTransaction {
 
     fn commit(self: Box<Self>) -> BoxFuture<'static, Result<(), SqlError>> {
         async move {
+            let jobs = std::mem::take(&mut self.0.lock().await.jobs);
             let (transaction, queues) = self.take().await;
             transaction?.commit().await?;
+            for (metrics, queue, took) in jobs {
+                if let Some(details) = metrics.details() {
+                    details.record_handover(Handover::Job, queue.state.name.actor.as_str(), false, took);
+                }
+            }
             queues.iter().for_each(|queue| queue.announce());
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! Reads the reports in which an SDK tells the host about a log record or an exception.
+//! Reads the reports in which an SDK tells the host about a log record, an exception, a route, a span or a measurement.
 //!
 //! `docs/reference/reports.md` specifies the format. `bindings/stdio.rs` decides which lines of standard error are reports.
 
@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use tracing::Level;
 
+use super::reported_telemetry::{MetricReport, SpanReport};
 use super::{Invocation, LogLine};
 
 /// One report. Unknown fields are ignored, because a later SDK may add some.
@@ -19,6 +20,9 @@ struct Report {
     #[serde(default)]
     fields: Map<String, Value>,
     exception: Option<Exception>,
+    route: Option<String>,
+    span: Option<SpanReport>,
+    metric: Option<MetricReport>,
 }
 
 #[derive(Deserialize)]
@@ -41,7 +45,7 @@ impl Exception {
 }
 
 impl Invocation {
-    /// Logs a report, and notes its exception. Returns `false` if `line` is not a valid report.
+    /// Logs a report, and notes its other parts. Returns `false` if `line` is not a valid report.
     pub(crate) fn take_report(&self, line: &[u8]) -> bool {
         let Ok(report) = serde_json::from_slice::<Report>(line) else {
             return false;
@@ -50,7 +54,20 @@ impl Invocation {
             self.causes
                 .note_exception(&exception.describe(), exception.uncaught);
         }
-        if report.exception.is_some() && report.message.is_empty() {
+        let has_more = report.exception.is_some()
+            || report.route.is_some()
+            || report.span.is_some()
+            || report.metric.is_some();
+        if let Some(route) = &report.route {
+            self.report_route(route);
+        }
+        if let Some(span) = report.span {
+            self.take_span_report(span);
+        }
+        if let Some(metric) = report.metric {
+            self.take_metric_report(metric);
+        }
+        if has_more && report.message.is_empty() {
             return true;
         }
         let level = report.level.parse().unwrap_or(Level::INFO);

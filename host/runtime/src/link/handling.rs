@@ -12,8 +12,8 @@ use weft_capabilities::Backoff;
 use weft_compose::injection::InjectedFailure;
 use weft_compose::link_options::RETRIES_MAX;
 use weft_compose::{ActorName, LinkKey, LinkOptions};
+use weft_providers::breaker::{Breaker, RetryBudget};
 
-use super::breaker::{Breaker, RetryBudget};
 use super::fault::{Fault, INJECTED, Injectable as _};
 use super::queue::QueueLink;
 use crate::error::{CallError, ErrorKind};

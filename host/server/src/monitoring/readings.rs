@@ -40,6 +40,9 @@ impl Monitoring {
         for (name, guard) in &*progress.guards {
             out.add_latency(&PROVIDER_DURATION, name.as_str(), &guard.health.latency);
         }
+        for (name, record) in &progress.desired.providers {
+            out.add(&PROVIDER_INFO, [name.as_str(), &record.backend], 1);
+        }
         let measured = self.measured.lock().clone();
         for (name, usage) in measured
             .stores

@@ -5,19 +5,21 @@ import { problemsOf } from "../problems.js";
 import { appOf, duration, size } from "../format.js";
 import { FIGURES, heading, link, LOAD, named, ordered, section, table, windows, windowS } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
+import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { logTable } from "./logs.js";
 import { traceFilters, traceQuery, traceTable } from "./traces.js";
 
 /** @type {View} */
 export async function actor(reader, params) {
   const [{ name, limits, placed_on }] = (await reader.get("/v1/actors", { name: params.name })).actors;
-  const [problems, history, changes, stats, { traces }, lines] = await Promise.all([
+  const [problems, history, changes, stats, { traces }, lines, details] = await Promise.all([
     problemsOf(reader, name),
     reader.history(name),
     reader.optional("/v1/events", { name: appOf(name), tail: 200 }, 4),
     reader.stats(windowS(), name),
     reader.get("/v1/traces", { ...traceQuery(params), actor: name, limit: 10 }),
     reader.get("/v1/logs", { actor: name, hosts: true, tail: 20 }, 4),
+    detailsOf(reader, name),
   ]);
   const hosts = ordered(stats.hosts.filter((row) => row.calls || !placed_on || placed_on.includes(row.name)));
   return [
@@ -25,6 +27,8 @@ export async function actor(reader, params) {
     problems,
     charts(history, changes?.events ?? []),
     table("hosts", hosts, [["Host", (row) => named("host", row.name), "name"], ...FIGURES, ...LOAD], 10),
+    endpointsOf(details),
+    statementsOf(details),
     section(
       "Calls",
       table(

@@ -4,6 +4,7 @@ import { appOf, clock, count, percent, seconds, sender, short, size, span } from
 import { map } from "../map.js";
 import { findProblems, isDown, problemsOf } from "../problems.js";
 import { charts } from "../charts.js";
+import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { recordingsOf } from "./recordings.js";
 import {
   action,
@@ -130,6 +131,7 @@ export async function app(reader, params) {
     problems,
     policies,
     recordings,
+    details,
   ] = await Promise.all([
     reader.stats(windowS(), name),
     reader.history(name),
@@ -145,6 +147,7 @@ export async function app(reader, params) {
     // A host of an older version has no policies.
     reader.get("/v1/policies", { name: name.split("/")[0] }, 10).catch(() => undefined),
     recordingsOf(reader, "Latest recorded failures", { name, failed: true, limit: 5 }),
+    detailsOf(reader, name),
   ]);
   const own = providers
     .filter((one) => appOf(one.name) === name && matches(one.name))
@@ -157,6 +160,8 @@ export async function app(reader, params) {
     problems,
     charts(history, changes?.events ?? []),
     map(app, links, subscriptions, stats, { actors, problems: allProblems }),
+    endpointsOf(details),
+    statementsOf(details),
     section("Releases", [
       rollouts.map(rollout),
       rollouts.map(({ revision, rehearsal }) =>
@@ -219,7 +224,7 @@ function policy({ namespace, rules, limits, by }) {
 }
 
 /** The age of the last scheduled backup, or a link to the reason why there is no newer one. @param {Api["Provider"]} provider */
-function backup({ backup }) {
+export function backup({ backup }) {
   if (!backup) return "";
   if (backup.error || backup.overdue)
     return link({ view: "overview" }, badge(backup.error ? "failing" : "overdue", "bad"));

@@ -30,7 +30,7 @@ export async function host(reader, { name }) {
   const [listed, problems] = await Promise.all([reader.get("/v1/hosts", { name }), problemsOn(reader, name)]);
   const [own] = listed.hosts;
   if (!own) return [heading(["Host ", name, " ", badge(listed.gone?.length ? "gone" : "unknown", "bad")]), problems];
-  const [stats, history, diagnostics, { actors }, { providers }, changes, lines] = await Promise.all([
+  const [stats, history, diagnostics, { actors }, { providers }, changes, lines, ofLattice] = await Promise.all([
     reader.get("/v1/stats", { window_s: windowS(), host: name, limit: 5000 }),
     reader.history(undefined, { host: name }),
     reader.optional("/v1/diagnostics", {}, 4),
@@ -38,12 +38,14 @@ export async function host(reader, { name }) {
     reader.get("/v1/providers"),
     reader.optional("/v1/events", { tail: 200 }, 4),
     reader.optional("/v1/logs", { host: name, tail: 20 }, 4),
+    // The operations of a store are counted on the hosts of its callers.
+    reader.stats(windowS()),
   ]);
   const measured = diagnostics?.hosts.find((one) => one.host === name);
   const here = actors.filter(({ placed_on }) => !placed_on || placed_on.includes(name));
   const stores = providers
     .filter((one) => one.host === name)
-    .map((one) => ({ ...one, ...figuresOf(stats.providers, one.name) }));
+    .map((one) => ({ ...one, ...figuresOf(ofLattice.providers, one.name) }));
   const change = { host: name, by: "console" };
   const drain = own.cordoned
     ? action("Uncordon", `Let the planner place actors on ${name} again`, "/v1/cordons", change, "DELETE")

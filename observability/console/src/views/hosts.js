@@ -40,19 +40,27 @@ function byRegion({ hosts, gone = [] }) {
   return [...Map.groupBy(all, (host) => host.labels?.region ?? "default")].sort(([a], [b]) => a.localeCompare(b));
 }
 
-/** @param {Api["Hosts"]} listed */
-export function regions(listed) {
+/** @param {Api["Hosts"]} listed @param {Api["LatticeProblem"][]} problems */
+export function regions(listed, problems) {
   const cards = byRegion(listed).map(([region, hosts]) => {
     const each = hosts.map(({ host, state, tone }) =>
       link({ view: "host", name: host }, badge(tone === "good" ? host : `${host}: ${state}`, tone)),
     );
+    const isDown = hosts.every(({ host }) => problems.some(({ kind, object }) => kind === "host" && object === host));
     return html`<div class="card">
-      <h3>${region} <span class="muted">${count(hosts.length, "host")}</span></h3>
+      <h3>${region} <span class="muted">${count(hosts.length, "host")}</span> ${isDown ? badge("down", "bad") : ""}</h3>
       <div class="row">${each}</div>
     </div>`;
   });
   return html`<div class="grid">${cards}</div>`;
 }
+
+/** @param {Api["HostFacts"] | undefined} facts */
+const processorsOf = (facts) =>
+  facts?.processors_used == null ? "–" : `${facts.processors_used.toFixed(2)} of ${facts.processors}`;
+
+/** @param {number | null | undefined} bytes */
+const sizeOrDash = (bytes) => (bytes == null ? "–" : size(bytes));
 
 /** @type {View} */
 export async function hosts(reader) {
@@ -70,8 +78,8 @@ export async function hosts(reader) {
     const rows = all
       .filter((host) => matches(host.host, host.state, ...Object.values(host.labels ?? {})))
       .map((host) => ({ ...host, ...figuresOf(stats.hosts, host.host) }));
-    const disk = (/** @type {string} */ name) =>
-      diagnostics?.hosts.find((facts) => facts.host === name)?.disk_available_bytes;
+    const factsOf = (/** @type {{ host: string }} */ { host }) =>
+      diagnostics?.hosts.find((facts) => facts.host === host);
     return rows.length
       ? section(
           region,
@@ -81,9 +89,11 @@ export async function hosts(reader) {
             ["Controller", (row) => controllers?.controllers.find((one) => one.name === row.host)?.role, "wide"],
             ["Zone", (row) => row.labels?.zone, "wide"],
             ["Version", (row) => row.version, "wide"],
-            ["Disk left", (row) => (disk(row.host) == null ? "–" : size(Number(disk(row.host)))), "number wide"],
+            ["Processors", (row) => processorsOf(factsOf(row)), "number wide"],
+            ["Memory", (row) => sizeOrDash(factsOf(row)?.memory_bytes), "number wide"],
+            ["Disk left", (row) => sizeOrDash(factsOf(row)?.disk_available_bytes), "number wide"],
             // A host that does not answer has no figures, which must not look like "no errors".
-            ...FIGURES.map(
+            ...FIGURES.filter(([title]) => title !== "p50").map(
               ([title, cell, kind]) =>
                 /** @type {Column<(typeof rows)[0]>} */ ([title, (row) => (isHeard(row) ? cell(row) : "–"), kind]),
             ),

@@ -1,6 +1,6 @@
 // Events, schedules and dead messages.
 
-import { clock, count, seconds, sender, short, size } from "../format.js";
+import { clock, count, seconds, sender, short, size, withoutSubjects } from "../format.js";
 import { charts } from "../charts.js";
 import { action, badge, heading, input, link, matches, named, prose, section, table, windows } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
@@ -13,7 +13,7 @@ export function eventTable(events) {
     [
       "Change",
       ({ message }) => {
-        const [main, ...rest] = message
+        const [main, ...rest] = withoutSubjects(message)
           .replace(/^[-+~]/, (sign) => ({ "+": "added", "-": "removed" })[sign] ?? "changed")
           .split("; ");
         return rest.length

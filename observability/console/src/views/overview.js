@@ -1,28 +1,35 @@
-// The first screen: what is wrong, then what changed, hosts and apps.
+// The first screen: what is wrong, the regions and the charts. Changes, endpoints and apps follow.
 
 import { count, span } from "../format.js";
-import { card, findProblems, hasEnded } from "../problems.js";
+import { byCause, card, findProblems, hasEnded, isSerious } from "../problems.js";
 import { charts } from "../charts.js";
 import { heading, params, section, set, windows, windowS } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 import { appTable } from "./apps.js";
+import { detailsOf, endpointsOf } from "./endpoints.js";
 import { regions } from "./hosts.js";
 import { eventTable } from "./lists.js";
 
-/** Problems that are shown before the rest of the page. */
-const SHOWN_MAX = 8;
+/** More cards would push the charts off the first screen. */
+const SHOWN_MAX = 3;
 
 /** @type {View} */
 export async function overview(reader) {
-  const [problems, history, stats, { apps }, hosts, changes] = await Promise.all([
+  const [all, history, stats, { apps }, hosts, changes, details] = await Promise.all([
     findProblems(reader),
     reader.history(),
     reader.stats(windowS()),
     reader.get("/v1/apps"),
     reader.optional("/v1/hosts"),
     reader.optional("/v1/events", { tail: 200 }, 4),
+    detailsOf(reader),
   ]);
-  const shown = params().all ? problems : problems.slice(0, SHOWN_MAX);
+  const problems = byCause(all);
+  // In an outage, standing advice must not push the regions and the charts off the first screen.
+  const urgent = problems.some(isSerious)
+    ? problems.filter(({ kind }) => kind !== "advice" && kind !== "far")
+    : problems;
+  const shown = params().all ? problems : urgent.slice(0, SHOWN_MAX);
   const more = html`<p><button @click=${() => set({ all: true })}>Show all ${problems.length}</button></p>`;
   const calm = reader.gaps.size ? "Not everything could be checked" : html`<span class="good">Nothing is wrong</span>`;
   const current = problems.filter((problem) => !hasEnded(problem));
@@ -30,8 +37,9 @@ export async function overview(reader) {
   return [
     heading(current.length ? count(current.length, "problem") : calm, windows()),
     html`${shown.map(card)}${shown.length < problems.length ? more : ""}`,
+    hosts && section("Hosts", regions(hosts, all)),
     section("Changes and errors", [charts(history, events), eventTable(events.slice(-3))]),
-    hosts && section("Hosts", regions(hosts)),
+    endpointsOf(details, 5),
     section(`Apps, last ${span(windowS())}`, appTable(apps, stats, 10)),
   ];
 }

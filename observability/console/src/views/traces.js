@@ -29,8 +29,14 @@ export const traceQuery = ({ failed, over }) => ({ failed, over_us: over && Numb
 function callOf({ name, actor, attributes }) {
   const callee = attributes["rpc.service"]?.split(/[/@]/)[1];
   if (callee) return `${callee}.${attributes["rpc.method"]}`;
+  if (attributes["db.query.summary"]) return attributes["db.query.summary"];
   const ofStep = actor ? undefined : (attributes["weft.app"] ?? attributes["weft.actor"]);
-  const subject = attributes["url.path"] ?? attributes["weft.provider"] ?? attributes["server.address"] ?? ofStep;
+  const subject =
+    attributes["url.path"] ??
+    attributes["weft.endpoint"] ??
+    attributes["weft.provider"] ??
+    attributes["server.address"] ??
+    ofStep;
   return `${name} ${short(subject ?? "")}`;
 }
 
@@ -108,6 +114,9 @@ export async function trace(reader, { id }) {
         </article>`,
     ),
     recordings,
+    spans.length
+      ? ""
+      : html`<p>No host has this trace in memory. A busy host keeps ordinary requests only briefly.</p>`,
     table("spans", spans, [
       [
         "Span",

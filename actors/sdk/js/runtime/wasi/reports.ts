@@ -1,5 +1,6 @@
-// Sends log records and exceptions to the host, in the format that Weft's manual calls reports.
-import { encoder, free, place, placed, wasi } from "./core.ts";
+// Sends log records, exceptions and routes to the host, in the format that Weft's manual calls reports.
+import { hooks } from "../hooks.ts";
+import { encoder, free, place, placed, wasi, wordAt } from "./core.ts";
 
 /** WASI limits a blocking write to this many bytes. */
 const WRITE_LEN_MAX = 4096;
@@ -9,6 +10,29 @@ export interface Report {
   message?: string;
   fields?: unknown;
   exception?: { type: string; message: string; place?: string; uncaught: boolean };
+}
+
+/** The result of `check-write` by which a host says that it reads reports of routes. */
+const HOST_WITH_ROUTES = 65_539;
+/** The host ignores a longer route. */
+const ROUTE_LEN_MAX = 256;
+
+/** Returns the report of the route that a framework has matched. */
+export const routeReport = (route: string): string =>
+  `{"route":${JSON.stringify(route.slice(0, ROUTE_LEN_MAX + 1))}}\n`;
+
+/** Writes the result of `routeReport`, unless the host would only log it. */
+export function sendRoute(line: string): void {
+  const stream = wasi.stderr$getStderr();
+  const room = wasi.outputStream$checkWrite(stream);
+  // The warm-up takes the path that requests take.
+  if (wordAt(room + 8) === HOST_WITH_ROUTES || hooks.isWarming) {
+    free(wasi.outputStream$writeZeroes(stream, 0n));
+    place(line);
+    free(wasi.outputStream$blockingWriteAndFlush(stream, placed.at, placed.len));
+  }
+  free(room);
+  wasi.drop$outputStream(stream);
 }
 
 /** Writes one report. A failure to write the log can be reported nowhere. */

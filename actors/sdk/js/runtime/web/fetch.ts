@@ -49,6 +49,7 @@ function exchange(
       : null;
   if (source instanceof ReadableStream && length !== null) source = withExactLength(source, Number(length));
   hooks.sendStarted?.();
+  hooks.tracing?.tell();
   const { future, body } = through(() => sendRequest(method, url, toSend(headers, length), !!source));
   const pollable = wasi.futureIncomingResponse$subscribe(future);
   return new Promise((resolve, reject) => {

@@ -18,6 +18,8 @@ const OVERLAPPING_MAX = 8;
 interface Started {
   query: Query;
   link: Link | undefined;
+  /** The app's span in which the query was started. */
+  span: object | undefined;
   resolve(rows: Row[] | Table): void;
   reject(error: unknown): void;
 }
@@ -35,7 +37,12 @@ function send(): void {
     for (let at = next; at < all.length && at < next + OVERLAPPING_MAX && all[at].link?.name === link?.name; at++) {
       queries.push(all[at].query);
     }
+    const { tracing } = hooks;
     try {
+      if (tracing) {
+        tracing.tell(all.slice(next, next + queries.length).map(({ span }) => span ?? tracing.active()));
+        tracing.isChosen = true;
+      }
       const outcomes = call(() => (queries.length > 1 ? overlap(queries) : [query(queries[0])]), link, INTERFACES);
       for (const outcome of outcomes) {
         if (outcome instanceof Error) all[next++].reject(outcome);
@@ -44,6 +51,7 @@ function send(): void {
     } catch (error) {
       all[next++].reject(error);
     }
+    if (tracing) tracing.isChosen = false;
   }
 }
 
@@ -58,6 +66,6 @@ export function start(query: Query, link: Link | undefined): Promise<Row[] | Tab
   return new Promise((resolve, reject) => {
     jobsLeft = QUIET_JOBS;
     hooks.sendStarted = send;
-    if (started.push({ query, link, resolve, reject }) === 1) void sendWhenQuiet();
+    if (started.push({ query, link, span: hooks.tracing?.active(), resolve, reject }) === 1) void sendWhenQuiet();
   });
 }

@@ -50,7 +50,7 @@ where
 
 #[cfg(feature = "axum")]
 impl Handler for axum::Router {
-    async fn respond(mut self, mut request: Request<Body>) -> Response<Body> {
+    async fn respond(self, mut request: Request<Body>) -> Response<Body> {
         // `wasi:http` moves this header into the URL, but extractors and middleware look for the header.
         if let Some(host) = request
             .uri()
@@ -67,7 +67,7 @@ impl Handler for axum::Router {
             *request.uri_mut() = target.clone().into();
         }
         let request = request.map(|body| axum::body::Body::new(body.into_boxed_body()));
-        let Ok(response) = tower_service::Service::call(&mut self, request).await;
+        let Ok(response) = tower_service::Service::call(&mut super::route::reporting(self), request).await;
         response.map(Body::from_http_body)
     }
 }

@@ -1,4 +1,4 @@
-//! The subscriber for the crate `tracing`. An event gets the fields of the spans around it.
+//! The subscriber for the crate `tracing`. An event gets the fields of the spans around it, and spans join the host's trace.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,8 +7,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde_json::Value;
 use tracing_core::field::{Field, Visit};
 use tracing_core::span::{Attributes, Current, Id, Record};
-use tracing_core::{Dispatch, Event, Metadata, Subscriber};
+use tracing_core::{Dispatch, Event, Level, Metadata, Subscriber};
 
+use super::telemetry;
 use crate::report::{self, Fields};
 
 pub(super) fn install() {
@@ -25,26 +26,49 @@ struct Spans {
     open: BTreeMap<u64, Span>,
     entered: Vec<Id>,
     count: u64,
+    /// The span that the host takes for the active span, or 0.
+    active: u64,
 }
 
 struct Span {
     metadata: &'static Metadata<'static>,
-    /// Its own fields, and the fields that its parent had when it was created.
+    /// The fields that its parent had when it was created.
+    inherited: Fields,
     fields: Fields,
     handles: usize,
+    /// The id by which the trace knows the span. A span below the level `INFO` is not in the trace, and has its parent's id.
+    traced_as: u64,
+    error: Option<String>,
+}
+
+impl Spans {
+    /// The explicit parent, or the current span if `is_contextual`.
+    fn parent(&mut self, parent: Option<&Id>, is_contextual: bool) -> Option<&mut Span> {
+        let parent = parent.or(self.entered.last().filter(|_| is_contextual))?;
+        self.open.get_mut(&parent.into_u64())
+    }
+
+    fn report_active(&mut self) {
+        let active = self.parent(None, true).map_or(0, |span| span.traced_as);
+        if std::mem::replace(&mut self.active, active) != active {
+            telemetry::activate(active);
+        }
+    }
+}
+
+impl Span {
+    fn all_fields(&self) -> Fields {
+        self.inherited
+            .clone()
+            .into_iter()
+            .chain(self.fields.clone())
+            .collect()
+    }
 }
 
 impl Reporter {
     fn spans(&self) -> MutexGuard<'_, Spans> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the fields of the explicit parent, or of the current span if `is_contextual`.
-    fn inherited(&self, parent: Option<&Id>, is_contextual: bool) -> Visitor {
-        let spans = self.spans();
-        let parent = parent.or(spans.entered.last().filter(|_| is_contextual));
-        let span = parent.and_then(|id| spans.open.get(&id.into_u64()));
-        Visitor(span.map(|span| span.fields.clone()).unwrap_or_default())
     }
 }
 
@@ -54,14 +78,25 @@ impl Subscriber for Reporter {
     }
 
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
-        let mut fields = self.inherited(attributes.parent(), attributes.is_contextual());
+        let (mut fields, metadata) = (Visitor(Fields::new()), attributes.metadata());
         attributes.record(&mut fields);
         let spans = &mut *self.spans();
+        let parent = spans.parent(attributes.parent(), attributes.is_contextual());
+        let (inherited, mut traced_as) = parent
+            .map(|parent| (parent.all_fields(), parent.traced_as))
+            .unwrap_or_default();
         spans.count += 1;
+        if *metadata.level() <= Level::INFO {
+            telemetry::start(spans.count, traced_as, metadata.name());
+            traced_as = spans.count;
+        }
         let span = Span {
-            metadata: attributes.metadata(),
+            metadata,
+            inherited,
             fields: fields.0,
             handles: 1,
+            traced_as,
+            error: None,
         };
         spans.open.insert(spans.count, span);
         Id::from_u64(spans.count)
@@ -78,30 +113,41 @@ impl Subscriber for Reporter {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut fields = self.inherited(event.parent(), event.is_contextual());
-        event.record(&mut fields);
-        let message = match fields.0.remove("message") {
-            Some(Value::String(text)) => text,
-            other => other.map(|value| value.to_string()).unwrap_or_default(),
-        };
-        let metadata = event.metadata();
+        let (mut own, metadata) = (Visitor(Fields::new()), event.metadata());
+        event.record(&mut own);
+        if telemetry::measure(&own.0) && !own.0.contains_key("message") {
+            return;
+        }
+        let message = own.0.remove("message").map(telemetry::text);
+        let mut fields = Fields::new();
+        if let Some(span) = self.spans().parent(event.parent(), event.is_contextual()) {
+            fields = span.all_fields();
+            if *metadata.level() == Level::ERROR {
+                let of_field = || own.0.get("error").cloned().map(telemetry::text);
+                span.error = Some(message.clone().or_else(of_field).unwrap_or_default());
+            }
+        }
+        fields.extend(own.0);
         report::log(
             metadata.level().as_str(),
             Some(metadata.target()),
-            &message,
-            fields.0,
+            &message.unwrap_or_default(),
+            fields,
         );
     }
 
     fn enter(&self, id: &Id) {
-        self.spans().entered.push(id.clone());
+        let mut spans = self.spans();
+        spans.entered.push(id.clone());
+        spans.report_active();
     }
 
     fn exit(&self, id: &Id) {
-        let entered = &mut self.spans().entered;
-        if let Some(at) = entered.iter().rposition(|own| own == id) {
-            entered.remove(at);
+        let mut spans = self.spans();
+        if let Some(at) = spans.entered.iter().rposition(|own| own == id) {
+            spans.entered.remove(at);
         }
+        spans.report_active();
     }
 
     fn clone_span(&self, id: &Id) -> Id {
@@ -117,7 +163,13 @@ impl Subscriber for Reporter {
             return false;
         };
         span.handles -= 1;
-        span.handles == 0 && open.remove(&id.into_u64()).is_some()
+        let Some(span) = (span.handles == 0).then(|| open.remove(&id.into_u64())).flatten() else {
+            return false;
+        };
+        if span.traced_as == id.into_u64() {
+            telemetry::end(span.traced_as, span.metadata.name(), span.fields, span.error);
+        }
+        true
     }
 
     fn current_span(&self) -> Current {

@@ -30,7 +30,7 @@ const ROWS_MAX: usize = 5_000;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  weft top\n  weft top calls --sort p99 --window 10m\n  weft top routes --once\n\n\
+    after_help = "Examples:\n  weft top\n  weft top calls --sort p99 --window 10m\n  weft top endpoints --once\n\n\
         If the output is not a terminal, or with --output json, the command prints once and exits."
 )]
 pub(crate) struct Top {
@@ -40,9 +40,9 @@ pub(crate) struct Top {
     /// Time over which calls are counted, at most 1h.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = crate::args::duration)]
     window: Duration,
-    /// Column by which rows are sorted.
-    #[arg(long, value_enum, ignore_case = true, default_value_t = Sort::Errors)]
-    sort: Sort,
+    /// Column by which rows are sorted. The default is `errors`, or `time` for endpoints and statements.
+    #[arg(long, value_enum, ignore_case = true)]
+    sort: Option<Sort>,
     /// Show only rows whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
@@ -64,6 +64,7 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
         window_s: Some(args.window.as_secs()),
         limit: Some(ROWS_MAX),
         history: is_live,
+        details: args.view.needs_details(),
         ..StatsQuery::default()
     };
     if output == Output::Json {
@@ -78,12 +79,13 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
         Ok((stats, lines.collect()))
     };
     let (stats, found) = fetch(&query)?;
+    let sort = args.sort.unwrap_or(args.view.default_sort());
     if !is_live {
-        print_unanswered(&stats.unanswered, "calls");
+        print_unanswered(&stats.unanswered, "latest calls");
         found.iter().for_each(|problem| print_stderr(problem));
         let rows = args
             .view
-            .rows(&stats, args.sort, &filter)
+            .rows(&stats, sort, &filter)
             .into_iter()
             .map(|row| args.view.cells(row));
         return print(&aligned(
@@ -100,7 +102,7 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
             .iter()
             .try_for_each(|query| answer.send((query.clone(), fetch(&query))).ok())
     });
-    let mut screen = Screen::new(query, stats, (args.view, args.sort, filter));
+    let mut screen = Screen::new(query, stats, (args.view, sort, filter));
     screen.problems = found;
     let shown = ratatui::try_init().and_then(|terminal| show(terminal, screen, &ask, &answers));
     ratatui::restore();

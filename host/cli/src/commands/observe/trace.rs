@@ -111,6 +111,16 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
             text(&span.outcome),
         ]
     }));
+    let statement = |span: &Span| {
+        span.attributes
+            .get("db.query.text")
+            .map(|statement| text(statement))
+    };
+    if spans.iter().any(|span| statement(span).is_some()) {
+        let column = spans.iter().map(|span| statement(span).unwrap_or_default());
+        let column = std::iter::once("STATEMENT".to_owned()).chain(column);
+        rows.iter_mut().zip(column).for_each(|(row, cell)| row.push(cell));
+    }
     let mut lines = vec![
         format!(
             "trace {}  {}  {}",

@@ -132,6 +132,7 @@ async fn on_host(config: Config, actor: &ActorName) -> Result<ExitCode, Failure>
         service_version: env!("CARGO_PKG_VERSION"),
         host_id: data.host_id().to_owned(),
         lattice: "default".to_owned(),
+        labels: Default::default(),
         log_format: LogFormat::Text,
         log_filter: "warn,guest=info",
         extra_layer: None,

@@ -184,6 +184,9 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     let mut signals = Signals::new().map_err(|error| Failure::new(Exit::Failed, &error))?;
     let data = DataDir::open_as(&config.data, config.name.as_ref())?;
     let lattice = config.lattice.as_ref();
+    let labels = lattice
+        .map(|settings| settings.labels.clone())
+        .unwrap_or_default();
     let lattice = lattice.map_or_else(|| "default".to_owned(), |settings| settings.lattice.clone());
     let logs = LogBuffer::default();
     let telemetry = Telemetry::init(TelemetryConfig {
@@ -191,6 +194,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
         service_version: env!("CARGO_PKG_VERSION"),
         host_id: data.host_id().to_owned(),
         lattice,
+        labels,
         log_format,
         extra_layer: Some(Box::new(logs.layer())),
     })

@@ -103,7 +103,7 @@ async fn trace_of_an_order_has_a_span_for_each_call_and_store_operation() {
         ("POST /", "shop:api/pricing@0.1.0/quote"),
         ("POST /", "shop:api/orders@0.1.0/place"),
         ("shop:api/orders@0.1.0/place", "begin shop/ledger"),
-        ("shop:api/orders@0.1.0/place", "execute shop/ledger"),
+        ("shop:api/orders@0.1.0/place", "INSERT orders"),
         ("shop:api/orders@0.1.0/place", "commit shop/ledger"),
     ] {
         let edge = (caller.to_owned(), callee.to_owned());

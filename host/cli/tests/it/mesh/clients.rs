@@ -627,6 +627,7 @@ async fn right_to_write_depends_on_the_nats_subject_of_the_request() {
             method: method.to_owned(),
             uri: uri.to_owned(),
             secure: false,
+            route: None,
             // The host that takes the request overwrites this header.
             headers: vec![("weft-namespace".to_owned(), Bytes::from_static(b"default"))],
             body: Some(Bytes::new()),
@@ -661,6 +662,7 @@ fn request_of_tool(uri: &str, in_parts: bool) -> Request {
         method: "GET".to_owned(),
         uri: uri.to_owned(),
         secure: false,
+        route: None,
         headers: in_parts.then_some(parts).into_iter().collect(),
         body: Some(Bytes::new()),
     };

@@ -8,20 +8,21 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use weft_host::admin::with_query;
 use weft_observability::metrics::names_of_readings;
-use weft_observability::test_collector::TestCollector;
-use weft_servers::{Nats, Prometheus, eventually};
+use weft_observability::test_collector::{SpanKind, TestCollector};
+use weft_servers::{Nats, Prometheus, eventually, when};
 
+use super::controllers::fresh;
 use super::{Lattice, ORDER, calls, component, post};
 use crate::apps::link_options::Work;
 use crate::apps::shop::manifest;
-use crate::support::guests::{FAULT, HELLO};
-use crate::support::{AppFile, WAIT_MAX, assert_has, get};
+use crate::support::guests::{FAULT, HELLO, INSTRUMENTED, SQL};
+use crate::support::{AppFile, WAIT_MAX, Weft, assert_has, get};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../observability");
 const RULES: &str = include_str!("../../../../../observability/alerts/rules.yaml");
 
 /// Three hosts, a Prometheus that scrapes them, and a store that they push to.
-async fn monitored(args: &[&str], collector: &TestCollector) -> (Lattice, [Prometheus; 2]) {
+async fn monitored(args: [&[&str]; 3], collector: &TestCollector) -> (Lattice, [Prometheus; 2]) {
     let pushed = Prometheus::receiving();
     let env = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", &*collector.endpoint()),
@@ -31,8 +32,25 @@ async fn monitored(args: &[&str], collector: &TestCollector) -> (Lattice, [Prome
         ),
         ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/protobuf"),
         ("OTEL_METRIC_EXPORT_INTERVAL", "1000"),
+        ("OTEL_TRACES_SAMPLER", "always_on"),
+        ("OTEL_BSP_SCHEDULE_DELAY", "100"),
     ];
-    let lattice = Lattice::on(Nats::start_with_jetstream(""), 3, args, &env).await;
+    let nats = Nats::start_with_jetstream("");
+    let hosts = args.iter().zip(1..).map(|(args, number)| {
+        let role: &[&str] = if number == 1 { &["--controller"] } else { &[] };
+        Weft::host_with(
+            &nats.url(),
+            &format!("h{number}"),
+            &[role, args].concat(),
+            &env,
+            fresh(),
+        )
+    });
+    let lattice = Lattice {
+        hosts: hosts.collect(),
+        nats,
+    };
+    lattice.wait_for_members(3).await;
     let scraped = Prometheus::scraping(&lattice.hosts.iter().map(|host| host.monitor).collect::<Vec<_>>());
     (lattice, [scraped, pushed])
 }
@@ -85,6 +103,40 @@ fn dashboard_queries() -> BTreeSet<String> {
         }
     }
     queries
+}
+
+/// `query` with values for its variables. It selects all apps and all regions.
+fn filled(query: &str, job: &str, host: &str) -> String {
+    let variables = [
+        ("$job", job),
+        ("$host", host),
+        ("$app", "default/[a-z]+"),
+        ("$region", ".*"),
+        ("$instances", ".+"),
+        ("$__rate_interval", "1m"),
+        // The test does not wait for two steps of a subquery.
+        (":15s]", ":1s]"),
+    ];
+    variables.iter().fold(query.to_owned(), |query, (name, value)| {
+        query.replace(name, value)
+    })
+}
+
+/// The counter of which the panel with this title shows the rate.
+fn counter_of(dashboard: &str, title: &str) -> String {
+    let dashboard: Value =
+        serde_json::from_slice(&fs::read(format!("{FOLDER}/dashboards/{dashboard}.json")).unwrap()).unwrap();
+    let panel = dashboard["panels"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|panel| panel["title"] == title)
+        .unwrap();
+    let query = panel["targets"][0]["expr"].as_str().unwrap();
+    // The highest value includes the hosts that have ended.
+    query
+        .replace("rate(", "max_over_time(")
+        .replace("$__rate_interval", "1h")
 }
 
 /// The selectors within all alerts, as Prometheus parses them.
@@ -147,18 +199,27 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
     let files = [("pem", own.cert.pem()), ("key", own.signing_key.serialize_pem())]
         .map(|(name, text)| shop.beside(name, text).display().to_string());
     let collector = TestCollector::start().await.unwrap();
-    let (lattice, servers) =
-        monitored(&["--https", "127.0.0.1:0", "--tls", &files.join(":")], &collector).await;
+    let (lattice, servers) = monitored(
+        [&["--https", "127.0.0.1:0", "--tls", &files.join(":")]; 3],
+        &collector,
+    )
+    .await;
     lattice.open_shop().await;
     lattice.deploy(&post(&lattice.nats)).await;
     // A rollback, a rollout that does not end, a drain and a condition.
     lattice.deploy(&shop).await;
     lattice.cli(&["rollback", "shop"]);
-    let fault = format!("\nactors:\n  fault: {{ component: {} }}\n", component(FAULT));
+    let ledger = "links: { weft:sql: { provider: ledger } }";
+    let fault = format!(
+        "\nactors:\n  fault: {{ component: {} }}\n  items: {{ component: {}, {ledger} }}\n  sql: {{ component: {}, {ledger} }}\n",
+        component(FAULT),
+        component(INSTRUMENTED),
+        component(SQL)
+    );
     let with_trap = |pricing| {
         manifest(pricing).replace("\nactors:\n", &fault).replace(
             "\nroutes:\n",
-            "\nroutes:\n  - { actor: fault, path: /trap }\n  - { actor: fault, path: /log }\n",
+            "\nroutes:\n  - { actor: fault, path: /trap }\n  - { actor: fault, path: /log }\n  - { actor: items, path: /items }\n  - { actor: sql, path: /transaction }\n",
         )
     };
     lattice.deploy(&AppFile::new(&with_trap("pricing"))).await;
@@ -204,29 +265,23 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
     );
     let read = names_of_readings()
         .map(|name| format!(r#"{{__name__=~"{name}(_seconds|_bytes)?(_total|_count)?"}}"#));
+    // These statements exceed the limit of the list.
+    let statements = (0..201).map(|number| json!({ "sql": format!("SELECT 1 AS name_{number}") }));
+    let statements = Value::from_iter(statements).to_string();
     let queries: Vec<_> = panels.into_iter().chain(selectors).chain(read).collect();
     let (edge, started) = (&lattice.hosts[0], Instant::now());
     for (prometheus, job, host) in [
         (&servers[0], "weft", &*edge.monitor.to_string()),
         (&servers[1], "default/weft", "h1"),
     ] {
-        let variables = [
-            ("$job", job),
-            ("$host", host),
-            ("$app", "default/shop"),
-            ("$__rate_interval", "1m"),
-        ];
-        let filled = |query: &String| {
-            variables
-                .iter()
-                .fold(query.clone(), |query, (name, value)| query.replace(name, value))
-        };
-        let mut empty: Vec<_> = queries.iter().map(filled).collect();
+        let mut empty: Vec<_> = queries.iter().map(|query| filled(query, job, host)).collect();
         while !empty.is_empty() {
             assert!(started.elapsed() < WAIT_MAX, "without data: {empty:#?}");
             edge.send("POST", "/api/orders", ORDER).await;
             edge.send("POST", "/post/publish/orders.new", "rug").await;
             edge.get("/trap").await;
+            edge.get("/items/7").await;
+            edge.send("POST", "/transaction", statements.clone()).await;
             // This request outgrows the large reserve of memory, so its instance is discarded.
             edge.get("/log?n=0&len=12000000").await;
             // This commits an event.
@@ -264,7 +319,7 @@ async fn each_panel_and_each_selector_of_an_alert_has_series() {
 #[tokio::test(flavor = "multi_thread")]
 async fn top_metrics_and_prometheus_count_the_same_in_a_closed_window() {
     let collector = TestCollector::start().await.unwrap();
-    let (lattice, servers) = monitored(&[], &collector).await;
+    let (lattice, servers) = monitored([&[]; 3], &collector).await;
     lattice.deploy(&calls()).await;
     lattice.place("callee", "h3").await;
     for number in 0..300 {
@@ -340,4 +395,64 @@ async fn top_metrics_and_prometheus_count_the_same_in_a_closed_window() {
         ],
         [300, 301]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn known_load_is_counted_once_across_failures_a_deploy_a_stop_and_a_crash() {
+    let collector = TestCollector::start().await.unwrap();
+    // A host copies its counts to another region if it can, so `h1` keeps those of the hosts that end.
+    let (mut lattice, servers) = monitored([&["--label", "region=eu"], &[], &[]], &collector).await;
+    let jobs = ["weft", "default/weft"];
+    let (mut sent, mut failed) = (0, 0);
+    let mut load = async |lattice: &Lattice| {
+        for number in 0..60 {
+            let path = if number % 10 == 0 { "/trap" } else { "/nothing" };
+            let status = lattice.hosts[number % lattice.hosts.len()].get(path).await.status;
+            (sent, failed) = (sent + 1, failed + u32::from(status >= 500));
+        }
+        // The load pauses until both stores have the counts.
+        for (prometheus, job) in servers.iter().zip(jobs) {
+            let counted =
+                async |title| number(prometheus, &filled(&counter_of("lattice", title), job, "")).await;
+            eventually(&format!("the panel of {job} has {sent} requests"), async || {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                counted("Requests").await == Some(sent.into())
+            })
+            .await;
+            assert_eq!(
+                counted("Requests failed").await,
+                Some(f64::from(failed) / f64::from(sent))
+            );
+        }
+        eventually(&format!("{sent} requests have a server span"), async || {
+            let mut spans = collector.spans();
+            spans.retain(|span| {
+                span.kind == SpanKind::Server && span.resource["service.name"] == "calls/caller"
+            });
+            let counts = [spans.len(), spans.iter().filter(|span| span.is_error).count()];
+            when(counts, |counts| {
+                *counts == [sent, failed].map(|count| count as usize)
+            })
+        })
+        .await;
+        eventually(&format!("`weft top` has {sent} requests"), async || {
+            let route = lattice.json(&["top", "--window", "1h"])["routes"][0].take();
+            when(route, |route| {
+                [&route["calls"], &route["errors"]] == [sent, failed]
+            })
+        })
+        .await;
+    };
+    lattice.deploy(&calls()).await;
+    load(&lattice).await;
+    lattice.deploy(&super::calls_with("timeout: 9s")).await;
+    load(&lattice).await;
+    let stopping = lattice.hosts.remove(2);
+    tokio::task::spawn_blocking(|| stopping.stop()).await.unwrap();
+    load(&lattice).await;
+    // A host sends a copy of its counts every 2 s.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    lattice.hosts.remove(1).kill();
+    load(&lattice).await;
+    assert_eq!((sent, failed), (240, 24));
 }

@@ -41,6 +41,9 @@ async fn shop(sampler: &str) -> (Lattice, TestCollector) {
 /// The name by OpenTelemetry's conventions for a span of the admin API.
 fn exported_name(span: &Value) -> String {
     let name = span["name"].as_str().unwrap();
+    if let Some(summary) = span["attributes"]["db.query.summary"].as_str() {
+        return summary.to_owned();
+    }
     match ["http.route", "weft.operation", "peer.service"].map(|key| span["attributes"][key].as_str()) {
         [Some(route), ..] => format!("{name} {route}"),
         [_, Some(operation), Some(provider)] => format!("{operation} {provider}"),

@@ -7,6 +7,7 @@ use weft_capabilities::messaging::{Delivery, Guarantee, Message};
 use weft_compose::SubscriptionRecord;
 use weft_compose::text::one_line;
 use weft_observability::metrics::{MessageOutcome, Outcome};
+use weft_observability::stats::Handover;
 use weft_runtime::bindings::messaging::handler::{self, HANDLER, Handle};
 use weft_runtime::bindings::messaging::parent_of;
 use weft_runtime::callee::ActorIndex;
@@ -30,6 +31,7 @@ pub(super) async fn handle(
     let handled = match context.find(&record.actor, removed).await {
         Some((state, at)) => {
             let info = state.actor(at).actor.info.clone();
+            let began = std::time::Instant::now();
             let handled = call(&context, &record, (&state, at), &delivery.message).await;
             let outcome = match (&handled, guarantee) {
                 (Ok(()), _) => MessageOutcome::Handled,
@@ -37,6 +39,14 @@ pub(super) async fn handle(
                 (Err(_), Guarantee::AtMostOnce) => MessageOutcome::Lost,
             };
             info.metrics.messages(1, outcome);
+            if let Some(details) = info.metrics.details() {
+                details.record_handover(
+                    Handover::Consumed,
+                    record.provider.as_str(),
+                    handled.is_err(),
+                    began.elapsed(),
+                );
+            }
             handled
         }
         None => Err("the subscription's actor no longer runs on this host".to_owned()),

@@ -8,6 +8,7 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 use weft_compose::injection::InjectedFailure;
 use weft_http::{HttpError, Replay};
 use weft_observability::metrics::{Operation, Outcome, Value, method_name};
+use weft_observability::stats::PartKind;
 use weft_observability::trace::service_name;
 
 use super::{HttpImport, RequestFailure, Response, attempt, denied_or_failed, describe, note_status, server};
@@ -190,7 +191,8 @@ async fn record_stopped(call: &Invocation, method: &http::Method, to: &Uri, stop
         Stopped::Injected(InjectedFailure::Trap) => HttpError::ConnectionTerminated,
         Stopped::Injected(_) => HttpError::DestinationUnavailable(INJECTED.to_owned()),
     };
-    let running = Running::start(call, Operation::HttpRequest);
+    let running =
+        Running::start(call, Operation::HttpRequest).waiting_for(PartKind::Server, super::server(to).into());
     describe(&running.span, call, method, to);
     let _ = running
         .run(async { Err::<(), _>(RequestFailure { to, error: error() }) })
@@ -206,7 +208,7 @@ async fn to_actor(
     begun: Result<Option<Instant>, Stopped>,
 ) -> Result<Response, CallError> {
     let (running, name) = (
-        Running::start(call, Operation::HttpRequest),
+        Running::start(call, Operation::HttpRequest).waiting_for(PartKind::Actor, actor.name.as_str().into()),
         service_name(actor.name.as_str()),
     );
     call.note_callee(&actor.name, &running.span);

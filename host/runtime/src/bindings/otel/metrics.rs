@@ -17,7 +17,7 @@ pub(crate) struct Exported(BTreeMap<SeriesKey, ((u64, u32), Measurement)>);
 
 /// Records all valid points. Returns the reason for the first point that could not be recorded.
 pub(super) fn export(state: &mut InstanceState, all: ResourceMetrics) -> Result<(), String> {
-    let metrics = state.call().actor.metrics.clone();
+    let call = state.call().clone();
     let exported = &mut state.exported.get_or_insert_default().0;
     let mut result = Ok(());
     for metric in all.scope_metrics.into_iter().flat_map(|scope| scope.metrics) {
@@ -26,14 +26,14 @@ pub(super) fn export(state: &mut InstanceState, all: ResourceMetrics) -> Result<
         for (pairs, total) in points {
             let recorded = SeriesKey::new(&metric.name, &metric.unit, attributes(pairs)).and_then(|key| {
                 let before = exported.get(&key).filter(|(start, _)| Some(*start) == since);
-                metrics.guest().record(
+                call.actor.metrics.guest().record(
                     &key,
                     before.map_or_else(|| total.clone(), |(_, before)| total.since(before)),
                 )?;
                 exported.extend(since.map(|since| (key, (since, total))));
                 Ok(())
             });
-            metrics.guest_point(recorded.is_err());
+            call.count_guest_point(&metric.name, recorded);
             result = result.and(recorded);
         }
     }

@@ -223,10 +223,9 @@ impl Open {
             Operation::SqlExecute
         };
         let mut session = self.session.lock().await;
-        let output = self
-            .server
-            .observed(call, operation, session.run(statement, &params, effect))
-            .await;
+        let mut running = self.server.start(call, operation);
+        running.statement = Some(call.target().actor.statements.describe(statement, "postgres"));
+        let output = running.run(session.run(statement, &params, effect)).await;
         output.map_err(|error| Error::QueryFailed(query_error(error)))
     }
 }

@@ -11,14 +11,14 @@ use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Rows, Sql, SqlError, SqlTransaction, SqlValue};
 use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
+use weft_providers::statements::control::Control;
 
 use super::wit::fermyon::spin::sqlite::{Error, QueryResult, RowResult, Value};
 use super::{forms, labelled};
 use crate::bindings::function::{
     Context, HeapLen, Interface, define, handle, method, plain, resource, streamed,
 };
-use crate::bindings::operation::on_provider;
-use crate::bindings::sql::control::Control;
+use crate::bindings::operation::{on_provider, with_statement};
 use crate::invocation::Invocation;
 
 type Connection = Arc<Mutex<Session>>;
@@ -119,7 +119,8 @@ async fn execute(
                 .last_row
                 .clone()
                 .scope(session.query(call, statement, params));
-            on_provider(call, Operation::SqlQuery, asked).await
+            let described = call.target().actor.statements.describe(statement, "sqlite");
+            with_statement(call, Operation::SqlQuery, Some(described), asked).await
         }
     };
     let Rows { columns, rows, .. } = rows.map_err(|error| match error {

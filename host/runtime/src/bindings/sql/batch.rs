@@ -11,7 +11,7 @@ use super::{
     Answer, Context, DATABASE, Error, ResultSet, Transaction, Value, database, linked, rows_of, rows_within,
     values,
 };
-use crate::bindings::operation::on_provider;
+use crate::bindings::operation::{sql_backend, with_statement};
 use crate::store::{InstanceState, current_call};
 
 /// The most queries of one call that run at the same time. Each takes a connection, and its result takes memory of the host.
@@ -71,9 +71,21 @@ async fn outputs_of(mut context: Context<'_>, statements: Vec<Statement>) -> Res
             Effect::Changes
         },
     }));
+    let texts = statements.iter().map(|statement| statement.text.as_str());
+    let described = call
+        .target()
+        .actor
+        .statements
+        .describe_batch(texts, sql_backend(&call, DATABASE));
     let deadline = super::take_deadline(&call, call.deadline());
     let asked = async { database?.batch(statements, Some(deadline)).await };
-    let outputs = on_provider(&call, Operation::SqlBatch, call.last_row().scope(asked)).await;
+    let outputs = with_statement(
+        &call,
+        Operation::SqlBatch,
+        Some(described),
+        call.last_row().scope(asked),
+    )
+    .await;
     outputs.map_err(|failed| Failure {
         statement: failed.statement.and_then(|index| index.try_into().ok()),
         cause: failed.error.into(),

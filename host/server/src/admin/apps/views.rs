@@ -10,6 +10,7 @@ use axum::extract::{Query, State};
 use weft_api as api;
 use weft_api::ByName;
 use weft_compose::capability::is_single_host;
+use weft_compose::capability::standbys;
 use weft_compose::credentials::shown as shown_option;
 use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
 use weft_control_plane::condition::ConditionKind;
@@ -26,6 +27,9 @@ use crate::admin::security::access::Sender;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::other_hosts;
 use crate::admin::transport::problem::{Checked, Problem};
+
+/// A lost host lists as many actors as its record will have.
+const GONE_ACTORS_MAX: usize = 200;
 
 type Answer<T> = Result<Json<T>, Problem>;
 type NameFilter = Checked<Query<ByName>>;
@@ -89,12 +93,19 @@ pub(crate) async fn hosts(
     let silent = admin.status.mesh.iter().flat_map(|mesh| mesh.unrecorded_losses());
     let silent =
         silent.filter(|(member, _)| !desired.gone.keys().any(|name| name.as_str() == member.host.name));
+    let placed_on = |name: &str| {
+        let placed = desired
+            .placements
+            .iter()
+            .filter(|(_, hosts)| hosts.iter().any(|host| host.as_str() == name));
+        texts(placed.map(|(actor, _)| actor).take(GONE_ACTORS_MAX))
+    };
     let silent = silent.map(|(member, age)| api::GoneHost {
+        actors: placed_on(&member.host.name),
         host: member.host.name,
         version: member.details.version,
         labels: member.details.labels,
         since: weft_control_plane::mesh::seconds_now().saturating_sub(age.as_secs()),
-        actors: Vec::new(),
         drained: false,
     });
     let gone = gone
@@ -307,6 +318,7 @@ pub(crate) async fn providers(
                         .pop()
                 }),
             survives: survives(record, admin.status.mesh.as_deref()).map(str::to_owned),
+            replicas: replicas(record, admin.status.mesh.as_deref()),
             host_labels: desired
                 .home_labels
                 .get(name)
@@ -549,6 +561,18 @@ fn shown(all: &[&RouteRecord]) -> Vec<api::Route> {
 
 pub(super) fn running<'a>(state: &'a Snapshot, name: &weft_compose::ActorName) -> Option<&'a ActorState> {
     state.find(name).map(|index| state.actor(index))
+}
+
+/// The number of copies of a provider's data, if Weft knows it.
+fn replicas(
+    record: &weft_compose::ProviderRecord,
+    mesh: Option<&weft_control_plane::mesh::Mesh>,
+) -> Option<usize> {
+    match LatticeStore::of(record, mesh.map(|mesh| &mesh.servers)) {
+        Some(store) => store.servers.survey()?.healthy_replicas(&store.name),
+        None if record.capability.is_store() && is_single_host(&record.backend) => Some(1),
+        None => Some(standbys(&record.config).count() + 1).filter(|count| *count > 1),
+    }
 }
 
 /// The worst failure that the data of a provider survives.

@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = files![
     "/vendor/uPlot.min.css",
     "/views/actor.js",
     "/views/apps.js",
+    "/views/endpoints.js",
     "/views/host.js",
     "/views/hosts.js",
     "/views/jobs.js",
@@ -35,6 +36,7 @@ const FILES: &[(&str, &str)] = files![
     "/views/overview.js",
     "/views/provider.js",
     "/views/recordings.js",
+    "/views/stores.js",
     "/views/traces.js",
 ];
 

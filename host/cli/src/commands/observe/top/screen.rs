@@ -102,7 +102,11 @@ impl Screen {
             }
             KeyCode::Char('q') => return ControlFlow::Break(()),
             KeyCode::Char('/') => self.is_typing = true,
-            KeyCode::Char('s') => self.sort = after(self.view.columns(), self.sort, 1),
+            KeyCode::Char('s') => {
+                let mut columns = self.view.columns().to_vec();
+                columns.retain(|column| Sort::value_variants().contains(column));
+                self.sort = after(&columns, self.sort, 1);
+            }
             KeyCode::Char('w') => {
                 self.query.window_s = Some(after(&WINDOWS_S, self.query.window_s.unwrap_or_default(), 1))
             }
@@ -120,6 +124,9 @@ impl Screen {
             }
             _ => {}
         }
+        if self.query.details != self.view.needs_details() {
+            (self.query.details, self.sort) = (self.view.needs_details(), self.view.default_sort());
+        }
         ControlFlow::Continue(())
     }
 
@@ -131,7 +138,8 @@ impl Screen {
             View::Apps | View::Push => (View::Actors, Some(row.name.clone())),
             View::Actors | View::Routes => (View::Hosts, Some(row.name.clone())),
             View::Calls => (View::Hosts, row.target.clone()),
-            View::Providers | View::Hosts => return,
+            View::Endpoints => (View::Statements, Some(row.name.clone())),
+            View::Providers | View::Hosts | View::Statements => return,
         };
         self.back.push((self.view, self.query.name.clone()));
         self.go(next);
@@ -259,7 +267,11 @@ impl Screen {
             .collect();
         // Columns that don't fit are omitted, because a truncated number would be misread.
         let mut left = usize::from(area.width) + 2;
+        let is_prose = |column: usize| self.view.needs_details() && column + 1 == header.len();
         let widths = (0..header.len()).map_while(|column| {
+            if is_prose(column) {
+                return u16::try_from(left.checked_sub(2)?).ok();
+            }
             let cells = rows.iter().map(|(cells, _)| cells).chain([&header]);
             let width = cells
                 .map(|cells| cells[column].chars().count())
@@ -271,13 +283,19 @@ impl Screen {
         let widths: Vec<_> = widths.collect();
         let row = |cells: Vec<String>| {
             let lines = cells.into_iter().map(Line::from).enumerate();
-            Row::new(lines.map(|(column, line)| if column == 0 { line } else { line.right_aligned() }))
+            Row::new(lines.map(|(column, line)| {
+                if column == 0 || is_prose(column) {
+                    line
+                } else {
+                    line.right_aligned()
+                }
+            }))
         };
         let rows = rows
             .into_iter()
             .map(|(cells, has_errors)| if has_errors { row(cells).red() } else { row(cells) });
         let table = Table::new(rows, widths)
-            .header(row(header).bold())
+            .header(row(header.clone()).bold())
             .column_spacing(2)
             .row_highlight_style(Style::new().reversed());
         self.table.selected_mut().get_or_insert(0);

@@ -16,6 +16,10 @@ pub(super) enum View {
     Hosts,
     /// Held connections, and the messages that were pushed to them.
     Push,
+    /// The routes of the apps' frameworks, functions and triggers, and where their time goes.
+    Endpoints,
+    /// SQL statements without their values.
+    Statements,
 }
 
 /// The columns, in their order.
@@ -37,6 +41,21 @@ pub(super) enum Sort {
     Instances,
     /// Connections that hosts hold.
     Connections,
+    /// The sum of the durations.
+    Time,
+    /// The mean duration.
+    Mean,
+    /// The executions of a statement in each invocation that runs it.
+    Repeats,
+    /// The id of a recent request, for `weft trace`.
+    #[value(skip)]
+    Example,
+    /// Where the time of an endpoint goes.
+    #[value(skip)]
+    Parts,
+    /// The text of a statement.
+    #[value(skip)]
+    Statement,
 }
 
 /// The word for `value` on the command line.
@@ -50,7 +69,10 @@ pub(super) fn word(value: &impl ValueEnum) -> String {
 impl Sort {
     fn number(self, row: &StatsRow) -> Option<f64> {
         Some(match self {
-            Self::Name => return None,
+            Self::Name | Self::Example | Self::Parts | Self::Statement => return None,
+            Self::Time => row.total_ms,
+            Self::Mean => row.total_ms / row.calls.max(1) as f64,
+            Self::Repeats => row.calls as f64 / row.invocations?.max(1) as f64,
             Self::Calls => row.calls as f64,
             Self::Rate => row.rate,
             Self::Errors => row.errors as f64 * 100.0 / row.calls.max(1) as f64,
@@ -66,7 +88,39 @@ impl Sort {
     }
 }
 
+/// The most parts of an endpoint's time that a row names.
+const PARTS_MAX: usize = 4;
+
+/// Describes the largest parts of an endpoint's time, such as `71% shop/db, 29% own code`.
+fn parts_of(row: &StatsRow) -> String {
+    let described = row.parts.iter().filter_map(|part| {
+        let percent = 100.0 * part.total_ms / row.total_ms;
+        let name = match (&part.name, part.kind.as_str()) {
+            (Some(name), _) => service_name(name),
+            (None, "own") => "own code",
+            (None, kind) => kind,
+        };
+        let far = if part.is_far { " (another region)" } else { "" };
+        (percent >= 1.0).then(|| format!("{:.0}% {name}{far}", percent.min(100.0)))
+    });
+    text(&Vec::from_iter(described.take(PARTS_MAX)).join(", "))
+}
+
 impl View {
+    /// Whether the rows come only with the parameter `details`.
+    pub(super) fn needs_details(self) -> bool {
+        matches!(self, Self::Endpoints | Self::Statements)
+    }
+
+    /// The column by which the rows are sorted, unless the user chooses another.
+    pub(super) fn default_sort(self) -> Sort {
+        if self.needs_details() {
+            Sort::Time
+        } else {
+            Sort::Errors
+        }
+    }
+
     pub(super) fn rows<'a>(self, stats: &'a Stats, sort: Sort, filter: &str) -> Vec<&'a StatsRow> {
         let all = match self {
             Self::Apps => &stats.apps,
@@ -76,6 +130,8 @@ impl View {
             Self::Providers => &stats.providers,
             Self::Hosts => &stats.hosts,
             Self::Push => &stats.push,
+            Self::Endpoints => &stats.endpoints,
+            Self::Statements => &stats.statements,
         };
         let filter = service_name(filter).to_lowercase();
         let mut rows: Vec<_> = all
@@ -102,6 +158,25 @@ impl View {
                 Sort::Rate,
                 Sort::Errors,
             ],
+            Self::Endpoints => &[
+                Sort::Name,
+                Sort::Calls,
+                Sort::Errors,
+                Sort::P95,
+                Sort::Time,
+                Sort::Example,
+                Sort::Parts,
+            ],
+            Self::Statements => &[
+                Sort::Name,
+                Sort::Calls,
+                Sort::Errors,
+                Sort::Mean,
+                Sort::Time,
+                Sort::Repeats,
+                Sort::Example,
+                Sort::Statement,
+            ],
             Self::Routes | Self::Calls | Self::Providers => &Sort::value_variants()[..=Sort::P99 as usize],
         }
     }
@@ -110,6 +185,9 @@ impl View {
         let name = |column: &Sort| match (self, column) {
             (Self::Push, Sort::Calls) => "MESSAGES".to_owned(),
             (Self::Push, Sort::Errors) => "DROPPED".to_owned(),
+            (_, Sort::Example) => "EXAMPLE".to_owned(),
+            (_, Sort::Parts) => "WHERE THE TIME GOES".to_owned(),
+            (_, Sort::Statement) => "STATEMENT".to_owned(),
             _ => word(column).to_uppercase(),
         };
         let title = |column: &Sort| name(column) + if sorted == Some(*column) { "▼" } else { "" };
@@ -118,10 +196,18 @@ impl View {
 
     pub(super) fn cells(self, row: &StatsRow) -> Vec<String> {
         let cell = |column: &Sort| match (column, column.number(row)) {
+            (Sort::Name, _) if self == Self::Statements => text(service_name(&row.name)),
             (Sort::Name, _) => self.name(row),
+            (Sort::Example, _) => or_dash(row.example.as_deref().and_then(|id| id.get(..16))),
+            (Sort::Parts, _) => parts_of(row),
+            (Sort::Statement, _) => text(row.target.as_deref().unwrap_or_default()),
+            (Sort::Repeats, Some(mean)) if row.loops > Some(0) => format!("{mean:.1} (loop)"),
+            (Sort::Repeats, Some(mean)) => format!("{mean:.1}"),
             (Sort::Rate, Some(rate)) => format!("{rate:.1}/s"),
             (Sort::Errors, Some(percent)) if row.errors > 0 => format!("{} ({percent:.1}%)", row.errors),
-            (Sort::P50 | Sort::P95 | Sort::P99, Some(millis)) => micros(millis * 1e3),
+            (Sort::P50 | Sort::P95 | Sort::P99 | Sort::Mean | Sort::Time, Some(millis)) => {
+                micros(millis * 1e3)
+            }
             (_, number) => or_dash(number),
         };
         self.columns().iter().map(cell).collect()
@@ -131,6 +217,7 @@ impl View {
         let name = service_name(&row.name);
         text(&match (self, &row.target) {
             (Self::Routes, Some(route)) => format!("{route} → {name}"),
+            (Self::Endpoints | Self::Statements, Some(target)) => format!("{name} {target}"),
             (_, Some(callee)) => format!("{name} → {}", service_name(callee)),
             (_, None) => name.to_owned(),
         })

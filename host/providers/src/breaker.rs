@@ -60,7 +60,7 @@ pub struct OpenCircuit {
 
 impl Breaker {
     /// Whether a call may go to `destination`.
-    pub(crate) fn admits(&self, destination: &str, now: Instant) -> bool {
+    pub fn admits(&self, destination: &str, now: Instant) -> bool {
         let mut circuits = self.0.lock();
         match circuits
             .get_mut(destination)
@@ -78,11 +78,11 @@ impl Breaker {
         }
     }
 
-    pub(crate) fn succeeded(&self, destination: &str) {
+    pub fn succeeded(&self, destination: &str) {
         self.0.lock().remove(destination);
     }
 
-    pub(crate) fn failed(&self, destination: &str, cause: String, now: Instant) {
+    pub fn failed(&self, destination: &str, cause: String, now: Instant) {
         let mut circuits = self.0.lock();
         circuits.retain(|_, circuit| now < circuit.last_failure + FORGOTTEN_AFTER);
         if circuits.len() == CIRCUITS_MAX && !circuits.contains_key(destination) {
@@ -123,7 +123,7 @@ impl Breaker {
 }
 
 /// Limits the retries of one link.
-pub(crate) struct RetryBudget(Mutex<(f64, Instant)>);
+pub struct RetryBudget(Mutex<(f64, Instant)>);
 
 impl Default for RetryBudget {
     fn default() -> Self {
@@ -132,13 +132,13 @@ impl Default for RetryBudget {
 }
 
 impl RetryBudget {
-    pub(crate) fn count_call(&self) {
+    pub fn count_call(&self) {
         let (balance, _) = &mut *self.0.lock();
         *balance = (*balance + BUDGET_PER_CALL).min(BUDGET_MAX);
     }
 
     /// Takes one retry from the budget, if one is left.
-    pub(crate) fn take(&self, now: Instant) -> bool {
+    pub fn take(&self, now: Instant) -> bool {
         let (balance, refilled) = &mut *self.0.lock();
         let earned = now.saturating_duration_since(*refilled).as_secs_f64() * BUDGET_PER_SECOND;
         (*balance, *refilled) = ((*balance + earned).min(BUDGET_MAX), now);

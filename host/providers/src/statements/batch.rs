@@ -4,7 +4,7 @@ use weft_capabilities::sql::lexer;
 use weft_capabilities::sql::tables::Dialect;
 
 /// The statements of a batch, without their semicolons.
-pub(super) fn statements(text: &str) -> Vec<&str> {
+pub fn statements(text: &str) -> Vec<&str> {
     let ranges = lexer::statements(text, Dialect::Postgres).into_iter();
     let statements = ranges.map(|range| &text[range]);
     statements

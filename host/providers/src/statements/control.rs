@@ -4,7 +4,7 @@ use weft_capabilities::sql::lexer::{Piece, pieces};
 use weft_capabilities::sql::tables::Dialect;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Control {
+pub enum Control {
     Begin,
     Commit,
     Rollback,
@@ -13,7 +13,7 @@ pub(crate) enum Control {
 impl Control {
     /// Recognizes a plain statement that begins or ends a transaction. Returns `None` for extended forms such as
     /// `ROLLBACK TO` and `BEGIN READ ONLY`, which the backends reject.
-    pub(crate) fn of(statement: &str) -> Option<Self> {
+    pub fn of(statement: &str) -> Option<Self> {
         // A statement that the dialects read differently is left to its backend too.
         let control = Self::in_dialect(statement, Dialect::Sqlite)?;
         (Self::in_dialect(statement, Dialect::Postgres) == Some(control)).then_some(control)

@@ -1,0 +1,57 @@
+//! SQLAlchemy on both databases, and after its data has moved from one to the other.
+
+use weft_servers::{Postgres, eventually};
+
+use super::Folder;
+use crate::support::{AppFile, Weft};
+
+/// Builds the actor with an engine for `dialect`.
+fn build(project: &Folder, dialect: &str) {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sqlalchemy/app.py");
+    project.run(&format!(
+        "sed s/sqlite+weft/{dialect}+weft/ '{source}' >api/app.py; weft build"
+    ));
+}
+
+fn manifest(project: &Folder, backend: &str) -> AppFile {
+    AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: post, routes: [{{ actor: api }}], providers: {{ db: {{ capability: sql, backend: {backend} }} }},
+           actors: {{ api: {{ component: {:?}, links: {{ weft:sql: {{ provider: db }} }} }} }} }}",
+        project.0.path().join("build/api.wasm")
+    ))
+}
+
+fn postgres(server: &Postgres) -> String {
+    format!("postgres, config: {{ url: '{}' }}", server.url())
+}
+
+async fn check(weft: &Weft, method: &str, number: u32) {
+    let reply = weft.send(method, &format!("/{number}"), "").await;
+    let expected = format!("{number} LARGE {number} days, 0:00:01.500000");
+    assert_eq!(reply.text(), expected, "{}", weft.log());
+}
+
+#[tokio::test]
+#[ignore = "compiles an interpreter: `cargo xtask soak --only sdk` runs it"]
+async fn uuids_enums_and_intervals_are_found_after_a_copy_to_postgres() {
+    let (project, server) = (Folder::empty(), Postgres::start());
+    project.run("weft new . --lang python --with sql; echo SQLAlchemy >requirements.txt");
+    build(&project, "sqlite");
+    let weft = Weft::app(&manifest(&project, "sqlite"), &[]);
+    check(&weft, "POST", 2).await;
+    let moved = manifest(&project, &postgres(&server));
+    weft.cli(&["deploy", &moved.arg(), "--copy"]).await;
+    eventually("the actor answers", async || weft.get("/2").await.status == 200).await;
+    check(&weft, "GET", 2).await;
+    check(&weft, "POST", 3).await;
+    assert!(server.run("SELECT count(*) FROM parcels").contains('2'));
+
+    // An engine for Postgres uses the native types.
+    build(&project, "postgresql");
+    let server = Postgres::start();
+    let weft = Weft::app(&manifest(&project, &postgres(&server)), &[]);
+    check(&weft, "POST", 2).await;
+    let types =
+        server.run("SELECT concat_ws(' ', pg_typeof(id), pg_typeof(size), pg_typeof(transit)) FROM parcels");
+    assert!(types.contains("uuid size interval"), "{types}");
+}

@@ -1,0 +1,77 @@
+//! Removes the values from a database's message.
+//!
+//! A message can quote literals and parameters anywhere, and without quotes. Only words that are known not to be values remain.
+
+/// The words of the usual messages of SQLite, Postgres and Weft.
+const WORDS: &str = "a aborted access actors administrator after aggregate allowed already ambiguous an and are argument arguments array at \
+    bad be because been begin bigint block boolean broken by byte can can't canceling cannot cast character clause closed column columns \
+    command commands commit concurrent connection constraint convert corrupt could current data database datatype date db deadlock denied \
+    detected disk division does due during encoding end error exceeded execute exist exists expected expression failed fatal field for \
+    format found from fts5 function group has have i/o identifier ignored image in incomplete index input integer interval invalid io is \
+    its json large literal lock long malformed many match mismatch missing misuse more must name named near no not number numeric of on \
+    one only operator or out overflow parameter parameters path permission pipe pragma query quoted range read-only readonly real reference \
+    relation reset result returned rollback row rows run savepoint schema sequence serialize server should statement statements string \
+    subquery such supported syntax table terminating text than the time timed timeout timestamp to token too transaction type unexpected \
+    unknown unrecognized unterminated until update used uuid value values varying view was with without wrong zero zone";
+
+/// Cuts `message` before the first word that may be a value. It keeps the names of the tables in the statement's `summary`.
+pub fn without_values(message: &str, summary: &str) -> String {
+    let (mut shown, mut previous) = (Vec::new(), "");
+    for word in message.split(' ') {
+        let bare = word.trim_end_matches([':', ',', ';']);
+        let name = bare.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
+        let is_table = ["table", "relation"].contains(&previous)
+            && summary.split(' ').any(|table| table == name.unwrap_or(bare));
+        if is_table
+            || WORDS
+                .split(' ')
+                .any(|known| known.eq_ignore_ascii_case(bare.trim_matches('`')))
+        {
+            shown.push(word);
+        } else {
+            shown.push("?");
+            // Only a name has a known end.
+            if name.is_none() || !["column", "relation"].contains(&previous) {
+                break;
+            }
+        }
+        previous = bare;
+    }
+    shown.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_databases_keep_their_tables_and_lose_their_values() {
+        for (message, shown) in [
+            ("the statement can't be run: no such table: orders", None),
+            (r#"relation "orders" does not exist"#, None),
+            ("division by zero", None),
+            (
+                r#"relation "ada" does not exist"#,
+                Some("relation ? does not exist"),
+            ),
+            (
+                r#"column "ada@example.com" does not exist"#,
+                Some("column ? does not exist"),
+            ),
+            (
+                r#"syntax error at or near "'Ada is a value'""#,
+                Some("syntax error at or near ?"),
+            ),
+            (
+                "no such column: ada in select 1 where a in('ada')",
+                Some("no such column: ?"),
+            ),
+            ("bad address ada", Some("bad ?")),
+            ("bad JSON path: 'error'", Some("bad JSON path: ?")),
+            ("date out of range: 2020-13-01", Some("date out of range: ?")),
+            ("failed\nDETAIL: Ada", Some("?")),
+        ] {
+            assert_eq!(without_values(message, "SELECT orders"), shown.unwrap_or(message));
+        }
+    }
+}
