@@ -116,6 +116,8 @@ func send(body *bodyWriter, source io.Reader) error {
 func toResponse(incoming *types.IncomingResponse, request *http.Request) *http.Response {
 	defer incoming.Drop()
 	status, header := int(incoming.Status()), toHeader(incoming.Headers())
+	body := newBodyReader(incoming.Consume().Ok())
+	body.deadline, _ = request.Context().Deadline()
 	return &http.Response{
 		Status:        strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
 		StatusCode:    status,
@@ -123,7 +125,7 @@ func toResponse(incoming *types.IncomingResponse, request *http.Request) *http.R
 		ProtoMajor:    1,
 		ProtoMinor:    1,
 		Header:        header,
-		Body:          newBodyReader(incoming.Consume().Ok()),
+		Body:          body,
 		ContentLength: contentLength(header),
 		Request:       request,
 	}

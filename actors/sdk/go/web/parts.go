@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"time"
 
 	types "weft/internal/wit/wasi_http_types"
 	streams "weft/internal/wit/wasi_io_streams"
@@ -56,6 +57,8 @@ type bodyReader struct {
 	stream *streams.InputStream
 	// buffered holds the rest of the last piece. The pieces are large, because each read is a call of the host.
 	buffered []byte
+	// deadline ends a body that keeps arriving slowly. The host ends a body that stalls.
+	deadline time.Time
 }
 
 func newBodyReader(body *types.IncomingBody) *bodyReader {
@@ -67,6 +70,9 @@ func (r *bodyReader) Read(to []byte) (int, error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 	for len(r.buffered) == 0 && len(to) > 0 {
+		if !r.deadline.IsZero() && time.Now().After(r.deadline) {
+			return 0, context.DeadlineExceeded
+		}
 		piece := r.stream.BlockingRead(64 << 10)
 		if piece.IsErr() {
 			return 0, streamError(piece.Err(), io.EOF)
