@@ -2,6 +2,9 @@
 // The other views must name the cause too, or say that they cannot see.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { get } from "node:http";
+import { json } from "node:stream/consumers";
 import { writeFileSync } from "node:fs";
 import { run, signIn } from "./browser.js";
 import { app, deploy, FOLDER, host, load, NATS, proxy, send, shop, threeHosts, until, weft } from "./lattice.js";
@@ -125,6 +128,14 @@ const SCENARIOS = {
 
   async region() {
     const hosts = [...(await threeHosts()), await host("us-2")];
+    // A host cannot fetch components from a host that it has not heard yet.
+    for (const { data } of hosts) {
+      await until("each host knows all others", async () => {
+        const [reply] = await once(get({ socketPath: `${data}/admin.sock`, path: "/v1/hosts" }), "response");
+        const seen = /** @type {{ hosts: { http: string }[] }} */ (await json(reply));
+        return seen.hosts.filter(({ http }) => http).length === hosts.length;
+      });
+    }
     const far = { hostLabels: { region: "us" } };
     const visit = await shop(hosts[0].http, {
       goods: { capability: "key-value", backend: "redb", ...far },
