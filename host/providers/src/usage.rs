@@ -33,7 +33,7 @@ pub enum Noted {
     Failure(String),
     /// A failure with a message of a database. Any word of the message may be a value, so no span may show it as it is.
     OfDatabase {
-        /// The provider's name, as it stands before the reason of a `Failure`.
+        /// The provider's name and a colon, which the span shows before the message.
         prefix: String,
         message: String,
         /// Whether the database has rejected the statement as invalid.

@@ -1,4 +1,4 @@
-//! What an actor does with its time: its endpoints, their waits, its SQL statements, and the work that it hands over.
+//! The measurements of an actor's endpoints, their waits, its SQL statements, and the work that it hands over.
 //!
 //! Owns these series and their bounds. Must not know how an invocation measures its waits.
 

@@ -35,7 +35,7 @@ fn known_method(method: &http::Method) -> u32 {
     known.unwrap_or(METHODS.len() - 1) as u32
 }
 
-/// What the metrics know of a request before its response.
+/// The attributes of a request that are known before its response.
 #[derive(Debug, Clone, Copy)]
 pub struct HttpRequest {
     method: u8,

@@ -1,4 +1,4 @@
-//! What a panel says when it has no data.
+//! The messages of panels that have no data.
 
 /// The beginning of a metric's name, and the reason why a panel of that metric is empty. The first match applies.
 const REASONS: &[(&str, &str)] = &[

@@ -211,7 +211,7 @@ export class Exchange {
   }
 }
 
-/** What answers requests: the default export, or else the server of `node:http`. */
+/** The handler of requests is the default export, or else the server of `node:http`. */
 export const served: { app?: App } = { app: undefined };
 
 function startPrepared(exchange: Exchange): void {

@@ -1,4 +1,4 @@
-/** What the manifest gives to the actor. The build learns only names. */
+/** The settings that the manifest gives to the actor. The build learns only names. */
 interface Settings {
   variables: string[];
   secrets: string[];

@@ -6,7 +6,7 @@
 import { define, hooks } from "./hooks.ts";
 import { caller } from "./stack.ts";
 
-/** What a setting is while the build looks for reads. The memory of such a run is discarded. */
+/** The value of a setting while the build looks for reads. The memory of such a run is discarded. */
 const PLACEHOLDER = "https://placeholder.invalid/of-a-setting-in-the-manifest";
 
 const write = console.error;

@@ -55,7 +55,7 @@ impl Bucket {
         })
     }
 
-    /// Returns those of `keys` that exist, with their values.
+    /// Returns each of the `keys` that exists, with its value.
     pub fn get_many(&self, keys: &[String]) -> Result<Vec<(String, Vec<u8>)>, StoreError> {
         Ok(batch::get_many(&self.0, keys)
             .map_err(failed)?

@@ -175,7 +175,7 @@ impl EventStream {
     }
 }
 
-/// What has happened on a WebSocket.
+/// An event of a WebSocket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A client wants to connect. Respond with a status such as 401 to reject it.

@@ -135,7 +135,7 @@ pub(crate) struct Running<'a> {
     operation: Operation,
     pub(crate) span: Span,
     pub(super) statement: Option<Arc<Statement>>,
-    /// What the guest waits for, unless a provider notes that it serves the operation.
+    /// The actor or server that the guest waits for, unless a provider notes that it serves the operation.
     part: Part,
 }
 

@@ -1,4 +1,4 @@
-//! What an invocation was called for, and what it has waited for. Both go into the figures of its endpoint.
+//! The route and the waits of an invocation. Both go into the figures of its endpoint.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

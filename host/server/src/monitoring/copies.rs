@@ -116,7 +116,7 @@ impl Row {
     }
 }
 
-/// What this host has sent of its own samples.
+/// The progress of this host in sending its own samples.
 #[derive(Default)]
 pub(super) struct Sent {
     /// The samples that start earlier have been sent in their final state.

@@ -1,4 +1,4 @@
-// What the classes of the web APIs share.
+// The code that the classes of the web APIs share.
 import { define } from "../hooks.ts";
 
 /** The key of an object's internal state. Unlike a private field, it works through a proxy, and is fast in an interpreter. */

@@ -9,7 +9,7 @@ const JOBS_BEFORE_EARLY_TIMER = 200;
 const EARLY_TIMERS_MAX = 10_000;
 
 let lastId = 0;
-/** What to report about each timer of the top-level code if it is still pending at the end of the build. */
+/** The message for each timer of the top-level code that is still pending at the end of the build. */
 const early = new Map<number, () => void>();
 
 function startEarly(id: number, isImmediate: boolean, fire: () => void): void {

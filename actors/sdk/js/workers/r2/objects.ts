@@ -1,6 +1,6 @@
 // The objects that an R2 bucket returns, and the conditions and ranges that its methods accept.
 
-/** What the index stores about an object. */
+/** The entry of an object in the index. */
 export interface Entry {
   keyHash: string;
   version: string;

@@ -23,7 +23,7 @@ struct Sdk {
     source: String,
     /// The type of the actor's exceptions.
     exception: &'static str,
-    /// What a caller gets if `charge` fails.
+    /// The error that a caller gets if `charge` fails.
     error: &'static str,
 }
 
