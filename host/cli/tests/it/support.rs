@@ -390,6 +390,23 @@ impl Weft {
             .status()
             .unwrap();
         assert!(done.success());
+        if signal == "-STOP" {
+            self.wait_until_stopped();
+        }
+    }
+
+    /// One thread receives SIGSTOP. Until that thread gets a processor, the other threads still answer requests.
+    fn wait_until_stopped(&self) {
+        let (threads, started) = (format!("/proc/{}/task", self.child.id()), Instant::now());
+        let is_stopped = |thread: std::io::Result<std::fs::DirEntry>| {
+            // A thread that has just exited runs nothing either.
+            let stat = thread.and_then(|thread| std::fs::read_to_string(thread.path().join("stat")));
+            stat.map_or(true, |stat| stat.contains(") T "))
+        };
+        while !std::fs::read_dir(&threads).unwrap().all(is_stopped) {
+            assert!(started.elapsed() < WAIT_MAX, "weft did not stop");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     pub(crate) fn has_exited(&mut self) -> bool {
