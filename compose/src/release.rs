@@ -72,6 +72,9 @@ pub enum Feature {
     Conversions,
     Standbys,
     LatticeStores,
+    SeveralIssuers,
+    RedirectParameters,
+    SiteRules,
 }
 
 impl Feature {
@@ -101,6 +104,9 @@ impl Feature {
             Self::Conversions => (Release::V0_4, "calls between different versions of an interface"),
             Self::Standbys => (Release::V0_4, "standbys"),
             Self::LatticeStores => (Release::V0_4, "providers on NATS without a `url`"),
+            Self::SeveralIssuers => (Release::V0_4, "several issuers in `jwt`"),
+            Self::RedirectParameters => (Release::V0_4, "parameters in a `redirect`"),
+            Self::SiteRules => (Release::V0_4, "`_headers` and `_redirects`"),
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
             Self::StorePromises => (
                 Release::V0_4,

@@ -382,6 +382,9 @@ pub struct RolloutRecord {
     /// Why the rehearsal stops the rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal_failure: Option<String>,
+    /// Why the rehearsal has paused the rollout. An operator's `pause` or `resume` removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_reason: Option<String>,
     /// Identifies the manifest with its components.
     pub digest: String,
     /// The number of records that the manifest is stored in.

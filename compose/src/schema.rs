@@ -113,6 +113,7 @@ fn shape(of: &Shape) -> Value {
             "additionalProperties": { "type": scalar, "maxLength": HEADER_LEN_MAX },
         }),
         Shape::List(item) => json!({ "type": "array", "items": shape(item) }),
+        Shape::Map(item) => json!({ "type": "object", "additionalProperties": shape(item) }),
         Shape::Named(item) => json!({
             "type": "object", "propertyNames": { "pattern": LABEL }, "additionalProperties": named(item),
         }),

@@ -45,3 +45,12 @@ pub(crate) fn shell_word(text: &str) -> String {
         shell_quoted(text)
     }
 }
+
+/// The first `named_max` of `names` with commas between them, followed by the number of the others.
+pub fn listed_up_to(names: &[impl AsRef<str>], named_max: usize) -> String {
+    let named = Vec::from_iter(names.iter().take(named_max).map(AsRef::as_ref)).join(", ");
+    match names.len().saturating_sub(named_max) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}

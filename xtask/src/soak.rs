@@ -74,6 +74,8 @@ enum Part {
     Sdk,
     /// The example Conduit on both databases and in two browsers, and 1,000 replays of it and of the shop
     Conduit,
+    /// All pairs of a route's options in a browser: at rest, through a second host and during a rollout
+    Pairs,
     /// The example of two teams that change their interface under load
     Teams,
     /// Components built with the SDKs of Spin, wasmCloud and others; writes their table in the docs
@@ -125,6 +127,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
         Some(Part::Sdk) => return test::sdk(project),
         Some(Part::Conduit) => return test::conduit(project),
+        Some(Part::Pairs) => return test::pairs(project),
         Some(Part::Teams) => return test::teams(project),
         Some(Part::Access) => return test::access(project),
         Some(Part::Mesh) => return test::mesh(project),
@@ -180,6 +183,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             Part::Conduit => {
                 let passed = test::conduit(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("Conduit", "2 tests", "both pass", passed)]
+            }
+            Part::Pairs => {
+                let passed = test::pairs(project)? == ExitCode::SUCCESS;
+                vec![Finding::new(
+                    "pairs of route options",
+                    "1 test",
+                    "it passes",
+                    passed,
+                )]
             }
             Part::Teams => {
                 let passed = test::teams(project)? == ExitCode::SUCCESS;

@@ -229,6 +229,11 @@ pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
     )
 }
 
+/// Runs all pairs of a route's options in a browser.
+pub(crate) fn pairs(project: &Project) -> anyhow::Result<ExitCode> {
+    run(project, &["--", "--ignored", "web::all_pairs"].map(str::to_owned))
+}
+
 /// Runs only the simulations, which need no server.
 pub(crate) fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitCode> {
     lattice_tests(project, seeds, "simulation::", &[])

@@ -158,24 +158,14 @@ impl HttpClient {
         B::Error: Into<BodyError>,
     {
         let mut key = target(&request)?;
-        let verdict = policy.allows(key.scheme(), key.bare_host(), key.port);
-        let named = match verdict {
-            Verdict::Denied => return Err(HttpError::HttpRequestDenied),
-            Verdict::Public => false,
-            Verdict::Private => true,
-        };
+        let named = is_named(policy, &key)?;
         key.is_h2c = !key.tls && policy.speaks_h2c(key.bare_host(), key.port);
         let proxy = self.0.proxies.of(request.uri());
         // The proxy resolves the name, so the address can't be checked here. The policy must therefore name the host.
         if proxy.is_some() && !named && !policy.names_host(key.scheme(), key.bare_host(), key.port) {
             return Err(HttpError::HttpRequestDenied);
         }
-        if let Some(address) = key
-            .address()
-            .filter(|address| !policy.allows_address(key.scheme(), *address, key.port, named))
-        {
-            return Err(HttpError::DestinationIpProhibited(Some(address)));
-        }
+        check_address(policy, &key, named)?;
         let takes_trailers = takes_trailers(request.headers());
         let mut request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         for name in CONNECTION_HEADERS {
@@ -351,6 +341,32 @@ impl HttpClient {
         let tasks = self.0.tasks.clone();
         let exchange = Exchange { kept, sent, tasks };
         response.map(|incoming| ResponseBody::new(incoming, options.between_bytes_timeout, exchange))
+    }
+}
+
+/// Checks a request against `policy`, as far as that needs neither a proxy nor the addresses of a name.
+///
+/// # Errors
+/// The error that [`HttpClient::send`] would return.
+pub fn check<B>(policy: &dyn Policy, request: &Request<B>) -> Result<(), HttpError> {
+    let key = target(request)?;
+    check_address(policy, &key, is_named(policy, &key)?)
+}
+
+/// Whether `policy` lets the destination have a private address. Fails if the policy denies the destination.
+fn is_named(policy: &dyn Policy, key: &Key) -> Result<bool, HttpError> {
+    match policy.allows(key.scheme(), key.bare_host(), key.port) {
+        Verdict::Denied => Err(HttpError::HttpRequestDenied),
+        Verdict::Public => Ok(false),
+        Verdict::Private => Ok(true),
+    }
+}
+
+fn check_address(policy: &dyn Policy, key: &Key, named: bool) -> Result<(), HttpError> {
+    let is_denied = |address: &IpAddr| !policy.allows_address(key.scheme(), *address, key.port, named);
+    match key.address().filter(is_denied) {
+        Some(address) => Err(HttpError::DestinationIpProhibited(Some(address))),
+        None => Ok(()),
     }
 }
 

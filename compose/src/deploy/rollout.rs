@@ -183,6 +183,7 @@ pub fn begin(
         reason: None,
         rehearsal: Vec::new(),
         rehearsal_failure: None,
+        pause_reason: None,
         digest,
         parts: parts.first().map_or(0, |part| part.parts),
         providers: providers.filter(is_new).collect(),
@@ -261,6 +262,7 @@ pub fn end(current: &CurrentApp, phase: Phase, reason: &str, change: &mut Change
     let record = RolloutRecord {
         phase,
         paused: false,
+        pause_reason: None,
         reason: (phase != Phase::Promoted).then(|| reason.to_owned()),
         ..active.clone()
     };

@@ -13,7 +13,7 @@ use crate::capability::Capability;
 use crate::fault::FaultKind;
 use crate::name::ProviderName;
 use crate::platform::{Need, need};
-use crate::release::Release::V0_3;
+use crate::release::Release::{V0_3, V0_4};
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -24,6 +24,10 @@ use crate::yaml::write::Keys;
 const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(24 * 3_600);
 /// The most retries of a call for which its caller waits.
 pub const RETRIES_MAX: u32 = 10;
+/// The first pause before a retry.
+pub const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The most time that a caller keeps for handling a failure.
+const HANDLING_TIME_MAX: Duration = Duration::from_secs(1);
 /// The most retries of a job. With the longest pause between attempts, they last for four days.
 const JOB_RETRIES: RangeInclusive<u64> = 0..=100;
 /// The default number of retries of a job, which last for about a quarter of an hour.
@@ -46,6 +50,9 @@ pub struct LinkOptions {
     /// Whether the caller gets a failure of the callee as an error, if the function can return one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub returns_failures: bool,
+    /// Whether the link has a circuit breaker. By default, a link with any other option has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<bool>,
     /// The SQL provider that stores calls of functions without a result as jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<ProviderName>,
@@ -76,6 +83,12 @@ pub(crate) const ON_FAILURE: Key = optional(
         examples: &["error", "trap"],
     },
 );
+pub(crate) const CIRCUIT_BREAKER: Key = optional(
+    "circuitBreaker",
+    V0_4,
+    "Whether calls fail at once while their target keeps failing. Default: true if the link has another option.",
+    Shape::Bool,
+);
 pub(crate) const QUEUE: Key = optional(
     "queue",
     V0_3,
@@ -93,6 +106,11 @@ impl LinkOptions {
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Whether the link has a circuit breaker.
+    pub fn has_breaker(&self) -> bool {
+        self.circuit_breaker.unwrap_or_else(|| !self.is_empty())
     }
 
     /// The time limit of each attempt.
@@ -121,6 +139,9 @@ impl LinkOptions {
                 let read = reader.text(&entry.key, &entry.node).map(returns_failures);
                 read.and_then(|read| reader.checked(&entry.key, &entry.node, read)) == Some(true)
             }),
+            circuit_breaker: fields
+                .get("circuitBreaker")
+                .and_then(|entry| reader.boolean(entry)),
             queue: fields.get("queue").and_then(|entry| {
                 let name = reader.label(&entry.node)?;
                 reader.own_provider(&name)
@@ -135,7 +156,9 @@ impl LinkOptions {
                 "concurrency" if !has_queue => {
                     "applies only to a link with `queue`; to limit the calls of an actor, set its `limits.concurrency`"
                 }
-                "timeout" | "retries" | "onFailure" if matches!(need(&key.interface), Need::Provider(_)) => {
+                "timeout" | "retries" | "onFailure" | "circuitBreaker"
+                    if matches!(need(&key.interface), Need::Provider(_)) =>
+                {
                     "applies to actors and custom providers, but not to stores or messaging, which return their failures as errors"
                 }
                 "onFailure" if key.is_http() => {
@@ -144,7 +167,9 @@ impl LinkOptions {
                 "queue" if key.is_http() => {
                     "does not apply to HTTP, because only a function without a result can run later"
                 }
-                "timeout" | "retries" if !key.is_http() && fields.get("allow").is_some() => {
+                "timeout" | "retries" | "circuitBreaker"
+                    if !key.is_http() && fields.get("allow").is_some() =>
+                {
                     "applies only to calls of actors and to HTTP requests, because the actor itself controls its other connections"
                 }
                 _ => continue,
@@ -154,6 +179,50 @@ impl LinkOptions {
             });
         }
         options
+    }
+
+    /// How long before its own deadline a caller that has `left` ends a call, so that it can still handle a failure.
+    pub fn handling_time(&self, left: Duration) -> Duration {
+        if self.returns_failures {
+            (left / 10).min(HANDLING_TIME_MAX)
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Describes the options that can never take effect. The arguments are the `limits.timeout` of the calling actor, and of
+    /// the called actor if that is known.
+    pub fn without_effect(&self, caller: Duration, callee: Option<Duration>) -> Vec<String> {
+        let mut notes = Vec::new();
+        if let Some(timeout) = self.timeout() {
+            let own = duration_text(timeout);
+            let has_retries = self.queue.is_none() && self.retries.is_some_and(|retries| retries > 0);
+            if has_retries && timeout + RETRY_PAUSE_MIN >= caller - self.handling_time(caller) {
+                notes.push(format!(
+                    "`retries` has no effect, because a further attempt with a `timeout` of {own} does not fit into the actor's \
+                     `limits.timeout` of {}: shorten the link's `timeout`",
+                    duration_text(caller)
+                ));
+            }
+            if let Some(callee) = callee.filter(|callee| *callee < timeout) {
+                notes.push(format!(
+                    "the `timeout` of {own} has no effect, because the `limits.timeout` of the called actor ends each attempt \
+                     after {}: raise that limit",
+                    duration_text(callee)
+                ));
+            }
+        }
+        let only_without_breaker = Self {
+            circuit_breaker: Some(false),
+            ..Self::default()
+        };
+        if *self == only_without_breaker {
+            notes.push(
+                "`circuitBreaker: false` has no effect, because only a link with other options has one"
+                    .to_owned(),
+            );
+        }
+        notes
     }
 
     /// Checks that the queue is stored in a database whose dialect is known. `serves` describes the queue's provider.
@@ -191,6 +260,9 @@ impl LinkOptions {
         if self.returns_failures {
             keys.plain("onFailure", "error");
         }
+        if let Some(has_breaker) = self.circuit_breaker {
+            keys.plain("circuitBreaker", has_breaker);
+        }
         if let Some(queue) = &self.queue {
             keys.text("queue", queue.name());
         }
@@ -219,6 +291,8 @@ impl fmt::Display for LinkOptions {
                 .map(|timeout| format!("timeout {}", duration_text(timeout))),
             self.retries.map(|retries| format!("retries {retries}")),
             self.returns_failures.then(|| "onFailure error".to_owned()),
+            self.circuit_breaker
+                .map(|has_breaker| format!("circuitBreaker {has_breaker}")),
             self.queue.as_ref().map(|queue| format!("queue {}", queue.name())),
             self.concurrency
                 .map(|concurrency| format!("concurrency {concurrency}")),

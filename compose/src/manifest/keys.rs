@@ -2,7 +2,7 @@
 //!
 //! Each `about` is what an editor shows to authors of manifests: a noun phrase or an imperative, with default and unit.
 
-use crate::link::options::{CONCURRENT, ON_FAILURE, QUEUE, RETRIES, TIMEOUT};
+use crate::link::options::{CIRCUIT_BREAKER, CONCURRENT, ON_FAILURE, QUEUE, RETRIES, TIMEOUT};
 use crate::release::Release::{V0_1, V0_2, V0_3, V0_4};
 use crate::trigger::{route, schedule, subscription, watch};
 use crate::yaml::shape::{Key, Object, Shape, optional, required};
@@ -335,21 +335,38 @@ pub(crate) static LINK: Object = Object {
         TIMEOUT,
         RETRIES,
         ON_FAILURE,
+        CIRCUIT_BREAKER,
         QUEUE,
         CONCURRENT,
     ],
 };
 pub(crate) static PROVIDER_LINK: Object = Object {
     place: "a link to a provider",
-    keys: &[TO_PROVIDER, BUCKET, SHARED, TIMEOUT, RETRIES, ON_FAILURE],
+    keys: &[
+        TO_PROVIDER,
+        BUCKET,
+        SHARED,
+        TIMEOUT,
+        RETRIES,
+        ON_FAILURE,
+        CIRCUIT_BREAKER,
+    ],
 };
 pub(crate) static ACTOR_LINK: Object = Object {
     place: "a link to an actor",
-    keys: &[TO_ACTOR, TIMEOUT, RETRIES, ON_FAILURE, QUEUE, CONCURRENT],
+    keys: &[
+        TO_ACTOR,
+        TIMEOUT,
+        RETRIES,
+        ON_FAILURE,
+        CIRCUIT_BREAKER,
+        QUEUE,
+        CONCURRENT,
+    ],
 };
 pub(crate) static HTTP_LINK: Object = Object {
     place: "a link to HTTP",
-    keys: &[TO_HTTP, TIMEOUT, RETRIES],
+    keys: &[TO_HTTP, TIMEOUT, RETRIES, CIRCUIT_BREAKER],
 };
 
 const TO_PROVIDER: Key = required(

@@ -6,6 +6,7 @@ use crate::capability::{self, OUTSIDE};
 use crate::link::{LinkKey, LinkTarget};
 use crate::platform::{Need, need};
 use crate::release::{Feature, Release, Requirement};
+use crate::trigger::route::RouteRecord;
 use crate::yaml::shape::{Object, Shape};
 use crate::yaml::write::Yaml;
 
@@ -34,6 +35,13 @@ impl Manifest {
         found.extend(features.map(Requirement::from));
         if self.routes().any(|route| route.path.contains("/:")) {
             found.push(Feature::RouteParameters.into());
+        }
+        let mut guards = self.routes().filter_map(|route| route.options.jwt.as_ref());
+        if guards.any(|jwt| !jwt.other_issuers.is_empty()) {
+            found.push(Feature::SeveralIssuers.into());
+        }
+        if self.routes().any(RouteRecord::fills_redirect) {
+            found.push(Feature::RedirectParameters.into());
         }
         of_object(&MANIFEST, &write::tree(self), &mut found);
         found.retain(|requirement| requirement.since > Release::V0_1);
@@ -113,7 +121,7 @@ mod tests {
 
     #[test]
     fn manifest_requires_the_release_of_its_newest_key_at_any_depth() {
-        let (second, third) = (Some(Release::V0_2), Some(Release::V0_3));
+        let [second, third, fourth] = [Release::V0_2, Release::V0_3, Release::V0_4].map(Some);
         let store = |keys: &str| {
             format!(
                 "providers: {{ c: {{ capability: key-value, backend: nats, config: {{ url: 'nats://n', {keys} }} }} }}"
@@ -152,6 +160,24 @@ mod tests {
                 third,
             ),
             ("", "routes: [{ actor: b, compress: true }]", third),
+            ("", "routes: [{ path: '/a/:id', redirect: /b }]", third),
+            ("", "routes: [{ path: '/a/:id', redirect: '/b/:id' }]", fourth),
+            ("", "routes: [{ files: dist, immutable: [] }]", fourth),
+            (
+                "",
+                "routes: [{ actor: b, jwt: { issuer: [a], jwks: 'https://a' } }]",
+                third,
+            ),
+            (
+                "",
+                "routes: [{ actor: b, jwt: { issuer: [a, b], jwks: 'https://a' } }]",
+                fourth,
+            ),
+            (
+                "links: { wasi:http: { allow: ['https://a'], circuitBreaker: false } }",
+                "",
+                fourth,
+            ),
         ] {
             assert_eq!(required(actor, rest), release, "{actor} {rest}");
         }

@@ -8,7 +8,9 @@
 
 pub mod guards;
 pub mod options;
+mod pairs;
 pub(crate) mod pattern;
+pub mod response_headers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,7 +25,7 @@ use crate::encoding::{VERSION, version_up_to};
 use crate::fault::{FaultKind, Suggestion};
 use crate::key_parts::{KEY_LEN_MAX, escape, unescape};
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::release::Release::{V0_1, V0_2, V0_3};
+use crate::release::Release::{V0_1, V0_2, V0_3, V0_4};
 use crate::text::{excerpt, one_of};
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional};
@@ -36,12 +38,14 @@ pub const EXACT: &str = " exactly";
 /// The version of a route with `files`, `redirect` or `jwt`. An older host that joins later rejects such a record, instead of
 /// serving the route without checking tokens.
 const VERSION_WITH_OPTIONS: u32 = 2;
+/// The version of a route whose `jwt` requires claims, which a host of Weft 0.3 would not check.
+const VERSION_WITH_CLAIMS: u32 = 3;
 
 /// A route of an app, stored once for each of its claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRecord {
-    /// [`VERSION`], or 2 if older hosts must not serve the route.
-    #[serde(deserialize_with = "version_up_to::<VERSION_WITH_OPTIONS, _>")]
+    /// [`VERSION`], or 2 or 3 if older hosts must not serve the route.
+    #[serde(deserialize_with = "version_up_to::<VERSION_WITH_CLAIMS, _>")]
     pub v: u32,
     /// The app that declares it.
     pub app: AppName,
@@ -125,6 +129,21 @@ impl RouteRecord {
             (None, Some(_)) => format!("{}/(files)", self.app),
             (None, None) => format!("{}/(redirect)", self.app),
         }
+    }
+
+    /// Whether its redirect contains a parameter of its path.
+    pub fn fills_redirect(&self) -> bool {
+        let removed = |name: &str, _| self.has_parameter(name).then(String::new);
+        self.options
+            .redirect
+            .as_ref()
+            .is_some_and(|redirect| redirect.filled(removed) != redirect.to)
+    }
+
+    fn has_parameter(&self, name: &str) -> bool {
+        self.path
+            .split('/')
+            .any(|segment| segment.strip_prefix(':') == Some(name))
     }
 
     /// One claim for each method; for a route without methods, a single one.
@@ -276,9 +295,15 @@ pub(crate) static KEYS: Object = Object {
             },
         ),
         optional(
+            "immutable",
+            V0_4,
+            "With `files`: the folders, files and patterns whose content never changes, or `[]` for none. Browsers keep such files for a year. Default: files whose names contain a hash.",
+            guards::TEXTS,
+        ),
+        optional(
             "redirect",
             V0_3,
-            "URL or path to which requests are redirected. The rest of the path and the query are appended.",
+            "URL or path to which requests are redirected. `:NAME` stands for that segment of `path`. The rest of the path and the query are appended.",
             Shape::Text {
                 len_max: TEXT_LEN_MAX,
             },
@@ -294,6 +319,14 @@ pub(crate) static KEYS: Object = Object {
             V0_3,
             "Compress responses with Brotli or gzip. Default: true for `files`, and false for an actor.",
             Shape::Bool,
+        ),
+        optional(
+            "responseHeaders",
+            V0_4,
+            "Headers to set on the route's responses, such as `Content-Security-Policy`.",
+            Shape::Map(&Shape::Text {
+                len_max: response_headers::VALUE_LEN_MAX,
+            }),
         ),
         optional(
             "cors",
@@ -377,10 +410,10 @@ impl TriggerRecord for RouteRecord {
             exact,
             strip_prefix,
             spin_headers,
-            v: if actor.is_none() || options.jwt.is_some() {
-                VERSION_WITH_OPTIONS
-            } else {
-                VERSION
+            v: match &options.jwt {
+                Some(jwt) if !jwt.claims.is_empty() => VERSION_WITH_CLAIMS,
+                None if actor.is_some() => VERSION,
+                _ => VERSION_WITH_OPTIONS,
             },
             app: AppName::new(&reader.namespace, &reader.app).ok()?,
             actor: actor.map(|actor| actor.value),

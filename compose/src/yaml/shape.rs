@@ -65,6 +65,8 @@ pub(crate) enum Shape {
     Limits,
     Headers,
     List(&'static Shape),
+    /// A map from names that the parser checks to values of one type.
+    Map(&'static Shape),
     /// A map from names to objects.
     Named(&'static Object),
     /// A map from interfaces to link targets.

@@ -180,6 +180,10 @@ pub struct Evidence {
     pub providers: Vec<Provider>,
     /// The hosts of the lattice.
     pub hosts: Vec<Host>,
+    /// Whether the client may not list the hosts, so that their regions are unknown.
+    pub hides_hosts: bool,
+    /// The hosts of each actor that is placed, if the client may not list the hosts.
+    pub placements: BTreeMap<String, Vec<String>>,
     /// The names of the controllers.
     pub controllers: Vec<String>,
     /// The hosts that are gone.

@@ -1,8 +1,11 @@
 //! Recordings of calls, and rehearsals of new revisions on them.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use weft_compose::text::listed_up_to;
 
 use crate::Deploy;
 
@@ -27,6 +30,9 @@ pub struct RecordingSummary {
     pub at_ms: u64,
     /// The function, or the HTTP method and path.
     pub call: String,
+    /// The route that the app's framework has matched, if it reported one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<String>,
     /// The HTTP status, `ok`, or how the call failed.
     pub outcome: String,
     /// Whether the call or one of its nested calls failed.
@@ -128,6 +134,12 @@ pub struct Rehearsal {
     pub has_evidence: bool,
     /// The calls that were not the same, grouped by their endpoint and reason. Broken calls come first.
     pub findings: Vec<RehearsalFinding>,
+    /// The endpoints of which a recording was chosen.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub endpoints: BTreeSet<String>,
+    /// The recorded endpoints of which no recording was chosen, because `rehearse` is too small.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub left_out: BTreeSet<String>,
     /// Hosts whose recordings were not replayed, each with the reason.
     pub unanswered: Vec<String>,
 }
@@ -150,6 +162,8 @@ pub struct RehearsalFinding {
 impl Rehearsal {
     /// The most findings in a report, which is stored with its rollout.
     const FINDINGS_MAX: usize = 20;
+    /// The most endpoints that a report names as left out.
+    const LEFT_OUT_MAX: usize = 50;
 
     /// Adds the results of other calls.
     #[must_use]
@@ -177,6 +191,10 @@ impl Rehearsal {
         self.findings.truncate(Self::FINDINGS_MAX);
         self.has_evidence |= other.has_evidence;
         self.unanswered.extend(other.unanswered);
+        self.endpoints.extend(other.endpoints);
+        self.left_out.extend(other.left_out);
+        self.left_out
+            .retain(|endpoint| !self.endpoints.contains(endpoint));
         self
     }
 
@@ -206,6 +224,20 @@ impl Rehearsal {
         "no successful call was judged, and the recordings of a host are unavailable: try again when that host works or \
             other hosts have recorded calls, or remove `rehearse` to deploy without this check".to_owned()
     })
+    }
+
+    /// Why the rehearsal says nothing about the new revision, although there are recordings.
+    #[must_use]
+    pub fn lack_of_evidence(&self) -> Option<String> {
+        let findings = self
+            .findings
+            .iter()
+            .filter(|finding| finding.verdict == "not-judged");
+        let commonest = findings.max_by_key(|finding| finding.count);
+        (!self.has_evidence && self.not_judged > 0 && self.failure().is_none()).then(|| {
+            let reason = commonest.map_or("the report names the reasons", |finding| &finding.reason);
+            format!("the rehearsal could not judge any successful call: {reason}")
+        })
     }
 
     /// Describes the result. The first line has the totals.
@@ -242,6 +274,10 @@ impl Rehearsal {
             unlisted = unlisted.saturating_sub(*count);
         }
         lines.extend((unlisted > 0).then(|| format!("{unlisted} more calls with findings are not listed")));
+        lines.extend((!self.left_out.is_empty()).then(|| {
+            let names = listed_up_to(&Vec::from_iter(&self.left_out), Self::LEFT_OUT_MAX);
+            format!("left out, because `rehearse` is smaller than the number of endpoints: {names}")
+        }));
         lines.extend(
             self.unanswered
                 .iter()

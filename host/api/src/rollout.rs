@@ -20,6 +20,9 @@ pub struct Rollout {
     pub percent: f64,
     /// Why the rollout was rolled back; null if it was not.
     pub reason: Option<String>,
+    /// Why the rehearsal has paused the rollout, if it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_reason: Option<String>,
     /// The report of the rehearsal, line by line, once it has ended on all hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rehearsal: Vec<String>,

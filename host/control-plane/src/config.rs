@@ -65,6 +65,8 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     /// The certificate of that address. Without it, the API is served without TLS.
     pub admin_tls: Option<CertificateFiles>,
+    /// Whether requests over HTTP are redirected to HTTPS.
+    pub redirect_http: bool,
     /// Networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
     /// Whether outgoing requests of guests also use the HTTP proxies that are configured for this process.
@@ -135,6 +137,12 @@ impl Config {
         fault(
             self.https.is_none() && !self.tls.is_empty(),
             "--tls does nothing without --https ADDR".to_owned(),
+        );
+        fault(
+            self.redirect_http && self.https.is_none() && self.trusted_proxies.is_empty(),
+            "--redirect-http would redirect every request endlessly: add --https ADDR, or --trusted-proxy CIDR for a proxy that \
+             serves HTTPS"
+                .to_owned(),
         );
         fault(
             self.limits.concurrency == 0,

@@ -345,6 +345,7 @@ impl Deployer {
             .await?;
         let room = self.reserve_room(&records, &desired).await?;
         let missing_files = self.missing_files(manifest, &homes, &desired).await;
+        let file_warnings = self.file_warnings(manifest, &components, &desired).await;
         let migrated = self.migrate_schemas(declared, &homes, &options, by).await?;
         let mut deployed = if options.dry_run {
             let dry_run = |current: &CurrentApp, foreign: &deploy::Claims| {
@@ -374,6 +375,7 @@ impl Deployer {
         deployed.summary.splice(..0, migrated.summary);
         deployed.warnings.extend(migrated.warnings);
         deployed.warnings.extend(missing_files);
+        deployed.warnings.extend(file_warnings);
         deployed.warnings.extend(buckets);
         deployed.warnings.extend(lattice_stores);
         deployed
@@ -396,6 +398,7 @@ impl Deployer {
         desired: &Desired,
     ) -> Vec<String> {
         let mut warnings = Vec::from_iter(routes::endless_redirects(manifest, desired));
+        warnings.extend(manifest.route_warnings());
         warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
         warnings.extend(stores::resized_caches(manifest, desired));
         if let Some(mesh) = &self.mesh {

@@ -1,13 +1,15 @@
 //! The Wasm engine of a host, and the components that it can run.
 //!
-//! This crate must not know actors, invocations or the interfaces that a host offers to guests. From the lowest module to the
+//! This crate must not know invocations or the interfaces that a host offers to guests. From the lowest module to the
 //! highest:
 //!
 //! - [`settings`], [`system`]: the sizes that an operator sets for the process, and the limits of the machine.
 //! - [`memory`]: the allocator, and the total memory limit of guests.
 //! - [`engine`], [`profiler`]: wasmtime's settings, the pool of instances, the epoch ticker, and samples of guests' stacks.
+//! - [`admission`]: the slots of that pool, which apps share, and the queues of the calls that wait for a slot.
 //! - [`component`]: checks, describes, rewrites, preinitializes and compiles components, and caches their machine code.
 
+pub mod admission;
 pub mod component;
 pub mod digest;
 pub mod engine;

@@ -19,12 +19,12 @@ use weft_runtime::callee::Callee;
 use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::Invocation;
+use weft_runtime::link::hosts::HostChoice;
 
 use super::IngressLimits;
 use super::answer::problem;
 use super::body::{RequestBody, ResponseBody};
 use super::forward::{Sender, forward};
-use super::handler::RequestTarget;
 use super::invoke::{GuestTasks, answer};
 
 pub struct ActorRequests {
@@ -39,12 +39,13 @@ impl ActorHttp for ActorRequests {
         callee: Callee,
         span: &'a Span,
         request: Request<WasiBody>,
+        hosts: Option<&'a mut HostChoice<'_>>,
     ) -> BoxFuture<'a, Result<Response<WasiBody>, CallError>> {
         async move {
             let name = &caller.state.info(callee).name;
             let entry = caller.state.enter(name, CallSource::Actor(&caller.actor.name));
             let callee = entry.canary().unwrap_or(callee);
-            let response = self.deliver(caller, callee, span, request).await;
+            let response = self.deliver(caller, callee, span, request, hosts).await;
             entry.finish(match &response {
                 Ok(response) => CallEnding::of_status(response.status()),
                 Err(_) => CallEnding::Failed,
@@ -63,6 +64,7 @@ impl ActorRequests {
         callee: Callee,
         span: &Span,
         mut request: Request<WasiBody>,
+        mut hosts: Option<&mut HostChoice<'_>>,
     ) -> Result<Response<ResponseBody>, CallError> {
         let info = caller.state.info(callee);
         let announced = request
@@ -100,13 +102,19 @@ impl ActorRequests {
             request.headers_mut().insert(HOST, host);
         }
         let request = request.map(|body| RequestBody::of_host(body, info.clone(), &self.limits));
-        let at = match RequestTarget::of(&caller.state, callee, caller.consistency.get()) {
-            RequestTarget::Local(at) => at,
-            RequestTarget::Remote(remote) => {
+        let others = caller
+            .state
+            .hosts_for_call(callee, caller.consistency.get(), hosts.as_deref_mut())?;
+        let at = match (others, callee) {
+            (None, Callee::Local(at)) => at,
+            (None, Callee::Remote(_)) => return Err(CallError::refused(ErrorKind::Unavailable, None)),
+            (Some(remote), _) => {
+                let reach = hosts.map(|hosts| hosts.reach(remote)).transpose();
                 let sender = Sender {
                     name: caller.actor.name.as_str(),
                     hops: caller.next_hop()?,
                     consistency: caller.consistency.get(),
+                    reach: reach.inspect_err(|error| remote.record_if_unreached(error, span))?,
                 };
                 let response = forward(&self.tasks, remote, span, sender, secure, request).await;
                 return response.inspect_err(|error| remote.record_if_unreached(error, span));

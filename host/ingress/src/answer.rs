@@ -14,6 +14,12 @@ use super::body::ResponseBody;
 /// Seconds after which a rejected client may retry. A queue drains within its wait of one second.
 const RETRY_AFTER_S: HeaderValue = HeaderValue::from_static("1");
 
+/// Marks a response that the host has made itself.
+#[derive(Clone)]
+pub(super) struct Problem {
+    pub(super) detail: String,
+}
+
 /// The host's own answer to a request that it does not serve.
 pub(super) struct Refusal {
     status: StatusCode,
@@ -65,6 +71,9 @@ pub fn problem(
     }
     let mut response = Response::new(ResponseBody::full(Bytes::from(format!("{document}\n"))));
     *response.status_mut() = status;
+    response.extensions_mut().insert(Problem {
+        detail: detail.to_owned(),
+    });
     response
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

@@ -14,7 +14,7 @@ use weft_observability::metrics::ShedReason;
 use weft_observability::trace::Span;
 use weft_runtime::call::remote::{failed, path};
 use weft_runtime::error::{CallError, ErrorKind};
-use weft_runtime::group::RemoteActor;
+use weft_runtime::group::{GroupClient, RemoteActor};
 use weft_runtime::invocation::{Caller, FrameworkRoute};
 use weft_runtime::record::Record;
 use weft_runtime::standbys::RemoteWrites;
@@ -32,6 +32,8 @@ pub(crate) struct Sender<'a> {
     pub hops: u8,
     /// The writes that the request must see.
     pub consistency: Option<&'a Arc<Consistency>>,
+    /// The hosts that the sender's link has chosen. By default, all hosts of the actor are candidates.
+    pub reach: Option<Arc<GroupClient>>,
 }
 
 impl<'a> Sender<'a> {
@@ -41,6 +43,7 @@ impl<'a> Sender<'a> {
             name: "http",
             hops: 0,
             consistency,
+            reach: None,
         }
     }
 }
@@ -58,7 +61,7 @@ pub(crate) async fn forward(
     secure: bool,
     request: Request<RequestBody>,
 ) -> Result<Response<ResponseBody>, CallError> {
-    let reach = remote.reach()?;
+    let reach = sender.reach.map_or_else(|| remote.reach(), Ok)?;
     let deadline = span.started() + remote.limits().timeout;
     let mut call = rpc::Call {
         target: remote.info.name.as_str().to_owned(),
@@ -134,6 +137,7 @@ pub(crate) async fn move_on(
             name: caller.as_str(),
             hops: call.hops,
             consistency,
+            reach: None,
         });
     let response = forward(tasks, remote, &call.span, sender, secure, request).await;
     match &response {

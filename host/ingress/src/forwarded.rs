@@ -96,9 +96,23 @@ impl Peer {
         {
             let hop = str::from_utf8(hop).ok()?.trim();
             let with_port = |_| hop.parse().map(|address: SocketAddr| address.ip());
-            client = hop.parse::<IpAddr>().or_else(with_port).ok()?.to_canonical();
+            let bare = hop
+                .strip_prefix('[')
+                .and_then(|hop| hop.strip_suffix(']'))
+                .unwrap_or(hop);
+            client = bare.parse::<IpAddr>().or_else(with_port).ok()?.to_canonical();
         }
         Some(client)
+    }
+
+    /// The host that the client has named to the first proxy, if a trusted proxy has reported it.
+    pub(super) fn forwarded_host<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+        let list = headers
+            .get(X_FORWARDED_HOST)
+            .filter(|_| self.trusted)?
+            .to_str()
+            .ok()?;
+        list.split(',').next().map(str::trim)
     }
 
     /// Whether the client uses https, to this host or to the first proxy.

@@ -34,6 +34,7 @@ use super::answer::{Refusal, failed, refuse};
 use super::body::{IntoRequestBody, RequestBody, ResponseBody, without_forbidden_content};
 use super::forward::{Sender, forward};
 use super::forwarded::Peer;
+use super::https::HttpsRedirect;
 use super::invoke::{GuestTasks, answer};
 use super::push::handover::Handover;
 use super::push::hub::Hub;
@@ -50,6 +51,8 @@ pub struct Handler {
     pub limits: IngressLimits,
     /// Networks whose clients may name the revision that they get.
     pub previews: Vec<ipnet::IpNet>,
+    /// Set if requests over HTTP are redirected to HTTPS.
+    pub https_redirect: Option<HttpsRedirect>,
     /// Runs guests after their response's head.
     pub tasks: GuestTasks,
     /// Starts the spans of requests.
@@ -81,6 +84,11 @@ pub(super) struct Routed<'s> {
 impl<'s> Routed<'s> {
     pub(super) fn to(route: &'s Route) -> Self {
         Self { route, choice: None }
+    }
+
+    /// The random number with which the revision was chosen, if there was a choice.
+    pub(super) fn draw(&self) -> Option<u32> {
+        self.choice.as_ref().map(|choice| choice.draw)
     }
 
     /// The routes of the chosen revision.
@@ -266,6 +274,9 @@ impl Handler {
                 "the request must specify exactly one valid host name",
             ));
         }
+        if let Some(redirect) = &self.https_redirect {
+            redirect.check(peer, request)?;
+        }
         // An actor may have routes with and without `jwt`, so no route passes this header on.
         remove_claims(request.headers_mut());
         if let Some(route) = preflight_route(state, request) {
@@ -274,7 +285,7 @@ impl Handler {
         let routed = state
             .routes
             .find(request)
-            .map(|route| self.choose(state, route, peer, request));
+            .map(|route| self.choose(state, route, peer, request, None));
         // A route with options makes the following checks itself, because its errors need CORS headers.
         if routed.as_ref().is_none_or(|routed| routed.route.web.is_none()) {
             if is_websocket(request) {
@@ -287,13 +298,14 @@ impl Handler {
         routed.ok_or(NO_ROUTE)
     }
 
-    /// Chooses the revision for a request that matches `route` of the current revision.
+    /// Chooses the revision for a request that matches `route` of the current revision. `draw` repeats an earlier choice.
     pub(super) fn choose<'a, B>(
         &self,
         state: &'a Snapshot,
         route: &'a Route,
         peer: &Peer,
         request: &Request<B>,
+        draw: Option<u32>,
     ) -> Routed<'a> {
         let split = match route.target {
             Some(target) => state.split(&state.info(target).name),
@@ -302,7 +314,8 @@ impl Handler {
                 .as_ref()
                 .and_then(|web| state.split_of(web.app_prefix())),
         };
-        let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request)));
+        let draw = || draw.unwrap_or_else(rand::random);
+        let choice = split.map(|split| Box::new(Choice::of(split, peer, &self.previews, request, draw())));
         Routed {
             route: choice.as_ref().and_then(|choice| choice.route).unwrap_or(route),
             choice,
@@ -531,7 +544,7 @@ fn normalize_host<B>(request: &mut Request<B>, own: &Authority) -> bool {
 }
 
 /// Whether `text` contains only characters that are valid in a host name or address with a port.
-fn is_host(text: &[u8]) -> bool {
+pub(super) fn is_host(text: &[u8]) -> bool {
     let fits = |b: &u8| b.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(b);
     !text.is_empty() && text.iter().all(fits)
 }

@@ -26,8 +26,8 @@ use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{Error, WasiHttpView as _};
+use weft_engine::admission::Permit;
 use weft_engine::engine::Abi;
-use weft_runtime::admission::Permit;
 use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
@@ -341,8 +341,14 @@ async fn invoke(
             // After a complete response, how the guest ended only matters for the log.
             Some(Some(response)) if ended.is_ok() || guest.cell.is_answered() && !call.is_failed() => {
                 let FinalResponse {
-                    response, announced, ..
+                    response,
+                    announced,
+                    unread,
                 } = FinalResponse::of(&method, response);
+                // A recording has the whole body, however quickly its guest has ended.
+                if let Some(unread) = unread.filter(|_| call.tape.is_some()) {
+                    tasks.tracker.spawn_on(discard(unread), &tasks.shared);
+                }
                 Ok(response.map(|body| ResponseBody::of_guest(body, call.clone(), None, announced)))
             }
             _ => Err(ended

@@ -15,6 +15,7 @@ pub(crate) mod forward;
 pub mod forwarded;
 pub mod handler;
 pub mod host_lattice;
+pub mod https;
 pub mod invoke;
 pub mod invoker;
 pub mod io;

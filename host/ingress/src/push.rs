@@ -10,6 +10,7 @@ mod channel;
 pub(super) mod handover;
 mod held;
 pub mod hub;
+mod opening;
 mod outbox;
 mod socket;
 mod stream;
@@ -25,6 +26,7 @@ use weft_compose::trigger::route::options::RouteOptions;
 use weft_web::cors;
 use weft_web::push::{Malformed, events, grip, websocket};
 
+pub(super) use self::opening::Opening;
 use self::outbox::{Ending, Reason};
 use super::answer::{Refusal, refuse};
 use super::body::ResponseBody;
@@ -118,7 +120,8 @@ pub(super) fn check_request<B>(options: &RouteOptions, request: &mut Request<B>)
         return Err(refuse(
             StatusCode::FORBIDDEN,
             "cors",
-            "the route's `cors.origins` does not list the origin of this WebSocket",
+            "the origin of this WebSocket is neither the request's host nor listed in the route's `cors.origins`: list the \
+             origin, or let your proxy pass on `Host`",
         ));
     }
     Ok(())
@@ -142,7 +145,9 @@ pub(super) async fn respond(
             app.report(&web.name, &failure);
             app.count_closed(failure.ending().reason);
         }
-        Answer::Ordinary(handler.reject(failure.refusal()))
+        let mut response = handler.reject(failure.refusal());
+        response.extensions_mut().insert(opening::Reported);
+        Answer::Ordinary(response)
     })
 }
 

@@ -1,20 +1,19 @@
 //! Chooses the revision for a request during a rollout, and keeps each client on the same revision.
 
-use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http::header::{CACHE_CONTROL, SET_COOKIE};
+use http::{HeaderName, HeaderValue, Request, Response};
 use ipnet::IpNet;
 use weft_compose::rollout::Affinity;
 use weft_runtime::entry::{CallEnding, Entry};
 use weft_runtime::rollout::Split;
 use weft_runtime::routes::{Route, Routes};
+use weft_web::{ROLLOUT_COOKIE, cookie};
 
 use super::body::ResponseBody;
 use super::forwarded::Peer;
 
 /// The header by which a client in a preview network names a revision.
 const REVISION: HeaderName = HeaderName::from_static("weft-revision");
-/// The cookie with a client's random number, up to its value.
-const COOKIE_START: &str = "weft-rollout=";
 
 /// The revision that was chosen for a request.
 pub(super) struct Choice<'s> {
@@ -24,12 +23,20 @@ pub(super) struct Choice<'s> {
     pub(super) entry: Option<Entry<'s>>,
     /// A header to add to the response.
     header: Option<(HeaderName, HeaderValue)>,
+    /// The random number that stands for the client, if the request does not identify it.
+    pub(super) draw: u32,
 }
 
 impl<'s> Choice<'s> {
     /// Chooses the revision for `request`. Clients in the networks `previews` can select a revision with a header, and
-    /// those requests do not count towards the rollout.
-    pub(super) fn of<B>(split: &'s Split, peer: &Peer, previews: &[IpNet], request: &Request<B>) -> Self {
+    /// those requests do not count towards the rollout. The messages of a WebSocket pass the same `draw`, so they stay together.
+    pub(super) fn of<B>(
+        split: &'s Split,
+        peer: &Peer,
+        previews: &[IpNet],
+        request: &Request<B>,
+        draw: u32,
+    ) -> Self {
         let headers = request.headers();
         let may_preview = || {
             peer.client(headers)
@@ -46,23 +53,23 @@ impl<'s> Choice<'s> {
                 split,
                 entry: None,
                 header: route.map(|_| (REVISION, named.into())),
+                draw,
             };
         }
-        let mut header = None;
-        let is_taken = match (&split.affinity, cookie(headers)) {
+        let (mut header, anonymous) = (None, format!("{draw:08x}"));
+        let takes = |client: Option<&[u8]>| split.takes(client.or(Some(anonymous.as_bytes())));
+        let is_taken = match (&split.affinity, cookie(headers, ROLLOUT_COOKIE)) {
             _ if split.share.0 == 0 => false,
-            (Affinity::Header(name), _) => split.takes(headers.get(name).map(HeaderValue::as_bytes)),
+            (Affinity::Header(name), _) => takes(headers.get(name).map(HeaderValue::as_bytes)),
             (Affinity::Address, _) => {
                 let client = peer.client(headers).map(|client| client.to_string());
-                split.takes(client.as_ref().map(String::as_bytes))
+                takes(client.as_ref().map(String::as_bytes))
             }
-            (Affinity::Cookie, Some(client)) => split.takes(Some(client)),
+            (Affinity::Cookie, Some(client)) => takes(Some(client)),
             (Affinity::Cookie, None) => {
-                let client = format!("{:08x}", rand::random::<u32>());
-                let value =
-                    HeaderValue::try_from(format!("{COOKIE_START}{client}; Path=/; HttpOnly; SameSite=Lax"));
-                header = value.ok().map(|value| (SET_COOKIE, value));
-                split.takes(Some(client.as_bytes()))
+                let value = format!("{ROLLOUT_COOKIE}={anonymous}; Path=/; HttpOnly; SameSite=Lax");
+                header = HeaderValue::try_from(value).ok().map(|value| (SET_COOKIE, value));
+                takes(None)
             }
         };
         Self {
@@ -70,6 +77,7 @@ impl<'s> Choice<'s> {
             split,
             entry: route.map(|_| Entry::of_request(split, is_taken)),
             header,
+            draw,
         }
     }
 
@@ -105,10 +113,4 @@ impl<'s> Choice<'s> {
             let _ = response.headers_mut().try_append(name, value);
         }
     }
-}
-
-fn cookie(headers: &HeaderMap) -> Option<&[u8]> {
-    let lines = headers.get_all(COOKIE).iter();
-    let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE_START.as_bytes()))
 }

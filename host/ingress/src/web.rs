@@ -1,13 +1,13 @@
 //! Serves the routes that have options.
 //!
 //! A request passes these steps in order: CORS preflight, the rate limit, the token, the route's target, and compression. Every
-//! response then gets the CORS headers. A route without options never gets here.
+//! response then gets the route's own headers and the CORS headers. A route without options never gets here.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, LOCATION, RETRY_AFTER, VARY, WWW_AUTHENTICATE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use weft_compose::RouteRecord;
@@ -31,14 +31,19 @@ use super::push;
 /// Finds the route that answers a preflight request, which is the route of the request that the browser wants to send.
 pub(super) fn preflight_route<'s, B>(state: &'s Snapshot, request: &mut Request<B>) -> Option<&'s Route> {
     *request.method_mut() = cors::preflight_method(request)?;
-    let route = state.routes.find(request);
-    *request.method_mut() = Method::OPTIONS;
-    route.filter(|route| {
+    let has_cors = |route: &&Route| {
         route
             .web
             .as_ref()
             .is_some_and(|web| web.record.options.cors.is_some())
-    })
+    };
+    // A preflight request has the names of the later request's headers, but not the values that a route may require.
+    request.extensions_mut().insert(cors::Preflight);
+    let by_names = state.routes.find(request).filter(has_cors);
+    request.extensions_mut().remove::<cors::Preflight>();
+    let route = by_names.or_else(|| state.routes.find(request).filter(has_cors));
+    *request.method_mut() = Method::OPTIONS;
+    route
 }
 
 /// One request on a route with options.
@@ -52,7 +57,9 @@ pub(super) struct Exchange<'a> {
 impl Exchange<'_> {
     pub(super) async fn respond(self, mut request: Request<Incoming>) -> Response<ResponseBody> {
         let arrived = Instant::now();
-        let cors = self.web.record.options.cors.as_ref();
+        let (web, handler) = (self.web, &self.client.handler);
+        let cors = web.record.options.cors.as_ref();
+        let opening = web.record.options.push.and_then(|_| push::Opening::of(&request));
         let origin = cors.and_then(|cors| cors::allowed_origin(cors, request.headers()));
         let mut response = if let Some((cors, method)) = cors.zip(cors::preflight_method(&request)) {
             let answer = cors::preflight(cors, &method, request.headers()).map(|headers| {
@@ -78,6 +85,11 @@ impl Exchange<'_> {
                 }
             }
         };
+        if let Some(opening) = opening {
+            opening.finish(handler, web, &mut response);
+        }
+        web.overrides
+            .apply(&mut response, web.record.options.jwt.is_some());
         if let Some(cors) = cors {
             cors::apply(cors, origin, response.headers_mut());
         }
@@ -134,10 +146,8 @@ impl Exchange<'_> {
                 .as_ref()
                 .and_then(|files| files.full_path(&own.path, path)),
         );
-        // Frameworks answer HEAD with their handler for GET, and the events of a WebSocket are POST requests. A route that
-        // lists its methods accepts them on purpose.
+        // The events of a WebSocket are POST requests. A route that lists its methods accepts them on purpose.
         let method = match request.method() {
-            &Method::HEAD if own.methods.is_empty() => Method::GET,
             _ if is_websocket(request) && own.methods.is_empty() => Method::POST,
             _ if readings.is_empty() => return false,
             method => method.clone(),
@@ -229,12 +239,15 @@ impl Exchange<'_> {
 
     async fn call_actor(
         self,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
         token_lifetime: Option<Duration>,
     ) -> Response<ResponseBody> {
         let app = &self.web.record.app;
         let (Client { handler, peer, .. }, options) = (self.client, &self.web.record.options);
         let coding = Coding::preferred(request.headers()).filter(|_| request.method() != Method::HEAD);
+        if options.compress == Some(true) {
+            compress::restore_tags(request.headers_mut());
+        }
         let mut response = if options.push.is_some() {
             match push::respond(self, request, token_lifetime).await {
                 push::Answer::Held(response) => return response,
@@ -258,7 +271,8 @@ impl Exchange<'_> {
         let (route, uri) = (&self.routed.route.path, request.uri());
         if let Some(redirect) = &self.web.record.options.redirect {
             let mut response = empty(StatusCode::from_u16(redirect.status).unwrap_or(StatusCode::FOUND));
-            let location = paths::location(&redirect.to, paths::below(route, uri.path()), uri.query());
+            let to = paths::filled(redirect, route, uri.path());
+            let location = paths::location(&to, paths::below(route, uri.path()), uri.query());
             response
                 .headers_mut()
                 .extend(HeaderValue::try_from(location).map(|location| (LOCATION, location)));
@@ -281,6 +295,10 @@ impl Exchange<'_> {
                     // hyper leaves the length of an empty body out of a response to HEAD.
                     response.headers_mut().insert(CONTENT_LENGTH, 0.into());
                 }
+                // Another value of such a header leads to another route, whose file a cache must not take for this one.
+                for (name, _) in &self.routed.route.headers {
+                    let _ = response.headers_mut().try_append(VARY, name.clone().into());
+                }
                 response.map(ResponseBody::full)
             }
             Err(NoFile::Method) => refuse(
@@ -289,6 +307,12 @@ impl Exchange<'_> {
                 "static files can only be read",
             )
             .with(ALLOW, HeaderValue::from_static("GET, HEAD"))
+            .into_response(),
+            Err(NoFile::TooLong) => refuse(
+                StatusCode::URI_TOO_LONG,
+                "path-too-long",
+                "the path is too long for the rules in the site's `_headers` or `_redirects`",
+            )
             .into_response(),
             // The file may belong to a revision that this host is about to get, so no cache may remember that it is missing.
             Err(NoFile::Missing) => refuse(StatusCode::NOT_FOUND, "no-file", "no file has this path")

@@ -7,10 +7,12 @@
 //! No invocation waits for this module.
 
 mod collect;
+mod coverage;
 mod disk;
 pub mod hidden;
 pub(crate) mod rehearsal;
 pub mod replay;
+mod sample;
 pub mod sealed;
 pub mod verdict;
 

@@ -43,6 +43,9 @@ items:
               image: weft
               # The secret is the folder that `weft lattice add DIR pool hosts` writes.
               workingDir: /etc/weft
+              # Behind an Ingress or a load balancer that proxies requests, add the network of that proxy, as in
+              # `--trusted-proxy, 10.42.8.0/24`. Otherwise all clients have the proxy's address, and share one rate limit.
+              # Name no wider network than the proxy's, because every pod in it can then claim any client's address.
               args: [host, --config, host.yaml]
               env:
                 - { name: WEFT_HOST_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }

@@ -50,7 +50,7 @@ struct Open {
 /// A destination that is cut off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenCircuit {
-    /// The actor or server.
+    /// The server, the provider, or the actor and its host.
     pub destination: String,
     /// The cause of its last failure.
     pub cause: String,
@@ -76,6 +76,18 @@ impl Breaker {
                 true
             }
         }
+    }
+
+    /// Whether no destination has failed since its last success.
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Whether `destination` gets no calls other than trials. Unlike [`Self::admits`], this starts no trial.
+    pub fn is_open(&self, destination: &str, now: Instant) -> bool {
+        let circuits = self.0.lock();
+        let circuit = circuits.get(destination);
+        circuit.is_some_and(|circuit| circuit.open.is_some() && now < circuit.last_failure + FORGOTTEN_AFTER)
     }
 
     pub fn succeeded(&self, destination: &str) {

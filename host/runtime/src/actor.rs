@@ -5,13 +5,13 @@
 
 use std::sync::{Arc, OnceLock};
 
+use weft_engine::admission::{Admission, PoolSlots};
 use weft_engine::engine::Abi;
 use weft_engine::memory::guests::Account;
 use weft_observability::trace::Name;
 use weft_providers::statements::Statements;
 
 use crate::actor_info::ActorInfo;
-use crate::admission::{Admission, PoolSlots};
 use crate::artifact::files::Files;
 use crate::artifact::lazy::LazyComponent;
 use crate::instance::idle::{IdleInstances, ReusableSlots};

@@ -10,6 +10,7 @@ use weft_observability::trace::Span;
 use crate::callee::Callee;
 use crate::error::CallError;
 use crate::invocation::Invocation;
+use crate::link::hosts::HostChoice;
 
 /// Delivers the requests of actors to other actors.
 pub trait ActorHttp: Send + Sync {
@@ -22,5 +23,6 @@ pub trait ActorHttp: Send + Sync {
         callee: Callee,
         span: &'a Span,
         request: Request<WasiBody>,
+        hosts: Option<&'a mut HostChoice<'_>>,
     ) -> BoxFuture<'a, Result<http::Response<WasiBody>, CallError>>;
 }

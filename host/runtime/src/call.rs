@@ -25,6 +25,7 @@ use std::time::Instant;
 use serde_json::Value as Json;
 use wasmtime::component::{Accessor, ComponentExportIndex, Instance, Linker};
 use wasmtime::{Store, StoreContextMut};
+use weft_engine::admission::Permit;
 use weft_engine::component::imports::ActorImport;
 use weft_engine::component::inspect::is_replaceable;
 use weft_lattice::codec::Value;
@@ -32,7 +33,6 @@ use weft_observability::metrics::CallPath;
 
 use self::observed::Observed;
 pub use self::steps::{ByValue, ValueStep};
-use crate::admission::Permit;
 use crate::artifact::lazy::ComponentGuard;
 use crate::bindings::function::begin_async;
 use crate::bindings::spin;
@@ -42,6 +42,7 @@ use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
 use crate::invocation::{Invocation, Metered};
 use crate::link::Import;
+use crate::link::hosts::HostChoice;
 use crate::record::{Record, classify};
 use crate::spy::Capture;
 use crate::step::Step;
@@ -132,14 +133,14 @@ async fn call(
         .map(|tape| taped::begin(tape, (&caller, at), types, &args));
     let real = pin!(async {
         match links.handling(at.import) {
-            None => attempt(&caller, at, types, args.into(), caller.deadline()).await,
+            None => attempt(&caller, at, types, args.into(), caller.deadline(), None).await,
             // Boxing keeps the future of a plain call small.
             Some(handling) => Box::pin(handled::call(&caller, handling, at, types, args)).await,
         }
     });
     let result = match exchange {
         None => real.await,
-        Some(exchange) => taped::finish(exchange, types, real).await,
+        Some(exchange) => taped::finish(exchange, (&caller, at), types, real).await,
     };
     result.map_err(wasmtime::Error::new)
 }
@@ -151,9 +152,10 @@ async fn attempt(
     types: &Signature,
     args: Cow<'_, [Value]>,
     due: Instant,
+    hosts: Option<&mut HostChoice<'_>>,
 ) -> Result<Vec<Value>, CallError> {
     let mut observed = Observed::start(caller, at);
-    let result = resolve_and_run(caller, at, types, args, due, &mut observed).await;
+    let result = resolve_and_run(caller, at, types, args, due, hosts, &mut observed).await;
     observed.end(result.as_ref().err());
     result
 }
@@ -164,6 +166,7 @@ async fn resolve_and_run<'a>(
     types: &Signature,
     mut args: Cow<'_, [Value]>,
     due: Instant,
+    mut hosts: Option<&mut HostChoice<'_>>,
     observed: &mut Observed<'a>,
 ) -> Result<Vec<Value>, CallError> {
     let links = caller.links(Import::actor(at.import));
@@ -202,8 +205,14 @@ async fn resolve_and_run<'a>(
         entry.finish(CallEnding::Failed);
         return Err(mismatch);
     }
-    let beside_primary = state.beside_primary(callee, caller.consistency.get());
-    let (mut other_hosts, mut permit) = (beside_primary.or_else(|| state.other_hosts_for(callee)), None);
+    let mut other_hosts = match state.hosts_for_call(callee, caller.consistency.get(), hosts.as_deref_mut()) {
+        Ok(other_hosts) => other_hosts,
+        Err(cut_off) => {
+            entry.finish(CallEnding::Unrelated);
+            return Err(cut_off);
+        }
+    };
+    let mut permit = None;
     if let (None, Callee::Local(target)) = (other_hosts, callee)
         && let target = state.actor(target)
         && target.elsewhere.is_some()
@@ -211,6 +220,7 @@ async fn resolve_and_run<'a>(
         // The slot is acquired first, because a call that is shed here can still go to another host.
         permit = target.actor.admission.try_admit(false);
         if permit.is_none()
+            && hosts.as_deref().is_none_or(HostChoice::allows_others)
             && let Some(others) = target.other_hosts()
         {
             match Box::pin(target.admit(false, due)).await {
@@ -229,7 +239,7 @@ async fn resolve_and_run<'a>(
             observed.path = CallPath::Far;
             let called = remote::run(
                 caller,
-                remote,
+                (remote, hosts),
                 (&import.interface, function),
                 types,
                 &observed.span,

@@ -6,14 +6,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use weft_capabilities::sql::consistency::Consistency;
 use weft_compose::{ActorName, Limits};
+use weft_engine::admission::Permit;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_observability::metrics::ShedReason;
 
-use crate::admission::Permit;
 use crate::callee::{ActorIndex, Callee};
 use crate::error::{CallError, ErrorKind};
 use crate::group::RemoteActor;
+use crate::link::handling::Stopped;
+use crate::link::hosts::HostChoice;
 use crate::rollout::{CanaryCall, Split};
 use crate::snapshot::ActorState;
 use crate::snapshot::Snapshot;
@@ -164,6 +167,31 @@ impl Snapshot {
             .as_ref()
             .filter(|_| here.actor.admission.is_full())?;
         here.other_hosts()
+    }
+
+    /// The other hosts to which a nested call goes, or `None` if it runs on this host. A link with options passes its `choice`.
+    ///
+    /// # Errors
+    /// The circuits of all hosts are open.
+    pub fn hosts_for_call(
+        &self,
+        callee: Callee,
+        consistency: Option<&Arc<Consistency>>,
+        choice: Option<&mut HostChoice<'_>>,
+    ) -> Result<Option<&Arc<RemoteActor>>, CallError> {
+        let beside_primary = self.beside_primary(callee, consistency);
+        let usual = beside_primary.or_else(|| self.other_hosts_for(callee));
+        let Some(choice) = choice else { return Ok(usual) };
+        let (is_here, others) = match (beside_primary, callee) {
+            (None, Callee::Local(at)) => (true, self.actor(at).other_hosts()),
+            _ => (false, usual),
+        };
+        let runs_here = choice.choose(is_here, others.map(Arc::as_ref), usual.is_none());
+        Ok(if runs_here.ok_or(Stopped::CutOff)? {
+            None
+        } else {
+            others
+        })
     }
 }
 

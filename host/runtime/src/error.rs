@@ -85,6 +85,14 @@ impl fmt::Display for ErrorKind {
 }
 
 impl ErrorKind {
+    /// Whether the guest's own code has failed.
+    pub(crate) fn is_of_guest(self) -> bool {
+        matches!(
+            self,
+            Self::Trap | Self::CpuExhausted | Self::MemoryExhausted | Self::RefusedByGuest
+        )
+    }
+
     /// The outcome that metrics count.
     pub fn outcome(self) -> Outcome {
         match self {
@@ -157,9 +165,7 @@ impl CallError {
     /// The failure as `app` may see it. The cause of a guest's failure may quote data, so only the app of `callee` gets it.
     #[must_use]
     pub fn shown_to(mut self, app: &str, callee: &ActorName) -> Self {
-        use ErrorKind::{CpuExhausted, MemoryExhausted, RefusedByGuest, Trap};
-        let is_of_guest = matches!(self.kind, Trap | CpuExhausted | MemoryExhausted | RefusedByGuest);
-        if is_of_guest && self.type_mismatch().is_none() && app != callee.app_prefix() {
+        if self.kind.is_of_guest() && self.type_mismatch().is_none() && app != callee.app_prefix() {
             self.source = Some(wasmtime::format_err!(
                 "the actor {callee} failed, and its log has the cause"
             ));

@@ -107,6 +107,8 @@ pub struct GroupClient {
     pub streams: Streams,
     /// The hosts; at least one.
     pub targets: Targets,
+    /// The names of the hosts of an actor, with their addresses.
+    pub names: Arc<[(String, Address)]>,
 }
 
 /// Hosts that are called for the same actors.
@@ -190,6 +192,10 @@ impl HostGroup {
             client: view.client.clone(),
             streams: view.streams.clone(),
             targets,
+            names: self
+                .in_view(view)
+                .map(|host| (host.name.clone(), host.address.clone()))
+                .collect(),
         }))
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! - [`tape`]: records an invocation, and plays it back.
 //! - [`link`], [`routes`], [`rollout`], [`group`]: the targets of imports and requests, and where actors run.
-//! - [`admission`], [`invocation`]: the slots of the pool, and one invocation from start to end.
+//! - [`invocation`]: one invocation from start to end.
 //! - [`store`], [`bindings`]: the host's data for an instance, and the interfaces that the instance imports.
 //! - [`loader`], [`artifact`]: components that can be instantiated, and their files.
 //! - [`instance`], [`service`]: the instance for an invocation, which `restore` resets afterwards.
@@ -18,7 +18,6 @@
 pub mod actor;
 pub mod actor_http;
 pub mod actor_info;
-pub mod admission;
 pub mod artifact;
 pub mod bindings;
 pub mod call;

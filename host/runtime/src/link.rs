@@ -8,6 +8,7 @@ pub mod changes;
 pub mod check;
 pub mod fault;
 pub mod handling;
+pub mod hosts;
 mod http;
 pub mod job_types;
 pub(crate) mod plan;
@@ -75,6 +76,8 @@ pub struct LinkTable {
     pub(crate) queues: Vec<Arc<QueueLink>>,
     /// Whether these are the links of a replay whose original had queues.
     pub(crate) replays_queues: bool,
+    /// Whether these are the links of a replay whose original had other links.
+    pub(crate) has_new_rules: bool,
     /// Set if the actor's invocations are recorded.
     pub(crate) recorder: Option<Arc<Recorder>>,
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Once};
 use parking_lot::Mutex;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
 use wasmtime_wasi_http::p2::bindings::ProxyIndices;
+use weft_engine::admission::PoolSlots;
 use weft_engine::component::aot::{AotCache, AotError};
 use weft_engine::component::compile::CompileError;
 use weft_engine::component::description::Description;
@@ -19,7 +20,6 @@ use weft_engine::digest::Digest;
 use weft_engine::engine::{Abi, Engine, EngineError};
 use weft_observability::HostMetrics;
 
-use crate::admission::PoolSlots;
 use crate::restore::Restorable;
 use crate::store::{InstanceState, Reserve};
 use crate::value::wire::LazySignature;

@@ -193,6 +193,7 @@ impl Record {
                     .or(uncaught)
                     .into(),
                 duration_us: nanos(total.duration) / 1_000,
+                route: call.activity.framework_route().map(|route| route.0.to_string()),
                 job,
             };
             // Nobody handles an error that a schedule's function returns.

@@ -10,12 +10,12 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use http::header::HOST;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use weft_compose::ActorName;
 use weft_compose::trigger::route::normal_path;
+use weft_web::{cors, paths};
 
 use crate::callee::Callee;
 use crate::web_route::WebRoute;
@@ -52,11 +52,17 @@ impl Route {
     /// Whether the route matches `request`. `rest` is the part of the request's path after the route's path.
     fn matches(&self, rest: &str, request: &Request<impl Sized>) -> bool {
         (!self.exact || matches!(rest, "" | "/"))
-            && (self.methods.is_empty() || self.methods.contains(request.method()))
-            && self
-                .headers
-                .iter()
-                .all(|(name, value)| request.headers().get(name) == Some(value))
+            && self.takes(request.method())
+            && self.headers.iter().all(|(name, value)| {
+                request.headers().get(name) == Some(value) || cors::announces(request, name)
+            })
+    }
+
+    /// HEAD gets the response of GET (RFC 9110, section 9.3.2).
+    fn takes(&self, method: &Method) -> bool {
+        self.methods.is_empty()
+            || self.methods.contains(method)
+            || method == Method::HEAD && self.methods.contains(&Method::GET)
     }
 
     /// Removes the route's path from a request that matched, if the route says so.
@@ -157,7 +163,11 @@ impl PathTree {
 impl Routes {
     /// Creates a table of `routes`. If several routes have the same conditions, the first route is used.
     pub fn new(mut routes: Vec<Route>) -> Self {
-        routes.sort_by_key(|route| Reverse((route.exact, !route.methods.is_empty(), route.headers.len())));
+        routes.sort_by_key(|route| {
+            let (has_methods, lists_head) =
+                (!route.methods.is_empty(), route.methods.contains(&Method::HEAD));
+            Reverse((route.exact, has_methods, route.headers.len(), lists_head))
+        });
         let mut table = Self::default();
         for route in routes {
             table.pushing.extend(
@@ -181,7 +191,9 @@ impl Routes {
     pub fn find(&self, request: &Request<impl Sized>) -> Option<&Route> {
         let path = &*normal_path(request.uri().path());
         if !self.exact.is_empty() || !self.wildcard.is_empty() {
-            let host = host(request).unwrap_or_default().to_ascii_lowercase();
+            let host = paths::host(request.uri(), request.headers())
+                .unwrap_or_default()
+                .to_ascii_lowercase();
             if let Some(route) = self.exact.get(&host).and_then(|group| group.find(path, request)) {
                 return Some(route);
             }
@@ -214,22 +226,9 @@ impl Routes {
     }
 }
 
-/// The host that a request is for, without its port and without a trailing dot.
-fn host(request: &Request<impl Sized>) -> Option<&str> {
-    let named = || {
-        let host = request.headers().get(HOST)?.to_str().ok()?;
-        match host.rsplit_once(':') {
-            // An IPv6 address also contains colons, inside brackets.
-            Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => Some(name),
-            _ => Some(host),
-        }
-    };
-    let host = request.uri().host().or_else(named)?;
-    Some(host.strip_suffix('.').unwrap_or(host))
-}
-
 #[cfg(test)]
 mod tests {
+    use http::header::HOST;
     use weft_compose::ActorName;
 
     use super::*;
@@ -349,6 +348,27 @@ mod tests {
     }
 
     #[test]
+    fn head_takes_the_route_of_get_unless_a_route_lists_head() {
+        let on = |target, path, method| route(target, None, path, method, None);
+        let routes = [
+            on(0, "/a", None),
+            on(1, "/a", Some(Method::GET)),
+            on(2, "/b", Some(Method::GET)),
+            on(3, "/b", Some(Method::HEAD)),
+        ];
+        let table = Routes::new(routes.to_vec());
+        for (path, at) in [("/a", 1), ("/b", 3)] {
+            assert_eq!(
+                table
+                    .find(&request(Method::HEAD, "h", path, None))
+                    .unwrap()
+                    .target,
+                routes[at].target
+            );
+        }
+    }
+
+    #[test]
     fn request_without_a_matching_route_finds_none() {
         let table = Routes::new(vec![route(0, Some("*.example"), "/a", None, None)]);
         assert!(
@@ -405,7 +425,9 @@ mod tests {
 
     /// A reference implementation of [`Routes::find`]: returns the first matching route in the documented order.
     fn find_in_order(routes: &[Route], request: &Request<()>) -> Option<Callee> {
-        let host = host(request).unwrap_or_default().to_ascii_lowercase();
+        let host = paths::host(request.uri(), request.headers())
+            .unwrap_or_default()
+            .to_ascii_lowercase();
         let host_rank = |route: &Route| match route.host.as_deref() {
             None => Some((0, 0)),
             Some(own) => match own.strip_prefix('*') {

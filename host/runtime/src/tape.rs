@@ -17,6 +17,7 @@ mod context;
 pub mod format;
 pub mod http;
 pub mod json;
+mod links;
 mod log;
 mod player;
 pub(crate) mod stores;

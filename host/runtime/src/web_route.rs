@@ -6,6 +6,7 @@ use weft_compose::RouteRecord;
 use weft_observability::ActorMetrics;
 use weft_web::files::FileServer;
 use weft_web::jwt::KeySet;
+use weft_web::overrides::Overrides;
 use weft_web::rate_limit::Limiter;
 
 /// A route with options, or a route whose actor has another route that must not be bypassed.
@@ -18,6 +19,8 @@ pub struct WebRoute {
     pub metrics: Arc<ActorMetrics>,
     /// Its static files; `None` if it has none, or if they could not be loaded.
     pub files: Option<FileServer>,
+    /// Its `responseHeaders`.
+    pub overrides: Overrides,
     /// The counts of its rate limit, which outlive the snapshot.
     pub limiter: Option<Arc<Limiter>>,
     /// The keys that verify its tokens, which outlive the snapshot.

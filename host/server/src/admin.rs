@@ -37,10 +37,10 @@ use weft_control_plane::leader::Leader;
 use weft_control_plane::mesh::service::Api;
 use weft_control_plane::secret::Vault;
 use weft_control_plane::shutdown::Shutdown;
+use weft_engine::admission::PoolSlots;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
 use weft_operations::migration::Migrator;
-use weft_runtime::admission::PoolSlots;
 
 use self::apps::uploads::Uploads;
 use self::apps::{

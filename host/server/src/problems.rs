@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use weft_api::problems::{ActorHistory, Evidence, Problems, actors_to_examine, problems};
 use weft_api::{
-    Apps, ConditionKind, Controllers, DeadMessages, Hosts, Providers, Rollouts, Schedules, Stats, StatsQuery,
-    Traces, TracesQuery,
+    Actors, Apps, ConditionKind, Controllers, DeadMessages, Hosts, Providers, Rollouts, Schedules, Stats,
+    StatsQuery, Traces, TracesQuery,
 };
 use weft_os::clock::seconds_now;
 
@@ -47,6 +47,7 @@ pub async fn collect(get: Get<'_>) -> Problems {
         reader.read::<DeadMessages>("/v1/messages/dead?limit=20"),
     );
     let (dead_messages, errors) = dead.map(|dead| (dead.messages, dead.errors)).unwrap_or_default();
+    let hides_hosts = hosts.is_none();
     let Hosts { hosts, gone } = hosts.unwrap_or_default();
     let mut evidence = Evidence {
         now: seconds_now(),
@@ -56,6 +57,7 @@ pub async fn collect(get: Get<'_>) -> Problems {
         providers: providers.map(|listed| listed.providers).unwrap_or_default(),
         hosts,
         gone,
+        hides_hosts,
         diagnostics: diagnostics.unwrap_or_default(),
         rollouts: rollouts.map(|listed| listed.rollouts).unwrap_or_default(),
         schedules: schedules.map(|listed| listed.schedules).unwrap_or_default(),
@@ -66,17 +68,24 @@ pub async fn collect(get: Get<'_>) -> Problems {
         .into_iter()
         .map(|actor| reader.history(actor));
     // The controllers matter only as the cause of a condition of the lattice.
-    let mut kinds = evidence
-        .conditions
-        .conditions
-        .iter()
-        .map(|condition| condition.kind);
-    let needs_controllers =
-        kinds.any(|kind| matches!(kind, ConditionKind::Lattice | ConditionKind::Election));
-    let (histories, controllers) = tokio::join!(
+    let has = |kind| {
+        evidence
+            .conditions
+            .conditions
+            .iter()
+            .any(|condition| condition.kind == kind)
+    };
+    let needs_controllers = has(ConditionKind::Lattice) || has(ConditionKind::Election);
+    let needs_placements = hides_hosts && has(ConditionKind::ActorUnplaced);
+    let (histories, controllers, actors) = tokio::join!(
         join_all(histories),
-        OptionFuture::from(needs_controllers.then(|| reader.controllers()))
+        OptionFuture::from(needs_controllers.then(|| reader.controllers())),
+        OptionFuture::from(needs_placements.then(|| reader.read::<Actors>("/v1/actors")))
     );
+    let actors = actors.flatten().into_iter().flat_map(|listed| listed.actors);
+    evidence.placements = actors
+        .filter_map(|actor| Some((actor.name, actor.placed_on?)))
+        .collect();
     evidence.histories = histories.into_iter().collect();
     evidence.controllers = controllers.flatten().unwrap_or_default();
     let mut unchecked = reader.unchecked.into_inner();

@@ -131,10 +131,28 @@ pub fn offer<B>(response: &mut Response<B>) -> bool {
         && !has_token(headers, CACHE_CONTROL, "no-transform")
         && is_compressible(&media_type(headers))
         && response.headers_mut().try_reserve(4).is_ok();
-    if is_candidate {
+    // A 304 has no type, but must repeat the `Vary` of the response that it confirms.
+    if is_candidate || response.status() == StatusCode::NOT_MODIFIED {
         vary(response.headers_mut(), "accept-encoding");
     }
     is_candidate
+}
+
+/// Makes the tags in `If-Match` strong again. A weak tag never matches there, and [`response`] has weakened the actor's tags.
+pub fn restore_tags(request: &mut HeaderMap) {
+    if let Ok(Entry::Occupied(mut lines)) = request.try_entry(IF_MATCH) {
+        for line in lines.iter_mut() {
+            let Ok(text) = line.to_str() else { continue };
+            // Every second part lies between quotes, and belongs to a tag.
+            let parts = text
+                .split('"')
+                .enumerate()
+                .map(|(at, part)| part.strip_suffix("W/").filter(|_| at % 2 == 0).unwrap_or(part));
+            if let Ok(strong) = Vec::from_iter(parts).join("\"").try_into() {
+                *line = strong;
+            }
+        }
+    }
 }
 
 /// Compresses a response of `app` that [`offer`] accepted, unless its body turns out to be a stream, or too short or too long.
@@ -240,6 +258,17 @@ mod tests {
                 "{accepted}"
             );
         }
+    }
+
+    #[test]
+    fn only_the_mark_of_a_weak_tag_is_removed_from_if_match() {
+        let mut request = crate::headers::of(&[
+            ("if-match", r#"W/"a", "bW/",W/"W/""#),
+            ("if-none-match", r#"W/"a""#),
+        ]);
+        restore_tags(&mut request);
+        assert_eq!(request["if-match"], r#""a", "bW/","W/""#);
+        assert_eq!(request["if-none-match"], r#"W/"a""#);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use http::header::*;
 use http::{Method, Request};
 use weft_compose::trigger::route::guards::Cors;
 
-use crate::headers::{items, vary};
+use crate::headers::{ROLLOUT_COOKIE, cookies, items, vary};
 use crate::position;
 
 /// The method that `request` asks about, if it is a preflight request.
@@ -13,6 +13,16 @@ pub fn preflight_method<B>(request: &Request<B>) -> Option<Method> {
         return None;
     }
     Method::from_bytes(request.headers().get(ACCESS_CONTROL_REQUEST_METHOD)?.as_bytes()).ok()
+}
+
+/// Marks a preflight request while its route is looked up. Such a request only names the headers of the later request.
+#[derive(Clone, Copy)]
+pub struct Preflight;
+
+/// Whether `request` is marked as a [`Preflight`], and announces the header `name`.
+pub fn announces<B>(request: &Request<B>, name: &HeaderName) -> bool {
+    request.extensions().get::<Preflight>().is_some()
+        && crate::has_token(request.headers(), ACCESS_CONTROL_REQUEST_HEADERS, name.as_str())
 }
 
 /// The value of `Access-Control-Allow-Origin` for a request with these headers, or `None` if its origin is not allowed.
@@ -121,7 +131,14 @@ pub fn allows_websocket(cors: Option<&Cors>, request: &HeaderMap) -> bool {
     let is_own = items(request, HOST)
         .chain(items(request, "x-forwarded-host"))
         .any(|host| host.eq_ignore_ascii_case(authority));
-    let is_anonymous = !request.contains_key(COOKIE) && !request.contains_key(AUTHORIZATION);
+    // The host's own cookies identify no user.
+    let is_of_host = |name: &[u8]| {
+        [ROLLOUT_COOKIE, position::NAME]
+            .iter()
+            .any(|own| own.as_bytes() == name)
+    };
+    let is_anonymous =
+        cookies(request).all(|(name, _)| is_of_host(name)) && !request.contains_key(AUTHORIZATION);
     is_own
         || cors.map_or(is_anonymous, |cors| {
             allowed_origin(cors, request).is_some_and(|allowed| allowed != "*" || is_anonymous)

@@ -4,7 +4,9 @@
 //! `Last-Modified`, because a rollback brings back older content and all hosts must agree. The entity tag is a digest instead.
 
 mod conditions;
+mod immutable;
 mod names;
+mod rules;
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -20,9 +22,13 @@ use weft_compose::AppName;
 use weft_util::budget::Turns;
 
 use self::conditions::Selection;
+pub use self::immutable::Immutable;
 pub use self::names::is_hidden;
+pub use self::rules::{Compiled, RuleFile};
+use self::rules::{Rules, TooLong};
 use crate::compress::{self, Coding};
 use crate::headers::items;
+use crate::overrides::Overrides;
 use crate::paths;
 
 /// The longest file that is compressed, because compressed copies stay in memory.
@@ -33,15 +39,20 @@ const COMPRESS_WAIT: Duration = Duration::from_secs(2);
 static COMPRESSING: LazyLock<Turns> = LazyLock::new(|| Turns::new(1, 1));
 
 /// One version of a route's files.
-pub struct Site(HashMap<String, Arc<File>>);
+pub struct Site {
+    files: HashMap<Arc<str>, Arc<File>>,
+    rules: Rules,
+}
 
 struct File {
+    path: Arc<str>,
     plain: Representation,
     /// The copy in each [`Coding`], which is made at its first request. `None` if compression does not help.
     compressed: [OnceLock<Option<Representation>>; 2],
     content_type: HeaderValue,
     is_compressible: bool,
-    is_immutable: bool,
+    /// Whether its name or its folder says that its content never changes.
+    is_hashed: bool,
 }
 
 struct Representation {
@@ -63,30 +74,42 @@ impl Representation {
 impl Site {
     /// Indexes files by their relative paths. This reads all contents, so call it on a thread that may block.
     pub fn new<'f>(files: impl Iterator<Item = (&'f str, Bytes)>) -> Self {
-        let files: Vec<_> = files.filter(|(path, _)| !is_hidden(path)).collect();
+        let (hidden, files): (Vec<_>, Vec<_>) = files.partition(|(path, _)| is_hidden(path));
+        let mut rules = Rules::default();
+        for file in RuleFile::ALL {
+            let stored = hidden
+                .iter()
+                .find(|(path, text)| *path == file.stored_path() && text.len() <= RuleFile::LEN_MAX);
+            if let Some((_, text)) = stored {
+                rules.add(file, &String::from_utf8_lossy(text));
+            }
+        }
         let hashed = names::hashed(files.iter().map(|(path, _)| *path));
-        Self(
-            files
-                .into_iter()
-                .map(|(path, content)| {
-                    (
-                        path.to_owned(),
-                        Arc::new(File::new(path, content, hashed.contains(path))),
-                    )
-                })
-                .collect(),
-        )
+        let files = files.into_iter().map(|(path, content)| {
+            let file = File::new(path, content, hashed.contains(path));
+            (file.path.clone(), Arc::new(file))
+        });
+        Self {
+            files: files.collect(),
+            rules,
+        }
     }
 
     /// Whether the file at this relative path is served.
     pub fn contains(&self, path: &str) -> bool {
-        self.0.contains_key(path)
+        self.files.contains_key(path)
+    }
+
+    /// The file, the line and the pattern of each compiled rule.
+    pub fn rules(&self) -> impl Iterator<Item = (RuleFile, usize, &str)> {
+        self.rules.sources()
     }
 }
 
 impl File {
-    fn new(path: &str, content: Bytes, is_immutable: bool) -> Self {
-        let media_type = names::media_type(path);
+    fn new(path: &str, content: Bytes, is_hashed: bool) -> Self {
+        let media_type =
+            names::type_without_extension(path, &content).unwrap_or_else(|| names::media_type(path));
         // Text in another encoding has to declare that encoding itself.
         let is_utf8 = media_type.starts_with("text/") && str::from_utf8(&content).is_ok();
         let content_type = format!("{media_type}{}", if is_utf8 { "; charset=utf-8" } else { "" });
@@ -96,7 +119,8 @@ impl File {
                 .expect("a media type is valid in a header"),
             is_compressible: compress::is_compressible(media_type)
                 && (compress::LEN_MIN..=COMPRESSED_LEN_MAX).contains(&content.len()),
-            is_immutable,
+            path: path.into(),
+            is_hashed,
             compressed: Default::default(),
             plain: Representation::new(content),
         }
@@ -127,10 +151,12 @@ pub struct FileServer {
     pub app: AppName,
     /// The files of the route's revision.
     pub site: Arc<Site>,
-    /// The files of other revisions, whose hashed assets are served until the given time, if there is one.
+    /// The files of other revisions, whose code and immutable files are served until the given time, if there is one.
     pub others: Vec<(Arc<Site>, Option<SystemTime>)>,
     /// The file for pages that do not exist.
     pub fallback: Option<String>,
+    /// The files that never change.
+    pub immutable: Immutable,
     /// Whether files are sent compressed.
     pub compresses: bool,
     /// Whether only the client's own cache may store responses.
@@ -144,6 +170,14 @@ pub enum NoFile {
     Method,
     /// No file has the path.
     Missing,
+    /// The site's rules would turn the path into too long a header.
+    TooLong,
+}
+
+impl From<TooLong> for NoFile {
+    fn from(_: TooLong) -> Self {
+        Self::TooLong
+    }
 }
 
 impl FileServer {
@@ -158,6 +192,15 @@ impl FileServer {
         uri: &Uri,
         request: &HeaderMap,
     ) -> Result<Response<Bytes>, NoFile> {
+        let rest = paths::below(route, uri.path());
+        let (prefix, in_site) = (
+            &uri.path()[..uri.path().len() - rest.len()],
+            if rest.is_empty() { "/" } else { rest },
+        );
+        if let Some((status, location)) = self.site.rules.redirect((prefix, in_site), uri.query())? {
+            let response = Response::builder().status(status).header(LOCATION, location);
+            return response.body(Bytes::new()).map_err(|_| NoFile::Missing);
+        }
         if method != Method::GET && method != Method::HEAD {
             return Err(NoFile::Method);
         }
@@ -170,7 +213,10 @@ impl FileServer {
         } else {
             request
         };
-        let rest = paths::below(route, uri.path());
+        let changes = self
+            .site
+            .rules
+            .headers(paths::host(uri, request).unwrap_or_default(), in_site)?;
         let decoded = percent_decode_str(rest)
             .decode_utf8()
             .map_err(|_| NoFile::Missing)?;
@@ -178,9 +224,12 @@ impl FileServer {
         let has_escaped_slash =
             decoded.len() != rest.len() && decoded.matches('/').count() != rest.matches('/').count();
         let path = decoded.strip_prefix('/').unwrap_or(&decoded);
-        let files = &self.site.0;
+        let files = &self.site.files;
         if let Some(file) = self.find(path, rest).filter(|_| !has_escaped_slash) {
-            return Ok(self.send(file, file.is_immutable, request).await);
+            let response = self
+                .send(file, self.immutable.covers(file), &changes, request)
+                .await;
+            return Ok(self.changed(response, &changes));
         }
         if !has_escaped_slash
             && files.contains_key(format!("{decoded}/index.html").get(1..).unwrap_or_default())
@@ -196,25 +245,28 @@ impl FileServer {
         // A script or an image that is missing must not receive a page.
         let is_page = !names::has_extension(path)
             || items(request, ACCEPT).any(|accepted| accepted.starts_with("text/html"));
-        if let Some(file) = self
+        // Programs take any answer below `/.well-known/` for a yes.
+        let is_well_known = path.split('/').any(|name| name == ".well-known");
+        let fallback = self
             .fallback
-            .as_ref()
-            .filter(|_| is_page && !is_hidden(path))
-            .and_then(|name| files.get(name))
-        {
-            return Ok(self.send(file, false, request).await);
+            .as_deref()
+            .filter(|_| is_page && !is_hidden(path) && !is_well_known);
+        let changes = changes.for_fallback();
+        if let Some(file) = fallback.and_then(|name| files.get(name)) {
+            let response = self.send(file, false, &changes, request).await;
+            return Ok(self.changed(response, &changes));
         }
-        let mut response = self
-            .send(
-                files.get("404.html").ok_or(NoFile::Missing)?,
-                false,
-                &HeaderMap::new(),
-            )
-            .await;
+        let page = files.get("404.html").ok_or(NoFile::Missing)?;
+        let mut response = self.send(page, false, &changes, &HeaderMap::new()).await;
         *response.status_mut() = StatusCode::NOT_FOUND;
         response.headers_mut().remove(ETAG);
         response.headers_mut().remove(ACCEPT_RANGES);
-        Ok(response)
+        Ok(self.changed(response, &changes))
+    }
+
+    fn changed(&self, mut response: Response<Bytes>, changes: &Overrides) -> Response<Bytes> {
+        changes.apply(&mut response, self.is_private);
+        response
     }
 
     /// The path with the file's full name, if `path` is a short form such as `/about` or `/about/`.
@@ -233,29 +285,40 @@ impl FileServer {
 
     /// Finds the file for the decoded `path`. `rest` is that path as the client wrote it.
     fn find(&self, path: &str, rest: &str) -> Option<&Arc<File>> {
-        let files = &self.site.0;
+        let files = &self.site.files;
         if rest.ends_with('/') {
-            return files.get(&format!("{path}index.html"));
+            return files.get(&*format!("{path}index.html"));
         }
         files
             .get(path)
-            .or_else(|| files.get(&format!("{path}.html")))
+            .or_else(|| files.get(&*format!("{path}.html")))
             .or_else(|| {
                 let mut others = self
                     .others
                     .iter()
                     .filter(|(_, until)| until.is_none_or(|until| SystemTime::now() < until));
-                others
-                    .find_map(|(site, _)| site.0.get(path))
-                    .filter(|file| file.is_immutable || names::may_be_hashed(path))
+                let (site, file) = others.find_map(|(site, _)| Some((site, site.files.get(path)?)))?;
+                site.outlives_deploy(file, &self.immutable).then_some(file)
             })
     }
 
-    async fn send(&self, file: &Arc<File>, is_immutable: bool, request: &HeaderMap) -> Response<Bytes> {
+    async fn send(
+        &self,
+        file: &Arc<File>,
+        is_immutable: bool,
+        changes: &Overrides,
+        request: &HeaderMap,
+    ) -> Response<Bytes> {
         let mut response = Response::new(Bytes::new());
         let mut headers = HeaderMap::with_capacity(12);
         let mut compressed = None;
-        if self.compresses && file.is_compressible {
+        // A rule may say that the file itself is compressed.
+        let is_encoded = changes.changes(&CONTENT_ENCODING) || names::is_gzip(&file.path);
+        if self.compresses
+            && file.is_compressible
+            && !is_encoded
+            && changes.caches_with("no-transform") != Some(true)
+        {
             headers.insert(VARY, const { HeaderValue::from_static("accept-encoding") });
             // Clients that ask for a range mean the bytes of the file itself.
             if let Some(coding) = Coding::preferred(request).filter(|_| !request.contains_key(RANGE)) {
@@ -291,6 +354,8 @@ impl FileServer {
             );
             if let Some((coding, _)) = compressed {
                 headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
+            } else if names::is_gzip(&file.path) {
+                headers.insert(CONTENT_ENCODING, HeaderValue::from_static(Coding::Gzip.name()));
             }
             *response.body_mut() = content.slice(range);
         }

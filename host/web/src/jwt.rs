@@ -1,19 +1,21 @@
 //! Verifies bearer tokens (RFC 6750 and RFC 7519) with the public keys of their issuer.
 
+mod claims;
 mod keys;
 mod signature;
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{AlgorithmFamily, Validation};
 use serde_json::Value;
 use weft_compose::trigger::route::guards::Jwt;
 
 pub use self::keys::{FetchFailure, KeySet};
+use self::signature::Algorithm;
 
 /// The header in which an actor receives the claims. The host removes it from the requests of all clients.
 pub const CLAIMS: HeaderName = HeaderName::from_static("weft-claims");
@@ -84,62 +86,65 @@ pub fn in_query(uri: &Uri) -> Option<&str> {
         .find_map(|pair| pair.strip_prefix("access_token="))
 }
 
-/// Checks the signature, issuer, audience and times of a token.
+/// A token whose signature has not been checked.
+struct Signed<'t> {
+    algorithm: Algorithm,
+    key_id: Option<String>,
+    /// The encoded header and claims.
+    message: &'t str,
+    claims: Vec<u8>,
+    signature: Vec<u8>,
+}
+
+impl<'t> Signed<'t> {
+    fn read(token: &'t str) -> Result<Self, &'static str> {
+        const UNSUPPORTED: &str = "the token is not a JWT with a supported algorithm";
+        if token.len() > TOKEN_LEN_MAX {
+            return Err("the token is longer than 16 KiB");
+        }
+        let decoded = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| UNSUPPORTED);
+        let (message, signature) = token.rsplit_once('.').ok_or(UNSUPPORTED)?;
+        let (header, claims) = message.split_once('.').ok_or(UNSUPPORTED)?;
+        let header: Value = serde_json::from_slice(&decoded(header)?).map_err(|_| UNSUPPORTED)?;
+        let name = header["alg"].as_str().unwrap_or_default();
+        if name.starts_with("HS") {
+            return Err("the token is signed with a shared secret instead of a private key");
+        }
+        // RFC 7515, section 4.1.11.
+        if header["crit"].get(0).is_some() {
+            return Err("the token's header requires an extension that the host does not know");
+        }
+        Ok(Self {
+            algorithm: Algorithm::named(name).ok_or(UNSUPPORTED)?,
+            key_id: header["kid"].as_str().map(str::to_owned),
+            message,
+            claims: decoded(claims)?,
+            signature: decoded(signature)?,
+        })
+    }
+}
+
+/// Checks the signature and the claims of a token.
 ///
 /// # Errors
 /// [`Rejection`].
 pub async fn verify(settings: &Jwt, keys: &KeySet, token: &str) -> Result<Claims, Rejection> {
-    if token.len() > TOKEN_LEN_MAX {
-        return Err(Rejection::Invalid("the token is longer than 16 KiB"));
-    }
-    let header = jsonwebtoken::decode_header(token)
-        .map_err(|_| Rejection::Invalid("the token is not a JWT with a supported algorithm"))?;
-    if header.alg.family() == AlgorithmFamily::Hmac {
-        return Err(Rejection::Invalid(
-            "the token is signed with a shared secret instead of a private key",
-        ));
-    }
-    signature::install();
-    let mut validation = Validation::new(header.alg);
-    validation.leeway = LEEWAY_S;
-    validation.validate_nbf = true;
-    validation.set_issuer(&[&settings.issuer]);
-    validation.set_required_spec_claims(&["exp", "iss"]);
-    if !settings.audience.is_empty() {
-        validation.set_audience(&settings.audience);
-        validation.required_spec_claims.insert("aud".to_owned());
-    }
-    let check = |keys: &[keys::Key]| {
-        let mut results = keys
-            .iter()
-            .filter(|key| key.fits(&header))
-            .map(|key| jsonwebtoken::decode::<Value>(token, &key.public, &validation));
-        results.find(|result| {
-            !result
-                .as_ref()
-                .is_err_and(|error| matches!(error.kind(), ErrorKind::InvalidSignature))
-        })
-    };
+    let token = Signed::read(token).map_err(Rejection::Invalid)?;
+    let has_signer = |keys: &[keys::Key]| keys.iter().any(|key| key.has_signed(&token));
     let known = keys.current();
-    let result = match check(&known) {
-        Some(result) => result,
-        // The issuer may have rotated its keys.
-        None => check(&keys.refreshed().await).ok_or_else(|| {
-            if keys.failure().is_some() && !known.iter().any(|key| key.fits(&header)) {
+    // The issuer may have rotated its keys.
+    if !has_signer(&known) && !has_signer(&keys.refreshed().await) {
+        return Err(
+            if keys.failure().is_some() && !known.iter().any(|key| key.fits(&token)) {
                 Rejection::NoKeys
             } else {
                 Rejection::Invalid("no key of the issuer matches the token's signature")
-            }
-        })?,
-    };
-    result.map(|token| Claims(token.claims)).map_err(|error| {
-        Rejection::Invalid(match error.kind() {
-            ErrorKind::ExpiredSignature => "the token has expired",
-            ErrorKind::ImmatureSignature => "the token is not valid yet",
-            ErrorKind::InvalidIssuer => "the token's `iss` is not the route's issuer",
-            ErrorKind::InvalidAudience => "the token's `aud` is not the route's audience",
-            ErrorKind::MissingRequiredClaim(_) => "the token lacks one of the claims `exp`, `iss` and `aud`",
-            _ => "the token is malformed",
-        })
-    })
+            },
+        );
+    }
+    let claims =
+        serde_json::from_slice(&token.claims).map_err(|_| Rejection::Invalid("the token is malformed"))?;
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    claims::check(settings, &claims, now.as_secs_f64()).map_err(Rejection::Invalid)?;
+    Ok(Claims(claims))
 }

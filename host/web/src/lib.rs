@@ -8,9 +8,10 @@ pub mod cors;
 pub mod files;
 mod headers;
 pub mod jwt;
+pub mod overrides;
 pub mod paths;
 pub mod position;
 pub mod push;
 pub mod rate_limit;
 
-pub use headers::{has_token, media_type};
+pub use headers::{ROLLOUT_COOKIE, cookie, has_token, media_type};

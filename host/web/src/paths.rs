@@ -1,6 +1,26 @@
 //! The paths of requests: the part below a route, the target of a redirect, and how other software may read a path.
 
+use http::header::HOST;
+use http::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
+use weft_compose::trigger::route::options::Redirect;
+
+/// The host that a request is for, without its port and without a trailing dot.
+pub fn host<'r>(uri: &'r Uri, headers: &'r HeaderMap) -> Option<&'r str> {
+    let host = uri
+        .host()
+        .or_else(|| Some(without_port(headers.get(HOST)?.to_str().ok()?)))?;
+    Some(host.strip_suffix('.').unwrap_or(host))
+}
+
+/// The host name or the address in `authority`.
+pub fn without_port(authority: &str) -> &str {
+    match authority.rsplit_once(':') {
+        // An IPv6 address also contains colons, inside brackets.
+        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
+        _ => authority,
+    }
+}
 
 /// The part of `path` below the route with the path `route`. The result is empty or begins with a slash.
 pub fn below<'p>(route: &str, path: &'p str) -> &'p str {
@@ -10,6 +30,25 @@ pub fn below<'p>(route: &str, path: &'p str) -> &'p str {
     // Normalization neither escapes nor unescapes slashes, so they can be counted.
     let end = path.match_indices('/').nth(route.matches('/').count());
     end.map_or("", |(at, _)| &path[at..])
+}
+
+/// The target of `redirect` for a request with `path`, which has matched the route with the path `route`.
+pub fn filled(redirect: &Redirect, route: &str, path: &str) -> String {
+    redirect.filled(|name, is_in_query| {
+        let mut segments = std::iter::zip(route.split('/'), path.split('/'));
+        let (_, value) = segments.find(|(own, _)| own.strip_prefix(':') == Some(name))?;
+        Some(escaped(value, is_in_query))
+    })
+}
+
+/// Escapes a part of a client's path for the target of a redirect, in which it must not begin a host name or another parameter.
+pub(crate) fn escaped(part: &str, is_in_query: bool) -> String {
+    let part = part.replace('\\', "%5C");
+    if is_in_query {
+        part.replace('&', "%26").replace('=', "%3D").replace('+', "%2B")
+    } else {
+        part
+    }
 }
 
 /// The location of a redirect to `to`, for a request with the path `rest` below its route and with `query`.
@@ -86,6 +125,26 @@ mod tests {
             ("/", "/old/\\other.example", None, "/other.example"),
         ] {
             assert_eq!(location(to, below("/old", path), query), expected);
+        }
+    }
+
+    #[test]
+    fn a_parameter_of_a_redirect_stays_one_segment_or_one_value() {
+        for (to, path, expected) in [
+            (
+                "https://b.example:8443/:id/:ids/v:id",
+                "/a/7/8",
+                "https://b.example:8443/7/8/v7",
+            ),
+            ("/:id-:ids.html", "/a/:ids/8", "/:ids-8.html"),
+            ("/:id", "/a/\\other.example/8", "/%5Cother.example"),
+            ("/:id?q=:id&r=:other", "/a/x&y=1/8", "/x&y=1?q=x%26y%3D1&r=:other"),
+        ] {
+            let redirect = Redirect {
+                to: to.to_owned(),
+                status: 302,
+            };
+            assert_eq!(filled(&redirect, "/a/:id/:ids", path), expected);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Carries the positions of a client's commits in a cookie and a header, so that the client reads its own writes.
 
-use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
+use http::header::SET_COOKIE;
 use http::{HeaderMap, HeaderValue};
 
-use crate::headers::items;
+use crate::headers::{cookies, items, make_private};
 
 /// The name of the header and of the cookie.
 pub(crate) const NAME: &str = "weft-position";
@@ -13,41 +13,15 @@ const COOKIE_AGE_S: u32 = 10;
 
 /// The positions that a request carries.
 pub fn of_request(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    // Other cookies may have any bytes.
-    let cookies = headers
-        .get_all(COOKIE)
-        .into_iter()
-        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let own = cookies.filter_map(|cookie| {
-        str::from_utf8(cookie)
-            .ok()?
-            .trim()
-            .strip_prefix(NAME)?
-            .strip_prefix('=')
-    });
+    let own = cookies(headers).filter(|(name, _)| *name == NAME.as_bytes());
+    let own = own.filter_map(|(_, value)| str::from_utf8(value).ok());
     own.chain(items(headers, NAME))
 }
 
 /// Adds `positions` to the response of a request that has written, and keeps that response out of shared caches.
 pub fn add_to_response(positions: &str, is_secure: bool, headers: &mut HeaderMap) {
-    let is_for_shared_caches = |directive: &&str| {
-        let name = directive.split('=').next().unwrap_or_default();
-        // A list of fields in quotes has been split at its commas.
-        directive.contains('"')
-            || ["public", "private", "s-maxage"]
-                .iter()
-                .any(|own| name.eq_ignore_ascii_case(own))
-    };
-    let kept = items(headers, CACHE_CONTROL).filter(|directive| !is_for_shared_caches(directive));
-    let caching = Vec::from_iter(["private"].into_iter().chain(kept)).join(", ");
-    // Content delivery networks prefer these headers to `Cache-Control`.
-    let of_caches = headers.keys().filter(|name| {
-        name.as_str().ends_with("cache-control")
-            || ["surrogate-control", "x-accel-expires", NAME].contains(&name.as_str())
-    });
-    for name in Vec::from_iter(of_caches.cloned()) {
-        headers.remove(name);
-    }
+    make_private(headers);
+    headers.remove(NAME);
     // The cookie grants nothing, so the pages of other sites may send it. Browsers allow that only with TLS.
     let sites = if is_secure {
         "Secure; SameSite=None"
@@ -56,8 +30,7 @@ pub fn add_to_response(positions: &str, is_secure: bool, headers: &mut HeaderMap
     };
     let cookie = format!("{NAME}={positions}; Max-Age={COOKIE_AGE_S}; Path=/; HttpOnly; {sites}");
     for (name, value) in [
-        (CACHE_CONTROL, &*caching),
-        (SET_COOKIE, &cookie),
+        (SET_COOKIE, &*cookie),
         (http::HeaderName::from_static(NAME), positions),
     ] {
         if let Ok(value) = HeaderValue::from_str(value) {

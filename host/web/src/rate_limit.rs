@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -61,9 +61,7 @@ impl Limiter {
     /// The time until the client may send a request again.
     pub fn admit(&self, client: Client<'_>, now: Instant) -> Result<(), Duration> {
         let key = self.hasher.hash_one(match client {
-            Client::Address(IpAddr::V6(address)) => {
-                Client::Address(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into())
-            }
+            Client::Address(IpAddr::V6(address)) => Client::Address(subscriber(address)),
             client => client,
         });
         let Windows { by_client, order } = &mut *self.windows.lock();
@@ -89,6 +87,16 @@ impl Limiter {
     }
 }
 
+/// The address under which an IPv6 client is counted.
+fn subscriber(address: Ipv6Addr) -> IpAddr {
+    match address.segments() {
+        // A translator puts the address of an IPv4 client into these networks (RFC 6052 and RFC 8215).
+        [0x64, 0xff9b, 0, 0, 0, 0, ..] => Ipv4Addr::from_bits(address.to_bits() as u32).into(),
+        [0x64, 0xff9b, 1, ..] => address.into(),
+        _ => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use weft_compose::trigger::route::guards::LimitKey;
@@ -110,6 +118,11 @@ mod tests {
             ("2001:db8::3", 45, Err(Duration::from_secs(15))),
             ("2001:db8:0:1::1", 45, Ok(())),
             ("2001:db8::1", 60, Ok(())),
+            ("192.0.2.1", 60, Ok(())),
+            ("64:ff9b::192.0.2.1", 60, Ok(())),
+            ("64:ff9b::192.0.2.2", 60, Ok(())),
+            ("64:ff9b::192.0.2.3", 60, Ok(())),
+            ("64:ff9b::192.0.2.1", 60, Err(Duration::from_secs(60))),
         ] {
             let now = start + Duration::from_secs(at_s);
             assert_eq!(

@@ -211,7 +211,11 @@ impl Client {
             })
         };
         let rows = candidates.iter().map(row).collect::<Result<_, SubjectError>>()?;
-        Ok(Targets { rows, weights })
+        Ok(Targets {
+            rows,
+            weights,
+            last_tried: None,
+        })
     }
 
     /// Calls whoever serves `subject`, such as an external provider: without clock echoes, cancels and streams.
@@ -225,6 +229,7 @@ impl Client {
         Targets {
             rows: vec![row],
             weights: Vec::new(),
+            last_tried: None,
         }
     }
 
@@ -310,6 +315,7 @@ impl Client {
             };
             let more = tried.len() + 1 < targets.rows.len();
             tried.push(at);
+            targets.note_tried(at);
             let row = &targets.rows[at];
             let others = more.then_some(Others {
                 targets,

@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::peer::{Health, Peer};
 use crate::subject::{Address, Subject};
 
@@ -73,8 +75,11 @@ pub struct Targets {
     /// Revisions and their shares of the calls. A revision that is not listed gets calls only if no listed one can be
     /// reached.
     pub(super) weights: Vec<(u64, u32)>,
+    /// The position of the row that was tried last. Only the result of [`Targets::narrowed`] notes it.
+    pub(super) last_tried: Option<Mutex<Option<usize>>>,
 }
 
+#[derive(Clone)]
 pub(super) struct Row {
     pub(super) peer: Arc<Peer>,
     pub(super) subject: Subject,
@@ -91,6 +96,33 @@ impl Targets {
     /// Whether there are no hosts.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    /// The hosts that `keep` accepts, for one call whose caller wants to know [`Self::last_tried`].
+    #[must_use]
+    pub fn narrowed(&self, keep: impl Fn(&Address) -> bool) -> Self {
+        Self {
+            rows: self
+                .rows
+                .iter()
+                .filter(|row| keep(&row.peer.address))
+                .cloned()
+                .collect(),
+            weights: self.weights.clone(),
+            last_tried: Some(Mutex::default()),
+        }
+    }
+
+    /// The host that got the last attempt, if these targets come from [`Self::narrowed`]. It is known even if the call was dropped.
+    pub fn last_tried(&self) -> Option<&Address> {
+        let at = (*self.last_tried.as_ref()?.lock())?;
+        Some(&self.rows[at].peer.address)
+    }
+
+    pub(super) fn note_tried(&self, at: usize) {
+        if let Some(last) = &self.last_tried {
+            *last.lock() = Some(at);
+        }
     }
 
     /// The longest message that all of the hosts receive, as far as they have announced it.

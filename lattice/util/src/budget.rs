@@ -5,7 +5,7 @@
 //!
 //! | budget | where its limit is defined | what one app may take |
 //! | --- | --- | --- |
-//! | slots of the instance pool | `runtime/src/admission` | its reservation and the common slots; a call counts its memories and tables |
+//! | slots of the instance pool | `engine/src/admission` | its reservation and the common slots; a call counts its memories and tables |
 //! | idle instances | `runtime/src/instance/idle.rs` | all of them: another app's calls get new instances, and restored instances give way |
 //! | memory of guests in a cgroup | `engine/src/memory/guests.rs` | beside other apps, four times what it leaves free |
 //! | host memory behind handles | `runtime/src/bindings/function.rs`, `runtime/src/store.rs` | for each instance, `limits.memory` or 64 MiB |

@@ -19,13 +19,14 @@ export async function prepare(env = { WEFT_NATS: NATS }) {
   return { page: await newPage(new URL(link).origin), link };
 }
 
-/** Opens an empty page with its own cookies and connections. @param {string} baseURL */
-export async function newPage(baseURL) {
+/** Opens an empty page with its own cookies and connections. @param {string} baseURL @param {RegExp} [others] URLs that it may use too. */
+export async function newPage(baseURL, others) {
   const page = await browser.newPage({ baseURL, viewport: WIDE });
   page.setDefaultTimeout(WAIT_MS);
   page.on("pageerror", (error) => errors.push(String(error.stack)));
   page.on("console", (line) => line.text().includes("Content Security Policy") && errors.push(line.text()));
-  page.on("request", (request) => request.url().startsWith(baseURL) || errors.push(request.url()));
+  const isAllowed = (/** @type {string} */ url) => url.startsWith(baseURL) || others?.test(url);
+  page.on("request", (request) => isAllowed(request.url()) || errors.push(request.url()));
   page.on("dialog", (dialog) => dialog.accept());
   return page;
 }

@@ -82,7 +82,8 @@ catalog! {
              connection or `dropped`. A published message counts once for each connection.";
         PUSH_CLOSED: Counter, count("{connection}"), "weft.push.closed", [WEFT_APP, WEFT_REASON],
             "Held connections that ended or were refused: `client`, `actor`, `host` (a drain, a changed route or an expired \
-             token), `timeout`, `protocol`, `slow`, `limit`, `failed` (the actor or the messaging provider failed).";
+             token), `timeout`, `protocol`, `slow`, `limit`, `failed` (the actor or the messaging provider failed), \
+             `rejected` (a guard or the actor rejected the handshake of a WebSocket).";
     }
     "Invocations" {
         INVOCATION_QUEUE_DURATION: Histogram, SECONDS, "weft.invocation.queue.duration", [WEFT_ACTOR],

@@ -42,6 +42,10 @@ const randomHalf = (): string => ((0x10000000 + Math.random() * 0x70000000) | 0)
 /** The span under which the host puts its next spans. It is `undefined` while that is not known. */
 let told: Span | undefined;
 
+/** The latest spans whose contexts the app has read, by their ids, because it may name such a span as a parent. */
+const exposed = new Map<string, Span>();
+const EXPOSED_MAX = 256;
+
 class Span implements SpanData {
   declare id: string;
   declare parentId: string;
@@ -71,6 +75,7 @@ class Span implements SpanData {
   }
 
   spanContext(): object {
+    if (exposed.set(this.id, this).size > EXPOSED_MAX) exposed.delete(exposed.keys().next().value as string);
     return { traceId: isOff() ? "0".repeat(32) : outerContext().traceId, spanId: this.id, traceFlags: SAMPLED };
   }
 
@@ -182,23 +187,37 @@ root.value = told = invocation;
 
 const contexts = () => registered()?.context ?? manager;
 
-function spanIn(context: Context): Span {
-  const span = context.getValue(SPAN);
-  return span instanceof Span ? span : invocation;
+/** The ids that `trace.setSpanContext` or a propagator has put into `context`. */
+function idsIn(context: Context): Link["context"] | undefined {
+  const span = context.getValue(SPAN) as { spanContext?: () => Link["context"] } | undefined;
+  return span instanceof Span || isOff() ? undefined : span?.spanContext?.();
 }
 
-const parentIn = (context: Context, options?: Options): Span => (options?.root ? invocation : spanIn(context));
+function spanIn(context: Context): Span {
+  const span = context.getValue(SPAN);
+  if (span instanceof Span) return span;
+  const ids = idsIn(context);
+  return (ids && ids.traceId === outerContext().traceId && exposed.get(ids.spanId)) || invocation;
+}
+
+/** A span always belongs to the invocation's trace, so a parent outside the invocation becomes a link. */
+function begin(name: string, options: Options | undefined, context: Context): Span {
+  if (options?.root) return new Span(name, options, invocation);
+  const span = new Span(name, options, spanIn(context));
+  const ids = span.parent === invocation ? idsIn(context) : undefined;
+  return ids && ids.spanId !== outerContext().spanId ? span.addLink({ context: ids }) : span;
+}
 
 export const tracer = {
   startSpan: (name: string, options?: Options, context: Context = contexts().active()): Span =>
-    new Span(name, options, parentIn(context, options)),
+    begin(name, options, context),
 
   startActiveSpan(name: string, second: unknown, third?: unknown, fourth?: unknown): unknown {
     const action = (fourth ?? third ?? second) as (span: Span) => unknown;
     const options = (third || fourth ? second : undefined) as Options | undefined;
     const used = contexts();
     const context = (fourth ? (third as Context | undefined) : undefined) ?? used.active();
-    const span = new Span(name, options, parentIn(context, options));
+    const span = begin(name, options, context);
     const inner = context.setValue(SPAN, span);
     return used === manager ? runWith(storage, inner, action, span) : used.with(inner, action, undefined, span);
   },

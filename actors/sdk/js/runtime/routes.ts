@@ -2,28 +2,49 @@
 import { hooks } from "./hooks.ts";
 import { routeReport, sendRoute } from "./wasi/reports.ts";
 
+interface HonoHandler {
+  length: number;
+  /** Set on the handler with which `mount` passes requests to another app. */
+  weftMount?: true;
+  __COMPOSED_HANDLER?: HonoHandler;
+}
+
 interface HonoRoute {
   method: string;
   path: string;
-  handler: { length: number; __COMPOSED_HANDLER?: { length: number } };
+  handler: HonoHandler;
 }
 
 /** The event of the request whose route Hono has matched. An app that then sends a request to itself keeps that route. */
 let routed: unknown;
+/** Set while that route is a mount: its whole pattern, its pattern in the outer app, and the path that this app has seen. */
+let mount: { whole: string; outer: string; path: string } | undefined;
 
-/** The route is that of the first handler which takes no `next`, or else of the last handler for the request's method. */
-export function noteHono([matches]: [[[unknown, HonoRoute]][]]): void {
-  if (routed === hooks.context || (hooks.isBuilding && !hooks.isWarming)) return;
+/**
+ * The route is that of the first handler which takes no `next`. Otherwise it is that of the last handler which is no middleware
+ * for all methods and a wildcard.
+ */
+export function noteHono([matches]: [[[unknown, HonoRoute]][]], path: string): void {
+  if (routed !== hooks.context) mount = undefined;
+  else if (!mount) return;
+  if (hooks.isBuilding && !hooks.isWarming) return;
   let found: HonoRoute | undefined;
+  let isMount = false;
   for (let at = 0; at < matches.length; at++) {
     const route = matches[at][0][1];
-    const isFinal = (route.handler.__COMPOSED_HANDLER ?? route.handler).length < 2;
-    if (isFinal || route.method !== "ALL") found = route;
+    const handler = route.handler.__COMPOSED_HANDLER ?? route.handler;
+    isMount = handler.weftMount === true;
+    const isFinal = handler.length < 2 || isMount;
+    if (isFinal || route.method !== "ALL" || !route.path.endsWith("*")) found = route;
     if (isFinal) break;
   }
   if (!found) return;
+  // With `replaceRequest: false`, a mounted app sees the same path as the outer app.
+  const prefix = mount ? (path === mount.path ? mount.outer : mount.whole) : "";
+  const pattern = prefix && found.path === "/" ? prefix : prefix + found.path;
   routed = hooks.context;
-  sendRoute(routeReport(found.path));
+  mount = isMount ? { whole: pattern.replace(/\/?\*$/, ""), outer: prefix, path } : undefined;
+  sendRoute(routeReport(pattern));
 }
 
 interface ExpressLayer {
@@ -55,6 +76,6 @@ export function noteExpress(layer: ExpressLayer, request: object, next: unknown)
 
 hooks.warmers.push(() => {
   routed = null;
-  noteHono([[[[null, { method: "GET", path: "/", handler: () => {} }]]]]);
+  noteHono([[[[null, { method: "GET", path: "/", handler: () => {} }]]]], "/");
   routed = null;
 });

@@ -47,12 +47,13 @@ const PATCHES = [
   [inOtel("metrics/NoopMeterProvider"), using(/new NoopMeterProvider\(\)/, "NAME", "provider", "otel/meter.ts")],
   [
     /node_modules\/hono\/dist\/(cjs\/)?hono-base\.js$/,
-    using(
-      /const matchResult = this\.router\.match\(method, path\);/,
-      "$& NAME(matchResult);",
-      "noteHono",
-      "runtime/routes.ts",
-    ),
+    (text) =>
+      using(
+        /const matchResult = this\.router\.match\(method, path\);/,
+        "$& NAME(matchResult, path);",
+        "noteHono",
+        "runtime/routes.ts",
+      )(text.replace(/(mergePath\)?\(path, "\*"\), )handler\)/, "$1Object.assign(handler, { weftMount: true }))")),
   ],
   [
     /node_modules\/(express\/lib\/router|router\/lib)\/layer\.js$/,

@@ -101,6 +101,9 @@ class Span(trace.Span):
 
     def get_span_context(self) -> trace.SpanContext:
         outer = _Host.call(host.outer_span_context)
+        _EXPOSED[self._id] = self
+        if len(_EXPOSED) > _EXPOSED_MAX:
+            del _EXPOSED[next(iter(_EXPOSED))]
         return trace.SpanContext(int(outer.trace_id, 16), int(self._id or outer.span_id, 16), False, _SAMPLED)
 
     def set_attribute(self, key: str, value: Any) -> None:
@@ -180,11 +183,24 @@ class Span(trace.Span):
 
 
 _INVOCATION = Span("", None, start=0)
+# The latest spans whose contexts the app has read, by their ids, because it may name such a span as a parent.
+_EXPOSED: dict[str, Span] = {}
+_EXPOSED_MAX = 256
+
+
+def _ids_in(context: Any) -> trace.SpanContext | None:
+    """The ids that a `NonRecordingSpan` or a propagator has put into `context`."""
+    span = contexts.get_value(propagation._SPAN_KEY, context)
+    ids = span.get_span_context() if isinstance(span, trace.NonRecordingSpan) else None
+    return ids if ids and ids.is_valid else None
 
 
 def _span_in(context: Any) -> Span:
     span = contexts.get_value(propagation._SPAN_KEY, context)
-    return span if isinstance(span, Span) else _INVOCATION
+    if isinstance(span, Span):
+        return span
+    ids = _ids_in(context)
+    return _EXPOSED.get(f"{ids.span_id:016x}", _INVOCATION) if ids else _INVOCATION
 
 
 class Tracer(trace.Tracer):
@@ -208,6 +224,10 @@ class Tracer(trace.Tracer):
         span.set_attributes(attributes or {})
         for link in links or ():
             span.add_link(link.context)
+        # A span always belongs to the invocation's trace, so a parent outside the invocation becomes a link.
+        ids = _ids_in(context) if span._parent is _INVOCATION else None
+        if ids and ids.span_id != _INVOCATION.get_span_context().span_id:
+            span.add_link(ids)
         return span
 
     @contextlib.contextmanager

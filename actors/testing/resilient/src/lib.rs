@@ -134,8 +134,10 @@ fn key_value(function: &str, target: &Target) -> Answer {
 }
 
 /// Behaves as `how` says: `trap`, `hang`, `spin`, or `flaky-N-KEY`, which counts its calls in `KEY` and traps in the first `N`.
+/// `env` stands for the variable `HOW`.
 fn behave(how: &str) -> u32 {
     match how.trim_end().split('-').collect::<Vec<_>>()[..] {
+        ["env"] => return behave(&std::env::var("HOW").unwrap_or_default()),
         ["trap"] => panic!("it was told to trap"),
         ["hang"] => sleep(Duration::from_secs(3_600)),
         ["slow", ms] => sleep(Duration::from_millis(ms.parse().unwrap_or_default())),

@@ -1,5 +1,6 @@
 //! The options of a route that decide which requests it accepts: `cors`, `rateLimit` and `jwt`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::options::TEXT_LEN_MAX;
 use super::pattern;
 use crate::fault::FaultKind;
-use crate::release::Release::V0_3;
+use crate::release::Release::{V0_3, V0_4};
 use crate::text::excerpt;
 use crate::units::duration_text;
 use crate::yaml::reader::Reader;
@@ -21,7 +22,7 @@ use crate::yaml::write::{Keys, Yaml};
 const TEXT: Shape = Shape::Text {
     len_max: TEXT_LEN_MAX,
 };
-const TEXTS: Shape = Shape::Either(&TEXT, &Shape::List(&TEXT));
+pub(super) const TEXTS: Shape = Shape::Either(&TEXT, &Shape::List(&TEXT));
 const MAX_AGES: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3_600);
 const MAX_AGE_DEFAULT_S: u64 = 600;
 const REQUESTS: RangeInclusive<u64> = 1..=1_000_000_000;
@@ -246,6 +247,12 @@ impl fmt::Display for LimitKey {
 pub struct Jwt {
     /// The value of the claim `iss`.
     pub issuer: String,
+    /// Further accepted values of that claim. They share the keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_issuers: Vec<String>,
+    /// The claims that a token must have, each with its accepted values.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub claims: BTreeMap<String, Vec<String>>,
     /// The accepted values of the claim `aud`. If the list is empty, a token must not have that claim.
     pub audience: Vec<String>,
     /// The URL of the issuer's public keys.
@@ -255,12 +262,23 @@ pub struct Jwt {
 pub(super) static JWT: Object = Object {
     place: "`jwt`",
     keys: &[
-        required("issuer", V0_3, "Exact value of the claim `iss`.", TEXT),
+        required(
+            "issuer",
+            V0_3,
+            "Exact value of the claim `iss`, or a list of values whose keys are all in `jwks`.",
+            TEXTS,
+        ),
         optional(
             "audience",
             V0_3,
             "Accepted value of the claim `aud`, or a list of values. Default: only tokens without `aud` are accepted.",
             TEXTS,
+        ),
+        optional(
+            "claims",
+            V0_4,
+            "Claims that a token must have, each with its accepted value or a list of such values.",
+            Shape::Map(&TEXTS),
         ),
         required(
             "jwks",
@@ -272,6 +290,11 @@ pub(super) static JWT: Object = Object {
 };
 
 impl Jwt {
+    /// The accepted values of the claim `iss`.
+    pub fn issuers(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.issuer).chain(&self.other_issuers)
+    }
+
     /// The host and port from which the keys are fetched.
     pub fn server(&self) -> Option<(&str, u16)> {
         server_of(&self.jwks)
@@ -279,9 +302,11 @@ impl Jwt {
 
     pub(super) fn read(reader: &mut Reader, entry: &Entry) -> Option<Self> {
         let fields = reader.object(entry.key_span, &entry.node, &JWT)?;
-        let issuer = fields
-            .get("issuer")
-            .and_then(|entry| reader.line(entry, TEXT_LEN_MAX));
+        let issuers = fields.get("issuer").map(|entry| accepted_values(reader, entry));
+        let claims = reader.entries(fields.get("claims")).iter();
+        let claims = claims
+            .map(|entry| (entry.key.clone(), accepted_values(reader, entry)))
+            .collect();
         let audience = texts(reader, fields.get("audience"), |text| Ok(text.to_owned()));
         let entry = fields.get("jwks")?;
         let jwks = reader.line(entry, TEXT_LEN_MAX)?;
@@ -289,8 +314,11 @@ impl Jwt {
         let expected =
             || "expected a URL such as `https://id.example.com/keys`, without a user name".to_owned();
         let jwks = reader.checked("jwks", &entry.node, is_url.then_some(jwks).ok_or_else(expected))?;
+        let mut issuers = issuers?.into_iter();
         Some(Self {
-            issuer: issuer?,
+            issuer: issuers.next()?,
+            other_issuers: issuers.collect(),
+            claims,
             audience,
             jwks,
         })
@@ -298,15 +326,43 @@ impl Jwt {
 
     pub(super) fn write(&self) -> Keys {
         let mut keys = Keys::default();
-        keys.text("issuer", &self.issuer);
+        if self.other_issuers.is_empty() {
+            keys.text("issuer", &self.issuer);
+        } else {
+            keys.list("issuer", self.issuers().cloned().map(Yaml::Text));
+        }
+        let claims = self.claims.iter().map(|(name, values)| {
+            (
+                name.clone(),
+                Yaml::List(values.iter().cloned().map(Yaml::Text).collect()),
+            )
+        });
+        keys.map("claims", claims);
         keys.list("audience", self.audience.iter().cloned().map(Yaml::Text));
         keys.text("jwks", &self.jwks);
         keys
     }
 }
 
+/// Reads the values of a claim. An empty list is an error, because no token could satisfy it.
+fn accepted_values(reader: &mut Reader, entry: &Entry) -> Vec<String> {
+    if matches!(&entry.node.value, Value::List(items) if items.is_empty()) {
+        reader.checked::<()>(
+            &entry.key,
+            &entry.node,
+            Err("expected at least one value".to_owned()),
+        );
+    }
+    texts(reader, Some(entry), |text| {
+        let is_one_line = !text.contains(char::is_control);
+        is_one_line
+            .then(|| text.to_owned())
+            .ok_or_else(|| "expected one line of text".to_owned())
+    })
+}
+
 /// Reads one string or a list of strings, and converts each with `parse`.
-fn texts(
+pub(super) fn texts(
     reader: &mut Reader,
     entry: Option<&Entry>,
     parse: fn(&str) -> Result<String, String>,

@@ -1,11 +1,13 @@
 //! The options of a route: what the host serves instead of an actor, and what it does before and after an actor.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::guards::{Cors, Jwt, LimitKey, RateLimit, server_of};
+use super::guards::{self, Cors, Jwt, LimitKey, RateLimit, server_of};
+use super::response_headers;
 use crate::fault::FaultKind;
 use crate::mount::{Mount, is_normal};
 use crate::release::Release::V0_3;
@@ -15,7 +17,7 @@ use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional};
 use crate::yaml::tree::{Entry, Node, Value};
 use crate::yaml::value::Fields;
-use crate::yaml::write::Keys;
+use crate::yaml::write::{Keys, Yaml, texts};
 
 /// The longest path or URL in the options of a route, in bytes.
 pub(super) const TEXT_LEN_MAX: usize = 1_024;
@@ -36,6 +38,9 @@ pub struct RouteOptions {
     /// Whether responses are compressed. By default, files are compressed and the responses of actors are not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compress: Option<bool>,
+    /// The headers that are set on responses, by their lower-case names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub response_headers: BTreeMap<String, String>,
     /// The other origins whose pages may use the route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cors: Option<Cors>,
@@ -58,6 +63,9 @@ pub struct Files {
     /// The file that is served for a page that does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallback: Option<String>,
+    /// The folders, files and patterns whose content never changes. Without this list, the names of the files decide.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immutable: Option<Vec<String>>,
 }
 
 impl Files {
@@ -100,8 +108,28 @@ impl Files {
                 is_normal(path).then(|| path.to_owned()).ok_or_else(expected),
             )
         });
-        Some(Self { source, fallback })
+        let immutable = fields
+            .get("immutable")
+            .map(|entry| guards::texts(reader, Some(entry), immutable_pattern));
+        Some(Self {
+            source,
+            fallback,
+            immutable,
+        })
     }
+}
+
+fn immutable_pattern(text: &str) -> Result<String, String> {
+    let pattern = text.trim_start_matches("./").trim_matches('/');
+    let is_switch = ["true", "false"]
+        .iter()
+        .any(|word| text.eq_ignore_ascii_case(word));
+    (is_normal(pattern) && !is_switch && !pattern.starts_with('!'))
+        .then(|| pattern.to_owned())
+        .ok_or_else(|| {
+            "expected paths inside the folder of `files`, such as `[assets, \"img/*.webp\"]`, `\"*\"` for all files, or `[]` for none"
+                .to_owned()
+        })
 }
 
 /// The redirect of a route.
@@ -114,6 +142,29 @@ pub struct Redirect {
 }
 
 impl Redirect {
+    /// The names in the target that are certainly meant as parameters, such as `id` in `/items/:id`. A port is none.
+    pub(super) fn parameters(&self) -> impl Iterator<Item = &str> {
+        let colons = self.to.match_indices(':').map(|(at, _)| at);
+        colons
+            .filter(|at| !self.to[..*at].ends_with(|c: char| c.is_ascii_alphanumeric() || c == ']'))
+            .map(|at| parameter_at(&self.to[at + 1..]))
+            .filter(|name| !name.is_empty())
+    }
+
+    /// The target, in which each parameter is replaced by its `value`. The second argument of that function says whether the
+    /// value becomes part of the query or the fragment.
+    pub fn filled(&self, value: impl Fn(&str, bool) -> Option<String>) -> String {
+        let (mut filled, mut rest) = (String::new(), self.to.as_str());
+        while let Some((before, after)) = rest.split_once(':') {
+            filled.push_str(before);
+            let name = parameter_at(after);
+            let found = value(name, self.to[..self.to.len() - after.len()].contains(['?', '#']));
+            filled.push_str(found.as_deref().unwrap_or(":"));
+            rest = &after[found.map_or(0, |_| name.len())..];
+        }
+        filled + rest
+    }
+
     fn read(reader: &mut Reader, entry: &Entry, fields: &Fields<'_>) -> Option<Self> {
         let to = reader.line(entry, TEXT_LEN_MAX)?;
         let is_path = to.starts_with('/') && !to.starts_with("//");
@@ -143,6 +194,12 @@ impl Redirect {
             status: status.unwrap_or(REDIRECT_STATUS_DEFAULT),
         })
     }
+}
+
+/// The name with which `text` begins. A hyphen belongs to a name only between other characters.
+fn parameter_at(text: &str) -> &str {
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c));
+    text[..end.unwrap_or(text.len())].trim_end_matches('-')
 }
 
 /// The limits on the connections that the host holds for a route.
@@ -266,6 +323,7 @@ impl RouteOptions {
                 .get("redirect")
                 .and_then(|entry| Redirect::read(reader, entry, fields)),
             compress: fields.get("compress").and_then(|entry| reader.boolean(entry)),
+            response_headers: response_headers::read(reader, fields),
             cors: fields.get("cors").and_then(|entry| Cors::read(reader, entry)),
             rate_limit: fields
                 .get("rateLimit")
@@ -288,10 +346,17 @@ impl RouteOptions {
     }
 
     pub(super) fn write(&self, keys: &mut Keys) {
-        if let Some(Files { source, fallback }) = &self.files {
-            keys.text("files", source);
-            if let Some(fallback) = fallback {
+        if let Some(files) = &self.files {
+            keys.text("files", &files.source);
+            if let Some(fallback) = &files.fallback {
                 keys.text("fallback", fallback);
+            }
+            match files.immutable.as_deref() {
+                Some([]) => keys.put("immutable", Yaml::List(Vec::new())),
+                patterns => keys.list(
+                    "immutable",
+                    patterns.into_iter().flatten().cloned().map(Yaml::Text),
+                ),
             }
         }
         if let Some(Redirect { to, status }) = &self.redirect {
@@ -303,6 +368,7 @@ impl RouteOptions {
         if let Some(compress) = self.compress {
             keys.plain("compress", compress);
         }
+        keys.map("responseHeaders", texts(&self.response_headers));
         keys.map("cors", self.cors.iter().flat_map(|cors| cors.write().0));
         keys.map(
             "rateLimit",
@@ -320,6 +386,10 @@ impl RouteOptions {
             ("files", self.files != before.files),
             ("redirect", self.redirect != before.redirect),
             ("compress", self.compress != before.compress),
+            (
+                "responseHeaders",
+                self.response_headers != before.response_headers,
+            ),
             ("cors", self.cors != before.cors),
             ("rateLimit", self.rate_limit != before.rate_limit),
             ("jwt", self.jwt != before.jwt),
@@ -348,7 +418,7 @@ fn check_combination(reader: &mut Reader, node: &Node, fields: &Fields<'_>) {
     }
     for Entry { key, key_span, .. } in fields.all() {
         let needed = match key.as_str() {
-            "fallback" => "files",
+            "fallback" | "immutable" => "files",
             "status" => "redirect",
             "push" | "stripPrefix" | "spinHeaders" => "actor",
             _ => continue,

@@ -11,6 +11,9 @@ pub(super) fn assign(evidence: &Evidence, all: &mut Vec<LatticeProblem>) {
     for (region, hosts) in &regions {
         add_region(region, hosts, all);
     }
+    if evidence.hides_hosts {
+        join_hosts(all);
+    }
     let causes = Vec::from_iter(
         all.iter()
             .map(|problem| cause_of(problem, evidence, all, &regions)),
@@ -73,6 +76,23 @@ fn add_region(region: &str, hosts: &[String], all: &mut Vec<LatticeProblem>) {
         ..LatticeProblem::new(ProblemKind::Region, "region", region)
     };
     all.push(problem);
+}
+
+/// Lets the first lost host stand for all, for a client that can neither see their regions nor repair them.
+fn join_hosts(all: &mut [LatticeProblem]) {
+    let mut lost = Vec::from_iter(all.iter_mut().filter(|problem| problem.kind == ProblemKind::Host));
+    let names = Vec::from_iter(lost.iter().map(|host| host.object.clone()));
+    if let [first, others @ ..] = &mut lost[..]
+        && !others.is_empty()
+    {
+        first.title = format!("Hosts {} do not answer", some_of(&names));
+        first.reason = format!("{} hosts do not answer, so their state is unknown", names.len());
+        first.remedy = Some("tell the operators of the lattice".to_owned());
+        first.hosts = names;
+        for host in others {
+            host.cause = Some(Cause::Host(first.object.clone()));
+        }
+    }
 }
 
 fn cause_of(

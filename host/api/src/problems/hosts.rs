@@ -1,7 +1,7 @@
 //! The problems of hosts and of their environment.
 
 use super::{Evidence, LatticeProblem, ProblemKind, distinct, some_of};
-use crate::{Cause, Finding, GoneHost};
+use crate::{Cause, ConditionKind, Finding, GoneHost};
 
 /// The checks whose findings are only advice. A missing login is also a condition, unless NATS listens on loopback.
 const ADVISORY_CHECKS: [&str; 3] = ["swap", "builds", "login"];
@@ -18,9 +18,26 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     let findings = &evidence.diagnostics.findings;
     let unchecked = findings.iter().filter(|finding| finding.check == "host");
     let unchecked = unchecked.flat_map(|finding| finding.hosts.clone());
-    for host in distinct(evidence.unanswered().into_iter().chain(homes).chain(unchecked)) {
+    let unplaced = conditions
+        .iter()
+        .filter(|condition| condition.kind == ConditionKind::ActorUnplaced);
+    let unplaced =
+        Vec::from_iter(unplaced.filter_map(|condition| evidence.placements.get_key_value(&condition.object)));
+    let of_unplaced = unplaced.iter().flat_map(|(_, hosts)| hosts.iter().cloned());
+    for host in distinct(
+        evidence
+            .unanswered()
+            .into_iter()
+            .chain(homes)
+            .chain(unchecked)
+            .chain(of_unplaced),
+    ) {
         if all.iter().all(|known| known.object != host) {
-            all.push(of_silent_host(&host));
+            let actors = unplaced.iter().filter(|(_, hosts)| hosts.contains(&host));
+            all.push(LatticeProblem {
+                affects: actors.map(|(actor, _)| (*actor).clone()).collect(),
+                ..of_silent_host(&host)
+            });
         }
     }
     for problem in &mut all {

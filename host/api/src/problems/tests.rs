@@ -138,6 +138,29 @@ fn lost_region_explains_its_hosts_their_stores_and_the_failing_actors() {
 }
 
 #[test]
+fn team_that_may_not_list_hosts_sees_one_cause_for_a_lost_region() {
+    let mut evidence = shop(9_000);
+    evidence.hides_hosts = true;
+    evidence.placements = [(API.to_owned(), vec!["eu-1".to_owned(), "eu-3".to_owned()])].into();
+    evidence.windows[0].actors = vec![row(API, 300)];
+    evidence.conditions.conditions = vec![
+        condition(ConditionKind::ActorUnplaced, API, None),
+        condition(
+            ConditionKind::LostHome,
+            STORE,
+            Some(Cause::Host("eu-2".to_owned())),
+        ),
+    ];
+    let causes = problems(&evidence)
+        .into_iter()
+        .filter(|problem| problem.cause.is_none());
+    assert_eq!(
+        Vec::from_iter(causes.map(|problem| problem.title)),
+        ["Hosts eu-1, eu-2, eu-3 do not answer"]
+    );
+}
+
+#[test]
 fn effect_whose_cause_the_client_may_not_see_still_names_that_cause() {
     let mut evidence = shop(9_000);
     let cause = Cause::Provider("other/stores/db".to_owned());

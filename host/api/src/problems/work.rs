@@ -60,6 +60,17 @@ fn of_rollout(evidence: &Evidence, rollout: &Rollout) -> Option<LatticeProblem> 
             ),
             ..problem
         }),
+        Phase::Probing if rollout.pause_reason.is_some() => Some(LatticeProblem {
+            kind: ProblemKind::Waiting,
+            title: format!("{title} is paused"),
+            reason: rollout.pause_reason.clone()?,
+            remedy: Some(format!(
+                "run `weft rollout resume {0}` to continue without a rehearsal, or `weft rollout abort {0}`",
+                rollout.app
+            )),
+            needs_person: true,
+            ..problem
+        }),
         Phase::Probing | Phase::Progressing if rollout.paused || !waiting.is_empty() => {
             let reason = waiting.first().and_then(|host| host.waiting.as_deref());
             Some(LatticeProblem {

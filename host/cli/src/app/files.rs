@@ -1,6 +1,6 @@
 //! Reads the files that commands deploy: manifests with their components, and components without a manifest.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read as _;
 use std::iter;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,7 @@ use super::provider_world::ProviderWorld;
 use super::source::{self, RegistryArgs, is_reference, suggested_reference};
 use super::{generate, packing, preview1, schema_files};
 use crate::failure::{Exit, Failure};
+use crate::output::print_stderr;
 
 /// Reads all files. A single component is served at `/`; with several, each is served at `/NAME`. If one component
 /// imports an interface that another exports, all components are combined into one app.
@@ -281,14 +282,20 @@ pub(crate) fn with_components(
             }
         }
     }
+    let mut warnings = Vec::new();
     for (of_route, span) in manifest
         .static_files()
         .filter(|(files, _)| files.digest().is_none())
     {
-        match packing::pack_static(folder, of_route, registries) {
+        match packing::pack_static(folder, of_route, registries, &mut warnings) {
             Ok(packed) => drop(files.insert(of_route.key(), packed)),
             Err(reason) => faults.push(manifest.fault(span, FaultKind::Found(reason))),
         }
+    }
+    // Several routes may serve the same folder.
+    let mut printed = HashSet::new();
+    for warning in warnings.iter().filter(|warning| printed.insert(*warning)) {
+        print_stderr(&crate::table::text(&format!("weft: warning: {warning}")));
     }
     let mut migrations = BTreeMap::new();
     for (name, provider) in &manifest.providers {

@@ -8,13 +8,15 @@ use globset::{GlobBuilder, GlobMatcher};
 use walkdir::WalkDir;
 use wasm_encoder::{ComponentSection as _, CustomSection};
 use weft_compose::fault::{Span, Spanned};
+use weft_compose::manifest::decode_text;
 use weft_compose::mount::Mount;
+use weft_compose::text::listed_up_to;
 use weft_compose::trigger::route::options::Files;
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_engine::settings::artifact_len_max;
 use weft_runtime::artifact::files::{FILES_MAX, PATH_LEN_MAX, SECTION, entries};
-use weft_web::files::is_hidden;
+use weft_web::files::{Compiled, Immutable, RuleFile, is_hidden};
 
 use super::oci::Registries;
 use super::source::{self, is_reference};
@@ -22,6 +24,8 @@ use crate::output::print_stderr;
 
 /// The longest chain of symbolic links that Linux follows.
 const LINKS_MAX: usize = 40;
+/// The most files that a warning names, and the most lines of one file that get a warning.
+const NAMED_MAX: usize = 50;
 
 /// Whether a file or folder typically contains secrets or history. It is then packed only if an entry names it
 /// explicitly.
@@ -46,6 +50,8 @@ struct Packer {
     leaving: BTreeSet<PathBuf>,
     /// The names in the sources of all entries, which are packed even if they are private.
     named: BTreeSet<String>,
+    /// The files and folders that were left out because of their names.
+    left_out: BTreeSet<String>,
 }
 
 /// The files of an actor can't be packed.
@@ -111,11 +117,12 @@ pub(crate) fn mount_of(files: &Files) -> Mount {
     }
 }
 
-/// Packs the static files of a route, whose source is relative to `folder`.
+/// Packs the static files of a route, whose source is relative to `folder`. Adds what has no effect to `warnings`.
 pub(crate) fn pack_static(
     folder: &Path,
     files: &Files,
     registries: &Registries,
+    warnings: &mut Vec<String>,
 ) -> Result<ComponentBytes, String> {
     let (mut packer, source) = (
         Packer {
@@ -135,7 +142,22 @@ pub(crate) fn pack_static(
         ));
     };
     added.map_err(|text| format!("failed to pack {source}: {text}"))?;
+    // An artifact from a registry may contain hidden files.
+    packer
+        .left_out
+        .extend(packer.files.keys().filter(|path| is_hidden(path)).cloned());
+    if !packer.left_out.is_empty() {
+        let names = listed_up_to(&Vec::from_iter(&packer.left_out), NAMED_MAX);
+        warnings.push(format!(
+            "{source}: these files and folders are not served, because their names begin with a dot: {names}"
+        ));
+    }
+    for file in RuleFile::ALL {
+        let shown = format!("{}/{}", source.trim_end_matches('/'), file.name());
+        packer.compile_rules(file, &shown, warnings)?;
+    }
     files.check_fallback(|path| packer.files.contains_key(path))?;
+    Immutable::new(files.immutable.as_deref())?;
     packer.finish()
 }
 
@@ -185,6 +207,40 @@ fn joined<const N: usize>(parts: [&str; N]) -> String {
 }
 
 impl Packer {
+    /// Replaces a file of rules, which messages call `shown`, with its compiled form.
+    fn compile_rules(
+        &mut self,
+        file: RuleFile,
+        shown: &str,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), String> {
+        self.files.remove(file.stored_path());
+        let Some(bytes) = self.files.remove(file.name()) else {
+            return Ok(());
+        };
+        let text = decode_text(bytes)
+            .ok_or_else(|| format!("{shown} is neither UTF-8 nor UTF-16: save it as UTF-8"))?;
+        if text.len() > RuleFile::LEN_MAX {
+            return Err(format!(
+                "{shown} is larger than the limit of {} MiB: remove some rules",
+                RuleFile::LEN_MAX >> 20
+            ));
+        }
+        let Compiled { text, problems } = file.compile(&text);
+        let named = problems.iter().take(NAMED_MAX);
+        warnings
+            .extend(named.map(|(line, reason)| format!("{shown}:{line}: this line has no effect: {reason}")));
+        if problems.len() > NAMED_MAX {
+            warnings.push(format!(
+                "{shown}: {} more lines have no effect",
+                problems.len() - NAMED_MAX
+            ));
+        }
+        self.files
+            .insert(file.stored_path().to_owned(), text.into_bytes());
+        Ok(())
+    }
+
     fn finish(self) -> Result<ComponentBytes, String> {
         let mut bytes = wasm_encoder::Component::HEADER.to_vec();
         for (path, content) in self.files {
@@ -224,9 +280,14 @@ impl Packer {
             .into_iter();
         let mut has_found = false;
         let is_left_out: fn(&str) -> bool = if self.is_public { is_hidden } else { is_private };
-        for entry in walk
-            .filter_entry(|entry| entry.depth() == 0 || !is_left_out(&entry.file_name().to_string_lossy()))
-        {
+        let mut left_out = Vec::new();
+        let walk = walk.filter_entry(|entry| {
+            let is_kept = entry.depth() == 0 || !is_left_out(&entry.file_name().to_string_lossy());
+            let below = entry.path().strip_prefix(&root).ok().filter(|_| !is_kept);
+            left_out.extend(below.map(|below| below.to_string_lossy().into_owned()));
+            is_kept
+        });
+        for entry in walk {
             // Check exclusions before errors, because an excluded folder may contain broken symbolic links.
             let path = entry
                 .as_ref()
@@ -272,6 +333,7 @@ impl Packer {
                 content,
             );
         }
+        self.left_out.extend(left_out);
         has_found
             .then_some(())
             .ok_or_else(|| "no file matches: correct or remove this entry of `files`".to_owned())

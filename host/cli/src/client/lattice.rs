@@ -193,6 +193,7 @@ async fn send_to_controller(
             client: connection.client.clone(),
             streams: streams.clone(),
             targets,
+            names: Default::default(),
         };
         let request = request
             .clone()

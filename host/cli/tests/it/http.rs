@@ -403,11 +403,29 @@ mod tls {
         let a = write_pair(dir.path(), "a", "a.test");
         let b = write_pair(dir.path(), "b", "b.test");
         let pair = |name: &str| format!("{0}/{name}.pem:{0}/{name}.key", dir.path().display());
-        let args = ["--https", "127.0.0.1:0", "--tls", &pair("a"), "--tls", &pair("b")];
+        let args = [
+            "--https",
+            "127.0.0.1:0",
+            "--tls",
+            &pair("a"),
+            "--tls",
+            &pair("b"),
+            "--redirect-http",
+        ];
         let weft = Weft::start(&[ECHO], &args);
         let https: SocketAddr = weft.ready["https"].as_str().unwrap()["https://".len()..]
             .parse()
             .unwrap();
+        for (host, location) in [
+            (weft.http.to_string(), https.to_string()),
+            ("a.test".to_owned(), "a.test".to_owned()),
+        ] {
+            let plain = Request::get("/a?b").header("host", host).body(empty()).unwrap();
+            assert_eq!(
+                send(weft.http, plain).await.header("location"),
+                format!("https://{location}/a?b")
+            );
+        }
 
         let both = [a.clone(), b];
         connect(https, "a.test", &both).await.unwrap();

@@ -30,6 +30,7 @@ mod proxies;
 mod readers;
 mod readme;
 mod registries;
+mod rehearsals;
 mod released;
 mod replay;
 mod restore;

@@ -42,6 +42,7 @@ mod recovery;
 mod regions;
 mod released;
 mod resilience;
+mod retries;
 mod rollouts;
 mod room;
 mod runbooks;

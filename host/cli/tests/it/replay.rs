@@ -1,4 +1,4 @@
-//! Recording and `weft replay` on one host, and under load. `mesh/recordings.rs` tests rehearsals and permissions.
+//! Recording and `weft replay` on one host, and under load. `rehearsals.rs` and `mesh/recordings.rs` test rehearsals.
 
 use std::fs;
 use std::path::Path;

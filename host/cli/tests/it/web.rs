@@ -3,6 +3,7 @@
 
 mod files;
 mod guards;
+mod sites;
 
 use std::process::Command;
 
@@ -72,6 +73,27 @@ fn held_connections_follow_deploys_and_providers_and_end_with_a_drain() {
 #[test]
 fn a_browser_receives_from_another_host_across_a_deploy() {
     run_with(&["web/browsers.js"], &[]);
+}
+
+#[test]
+fn a_websocket_stays_on_one_revision_and_its_rejection_is_visible() {
+    run_with(&["web/push.js", "openings"], &[]);
+}
+
+#[test]
+fn an_event_source_connects_again_after_an_outage_of_nats() {
+    run_with(&["web/outage.js"], &[]);
+}
+
+#[test]
+fn some_pairs_of_options_work_in_a_browser() {
+    run_with(&["web/pairs.js", "short"], &[]);
+}
+
+#[test]
+#[ignore = "takes minutes: `cargo xtask soak --only pairs` runs it"]
+fn all_pairs_of_options_work_in_a_browser() {
+    run_with(&["web/pairs.js"], &[]);
 }
 
 #[test]

@@ -277,6 +277,22 @@ pub(super) fn no_http_handler(actor: &str, target: &ActorName) -> String {
 pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -> Vec<String> {
     let mut notes = Vec::new();
     for (name, actor) in &manifest.actors {
+        for (key, link) in &actor.links {
+            let callee = match &link.target.value {
+                LinkTarget::Actor { name } if name.app_name() == manifest.app.value => {
+                    manifest.actors.get(name.name())
+                }
+                _ => None,
+            };
+            let unused = link
+                .options
+                .without_effect(actor.limits.timeout, callee.map(|callee| callee.limits.timeout));
+            notes.extend(
+                unused
+                    .into_iter()
+                    .map(|note| format!("actor `{name}`, link {key}: {note}")),
+            );
+        }
         let imports = components
             .get(name)
             .into_iter()
@@ -324,6 +340,12 @@ pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -
                     &|function| !is_durable(function) && !can_be_returned_by(&function.signature),
                     "a failure of these functions still ends the caller, because they return no `result` whose error is a string \
                      or contains the `failure` of weft:calls/failures",
+                );
+            }
+            if link.options.returns_failures && import.functions.iter().all(is_durable) {
+                note(
+                    &is_durable,
+                    "`onFailure` has no effect on these functions, because they run later, as jobs",
                 );
             }
             if link.options.queue.is_some() {

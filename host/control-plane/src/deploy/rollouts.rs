@@ -138,6 +138,7 @@ impl Deployer {
         let paused = |paused| {
             Transition::Update(Box::new(RolloutRecord {
                 paused,
+                pause_reason: None,
                 ..RolloutRecord::clone(active)
             }))
         };

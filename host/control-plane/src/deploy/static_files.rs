@@ -3,12 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weft_compose::{FaultKind, Manifest};
+use weft_compose::release::Feature;
+use weft_compose::text::listed_up_to;
+use weft_compose::{FaultKind, Manifest, RouteRecord};
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_runtime::artifact::lazy::LazyComponent;
+use weft_web::files::{Immutable, RuleFile, Site};
 
 use super::{DeployError, Deployer};
+use crate::desired::Desired;
+
+/// The most files that one warning names.
+const NAMED_MAX: usize = 20;
 
 impl Deployer {
     /// Returns the artifacts of all static files by their keys. Each is taken from `packed`, or found by its digest.
@@ -35,8 +42,90 @@ impl Deployer {
             })?;
             let site = self.components.site(artifact.digest).await?;
             files.check_fallback(|path| site.contains(path)).map_err(fault)?;
+            Immutable::new(files.immutable.as_deref()).map_err(fault)?;
             loaded.insert(key, artifact);
         }
         Ok(loaded)
+    }
+
+    /// The warnings about the routes whose files a deploy changes. `loaded` is the result of [`Self::load_static_files`].
+    pub(super) async fn file_warnings(
+        &self,
+        manifest: &Manifest,
+        loaded: &BTreeMap<String, Arc<LazyComponent>>,
+        desired: &Desired,
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for route in manifest.routes() {
+            let Some(artifact) = route
+                .options
+                .files
+                .as_ref()
+                .and_then(|files| loaded.get(&files.key()))
+            else {
+                continue;
+            };
+            let before = desired
+                .triggers
+                .get(&route.id())
+                .and_then(|trigger| trigger.as_route());
+            let old_digest = before.and_then(|before| before.files_digest()?.parse::<Digest>().ok());
+            let patterns = |route: &RouteRecord| route.options.files.as_ref()?.immutable.clone();
+            if old_digest == Some(artifact.digest) && before.and_then(patterns) == patterns(route) {
+                continue;
+            }
+            let Ok(site) = self.components.site(artifact.digest).await else {
+                continue;
+            };
+            let mut found = self.ineffective_rules(route, &site);
+            found.extend(patterns(route).into_iter().flatten().filter_map(|pattern| {
+                let alone = Immutable::new(Some(std::slice::from_ref(&pattern))).ok()?;
+                (!site.has_any(&alone))
+                    .then(|| format!("`immutable` lists {pattern}, but no file in the folder matches that"))
+            }));
+            if let Some((before, digest)) = before.zip(old_digest)
+                && let Ok(old) = self.components.site(digest).await
+            {
+                let immutable = Immutable::new(patterns(before).as_deref()).unwrap_or_default();
+                let changed = old.changed_in(&site, &immutable);
+                found.extend((!changed.is_empty()).then(|| format!(
+                    "browsers keep the old content of these files for up to a year, because they were served as immutable: {}. \
+                     Give the new content new names, and list only files that never change in the route's `immutable`",
+                    listed_up_to(&changed, NAMED_MAX)
+                )));
+            }
+            warnings.extend(found.into_iter().map(|warning| format!("{route}: {warning}")));
+        }
+        warnings
+    }
+
+    fn ineffective_rules(&self, route: &RouteRecord, site: &Site) -> Vec<String> {
+        let (mut found, older_host) = (Vec::new(), self.require(Feature::SiteRules).err());
+        for file in RuleFile::ALL {
+            let (name, mut rules) = (
+                file.name(),
+                site.rules().filter(|(own, ..)| *own == file).peekable(),
+            );
+            if site.contains(name) {
+                found.push(format!(
+                    "{name} is served as a file and has no effect, because `files` is a digest: name the folder or its `oci://` \
+                     reference instead"
+                ));
+            }
+            if let Some(((_, line, _), reason)) = rules.peek().zip(older_host.as_ref()) {
+                found.push(format!(
+                    "{name}:{line}: some hosts ignore this rule and the following rules, because {reason}"
+                ));
+            }
+            let repeats_route = |pattern: &str| {
+                pattern
+                    .strip_prefix(&route.path)
+                    .is_some_and(|rest| rest.starts_with('/'))
+            };
+            found.extend(rules.find(|(.., pattern)| repeats_route(pattern)).map(|(_, line, pattern)| {
+                format!("{name}:{line}: this rule applies to {0}{pattern}, because its paths are relative to the folder that is served at {0}", route.path)
+            }));
+        }
+        found
     }
 }

@@ -205,6 +205,7 @@ impl Leader {
             paused: record.paused,
             percent: record.share().as_f64(),
             reason: record.reason.clone(),
+            pause_reason: record.pause_reason.clone(),
             rehearsal: record.rehearsal.clone(),
             by: record.by.clone(),
             at: record.at.clone(),
@@ -276,12 +277,18 @@ fn decide(
             .filter_map(|host| host.rehearsal.clone())
             .fold(Rehearsal::default(), Rehearsal::merged)
             .without(silent_hosts);
+        let pause_reason = all.lack_of_evidence();
         let next = RolloutRecord {
+            paused: record.paused || pause_reason.is_some(),
+            pause_reason,
             rehearsal: all.lines(),
             rehearsal_failure: all.failure(),
             ..record.clone()
         };
-        let why = next.rehearsal[0].clone();
+        let why = match &next.pause_reason {
+            Some(reason) => format!("is paused, because {reason}"),
+            None => next.rehearsal[0].clone(),
+        };
         return Some((Transition::Update(Box::new(next)), why));
     }
     let duration = if record.phase == Phase::Probing {
@@ -353,6 +360,7 @@ mod tests {
                 reason: None,
                 rehearsal: Vec::new(),
                 rehearsal_failure: None,
+                pause_reason: None,
                 digest: String::new(),
                 parts: 1,
                 providers: Vec::new(),

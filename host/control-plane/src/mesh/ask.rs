@@ -48,6 +48,7 @@ impl Peers<'_> {
                 .client()
                 .targets(HOST_NAMESPACE, &[candidate], Vec::new())
                 .ok()?,
+            names: Default::default(),
         };
         serde_json::from_slice(&self.get(&reach, path).await?).ok()
     }

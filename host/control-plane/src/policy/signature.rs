@@ -12,7 +12,7 @@ use weft_compose::policy::{Kind, PolicyRecord, signer_point};
 use weft_engine::digest::Digest;
 
 /// The kind of statement by which `cosign sign` signs an artifact. Attestations, such as a failed scan, have other kinds.
-const SIGNED: &str = "https://sigstore.dev/cosign/sign/v1";
+pub const SIGNED: &str = "https://sigstore.dev/cosign/sign/v1";
 /// The most signatures that are examined in one request.
 const SIGNATURES_MAX: usize = 1_000;
 

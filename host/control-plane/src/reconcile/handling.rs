@@ -260,7 +260,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
     for link in &state.link_states {
         found.extend(link.breaker.open_circuits(Instant::now()).into_iter().map(|open| {
             let reason = format!(
-                "the circuit breaker has cut off {} after {FAILURES_TO_OPEN} failures in a row ({}): calls fail at once, and \
+                "the circuit breaker has cut off {} after {FAILURES_TO_OPEN} failures in a row ({}): calls go to other hosts or fail at once, and \
                  resume automatically when a trial call succeeds; `weft get traces --actor {}` shows the calls",
                 open.destination, open.cause, link.actor
             );

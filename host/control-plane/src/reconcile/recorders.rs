@@ -110,6 +110,7 @@ impl<'a> Recorders<'a> {
             denied: denied.into_iter().map(anonymous).collect(),
             host_config: state.links.host_config(),
             unset: secrets.chain(variables).cloned().collect(),
+            has_new_links: false,
         };
         let secrets = self
             .secrets

@@ -17,15 +17,16 @@ use weft_observability::trace::step::traced_as;
 use weft_providers::Backend;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::web_route::WebRoute;
-use weft_web::files::{FileServer, Site};
+use weft_web::files::{FileServer, Immutable, Site};
 use weft_web::jwt::KeySet;
+use weft_web::overrides::Overrides;
 use weft_web::rate_limit::Limiter;
 
 use super::Reconciler;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 
-/// How long the hashed assets of replaced files stay available, which covers a page that stays open overnight.
+/// How long the code and the immutable files of an earlier revision stay available, which covers a page that stays open overnight.
 const REPLACED_FILES_GRACE: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Default)]
@@ -157,6 +158,7 @@ impl Reconciler {
             metrics: self.metrics.actor(&name),
             name: name.into(),
             files: self.file_server(desired, record),
+            overrides: Overrides::new(&options.response_headers),
             limiter: options
                 .rate_limit
                 .clone()
@@ -205,6 +207,8 @@ impl Reconciler {
                 .or_else(|| Some(others.first()?.0.clone()))?,
             others,
             fallback: files.fallback.clone(),
+            // The deploy has checked the patterns.
+            immutable: Immutable::new(files.immutable.as_deref()).unwrap_or_default(),
             compresses: route.options.compress != Some(false),
             is_private: route.options.jwt.is_some(),
         })

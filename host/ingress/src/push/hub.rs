@@ -69,6 +69,8 @@ pub(super) struct App {
     connections: Mutex<HashMap<u64, Arc<Outbox>>>,
     channels: Mutex<HashMap<String, Arc<Channel>>>,
     trouble: Mutex<Option<Trouble>>,
+    /// When a rejected WebSocket was last logged, in seconds since 1970.
+    rejection_logged: AtomicU64,
 }
 
 /// The last failure of an app, with times in seconds since 1970.
@@ -268,6 +270,7 @@ impl App {
             connections: Mutex::default(),
             channels: Mutex::default(),
             trouble: Mutex::default(),
+            rejection_logged: AtomicU64::new(0),
         }
     }
 
@@ -292,6 +295,13 @@ impl App {
 
     pub(super) fn count_closed(&self, reason: Reason) {
         self.closed[reason as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Counts a rejected WebSocket. Returns whether to log it, which is done once in a second, because any client can cause it.
+    pub(super) fn count_rejected(&self) -> bool {
+        self.count_closed(Reason::Rejected);
+        let now = seconds_now();
+        self.rejection_logged.swap(now, Relaxed) != now
     }
 
     /// Makes a failure of `actor` a condition, and logs it unless it repeats within a second.

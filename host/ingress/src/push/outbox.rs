@@ -39,11 +39,12 @@ pub(super) enum Reason {
     Slow,
     Limit,
     Failed,
+    Rejected,
 }
 
 impl Reason {
-    pub(super) const NAMES: [&str; 8] = [
-        "client", "actor", "host", "timeout", "protocol", "slow", "limit", "failed",
+    pub(super) const NAMES: [&str; 9] = [
+        "client", "actor", "host", "timeout", "protocol", "slow", "limit", "failed", "rejected",
     ];
 }
 

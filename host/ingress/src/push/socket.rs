@@ -55,6 +55,8 @@ struct Socket {
     /// The prefix of the actor's messages to the client, if the actor also sends control messages.
     prefix: Option<String>,
     is_detached: bool,
+    /// Keeps the messages on one revision of a rollout, if the handshake does not identify its client.
+    draw: u32,
     reader: Reader,
     /// Counts the bytes in `reader` and `next`.
     buffered: Option<Charge>,
@@ -78,6 +80,7 @@ pub(super) async fn open(
     token_lifetime: Option<Duration>,
 ) -> Result<Answer, Failure> {
     let accept = websocket::accept_key(&request);
+    let draw = routed.draw().unwrap_or_else(rand::random);
     let headers = request.headers_mut();
     for name in [
         CONNECTION,
@@ -123,6 +126,7 @@ pub(super) async fn open(
         peer: client.peer.clone(),
         prefix: grip::message_prefix(headers),
         is_detached: false,
+        draw,
         reader: Reader::default(),
         buffered: None,
         call: None,
@@ -267,11 +271,12 @@ impl Socket {
             self.peer.clone(),
         );
         let (request, charge) = (head.request(()), member.app.incoming.charge(event.content.len()));
+        let draw = Some(self.draw);
         async move {
             let _charge = charge;
             let state = handler.state.load_full();
             let current = state.routes.find(&request);
-            let chosen = current.map(|route| handler.choose(&state, route, &peer, &request));
+            let chosen = current.map(|route| handler.choose(&state, route, &peer, &request, draw));
             // During a rollout, only one of the revisions may be able to continue the connection.
             let of_canary = state
                 .split_of(web.app_prefix())

@@ -46,6 +46,7 @@ pub(super) async fn respond(
         .await
         .into_parts();
     let hold = Hold::read(&response.headers)?;
+    response.status = grip::status(&response.headers)?.unwrap_or(response.status);
     grip::remove_headers(&mut response.headers);
     let can_hold = |hold: &Hold| {
         matches!(hold.mode, Mode::Response(_)) && method != Method::HEAD

@@ -197,6 +197,7 @@ impl Recordings {
             host: self.host.clone(),
             at_ms: first.at_ms,
             call: verdict::label(&first.input),
+            route: first.ending.route.clone(),
             outcome: verdict::outcome(first),
             failed: recording.invocations.iter().any(verdict::has_failed),
             incomplete,

@@ -190,6 +190,18 @@ pub fn credentials_in(json: &Json) -> Vec<usize> {
     positions
 }
 
+/// The names of the secrets that were hidden in a recording.
+pub fn secrets_in(recording: &Recording) -> BTreeSet<String> {
+    let (mut names, mut invocations) = (BTreeSet::new(), recording.invocations.clone());
+    for json in invocations.iter_mut().flat_map(Invocation::payloads) {
+        fill(json, &mut |mark| {
+            names.extend(mark[SECRET].as_str().map(str::to_owned));
+            Vec::new()
+        });
+    }
+    names
+}
+
 /// Hides `secrets`. Of several secrets with the same value, the first is named.
 pub(super) fn hide_secrets(recording: &mut Recording, secrets: &[(String, Secret)]) {
     let needles = Needles::of_secrets(secrets.iter().map(|(name, secret)| (name, secret)));

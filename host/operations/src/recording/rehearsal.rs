@@ -1,24 +1,26 @@
 //! Replays this host's recordings of successful calls on a revision that gets no calls yet.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
-use weft_api::{RecordingSummary, Rehearsal, RehearsalFinding};
+use weft_api::{Rehearsal, RehearsalFinding};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::text::one_line;
-use weft_compose::{ActorName, ActorRecord, LinkRecord, RouteRecord};
+use weft_compose::{ActorRecord, AppName, LinkRecord, RouteRecord, SecretSource};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::reconcile::RecordingStore as _;
-use weft_control_plane::secret::opened::name_of;
+use weft_control_plane::secret::opened::{name_of, secret_name, sources_of, sources_of_actor};
 use weft_observability::step;
 use weft_observability::trace::step::fail;
 use weft_runtime::tape::format::Recording;
 
 use super::Recordings;
-use super::replay::{Loaded, Secrets, secrets_of};
+use super::coverage::{Actors, unchecked_change};
+use super::replay::{Loaded, Secrets};
+use super::sample::{Sample, is_rejected};
 use super::verdict::Verdict;
 
 /// The number of recordings for a manifest that does not set `rehearse`.
@@ -27,8 +29,7 @@ const COUNT_DEFAULT: u64 = 200;
 const TIME_MAX: Duration = Duration::from_secs(150);
 const REASON_LEN_MAX: usize = 200;
 const UNREADABLE: &str = "the recording can't be read";
-
-type Actors = BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>;
+const INITIALIZED_AGAIN: &str = "the result differs with the recorded component, perhaps because its initialization drew other random numbers";
 
 /// The state that all replays of one rehearsal share.
 struct Revisions<'a> {
@@ -60,9 +61,14 @@ impl Recordings {
             .as_ref()
             .and_then(|rollout| rollout.rehearse)
             .unwrap_or(COUNT_DEFAULT);
-        let chosen = varied(self.disk.list(usize::MAX, |summary| {
+        let recorded = self.disk.list(usize::MAX, |summary| {
             summary.app == app.as_str() && !summary.failed
-        }));
+        });
+        let Sample {
+            chosen,
+            endpoints,
+            left_out,
+        } = Sample::of(recorded, count as usize);
         let current = desired.actors.iter().filter(|(name, _)| name.app_name() == *app);
         let current: Actors = current
             .map(|(name, record)| {
@@ -72,11 +78,7 @@ impl Recordings {
                 )
             })
             .collect();
-        let sources: BTreeMap<_, _> = current
-            .values()
-            .chain(canary.actors.values())
-            .flat_map(|(record, _)| secrets_of(record))
-            .collect();
+        let sources = secret_sources(canary, &desired);
         let is_kept = |route: &RouteRecord| {
             canary
                 .manifest
@@ -89,9 +91,9 @@ impl Recordings {
             .filter(|route| route.app == *app && !is_kept(route))
             .filter_map(|route| Some(route.actor.as_ref()?.to_string()))
             .collect();
-        let (vault, own_app) = (self.vault.clone(), app.clone());
+        let vault = self.vault.clone();
         let secrets = tokio::task::spawn_blocking(move || {
-            let read = |source| match name_of(&own_app, &source) {
+            let read = |(owner, source)| match name_of(&owner, &source) {
                 Some(name) => vault.open_record(&name, desired.secrets.get(&name)?).ok(),
                 None => vault.read(&source).ok(),
             };
@@ -107,7 +109,7 @@ impl Recordings {
             loaded: Loaded::default(),
         };
         let mut rehearsal = Rehearsal::default();
-        for (call, summary) in chosen.into_iter().take(count as usize) {
+        for (call, summary) in chosen {
             let judged = timeout_at(until, self.judge(&summary.id, &mut revisions)).await;
             let (verdict, reason) = judged.unwrap_or_else(|_| {
                 (
@@ -147,9 +149,10 @@ impl Recordings {
                 not_judged,
                 findings,
                 has_evidence,
-                unanswered: Vec::new(),
+                ..Rehearsal::default()
             });
         }
+        (rehearsal.endpoints, rehearsal.left_out) = (endpoints, left_out);
         if self.condition().is_some()
             || rehearsal
                 .findings
@@ -182,6 +185,14 @@ impl Recordings {
             .replayer
             .replay(with_actors(recording.clone(), new), secrets, loaded)
             .await;
+        let unchecked = match report.verdict {
+            Verdict::Same => unchecked_change(&recording, current, new),
+            Verdict::Differs => is_initialized_again(&recording, new).then(|| INITIALIZED_AGAIN.to_owned()),
+            _ => None,
+        };
+        if let Some(reason) = unchecked {
+            return (Verdict::NotJudged, reason);
+        }
         // A rotated secret, or a change in an earlier deploy, must not be blamed on this revision.
         if report.verdict == Verdict::Broken
             && self
@@ -200,8 +211,31 @@ impl Recordings {
     }
 }
 
-fn is_rejected(summary: &RecordingSummary) -> bool {
-    summary.outcome.starts_with("status 4")
+/// The secrets that the recordings of an app may lack, by their names. Besides the app's own secrets, a recorder hides those of
+/// providers and of other apps. The secrets of other namespaces are left out, because the new code must not learn their values.
+fn secret_sources(canary: &Canary, desired: &Desired) -> BTreeMap<String, (AppName, SecretSource)> {
+    let of_canary = canary.actors.values().map(|(actor, _)| actor);
+    let actors = desired.actors.values().map(Arc::as_ref).chain(of_canary);
+    let of_actors =
+        actors.flat_map(|actor| sources_of_actor(actor).map(|source| (actor.name.app_name(), source)));
+    let providers = desired.providers.values();
+    let of_providers =
+        providers.flat_map(|provider| sources_of(provider).map(|source| (provider.name.app_name(), source)));
+    of_actors
+        .chain(of_providers)
+        .filter(|(owner, _)| owner.namespace() == canary.manifest.app.value.namespace())
+        .map(|(owner, source)| (secret_name(&owner, &source), (owner, source)))
+        .collect()
+}
+
+/// Whether all actors of `recording` keep their code, and one of them starts from an initialization, which is not recorded.
+fn is_initialized_again(recording: &Recording, new: &Actors) -> bool {
+    let recorded = || recording.actors.values().map(|setup| &setup.actor);
+    let keeps_code = |actor: &ActorRecord| {
+        new.get(&actor.name)
+            .is_some_and(|(new, _)| new.component == actor.component)
+    };
+    recorded().any(|actor| actor.preinitialize) && recorded().all(keeps_code)
 }
 
 fn with_actors(mut recording: Recording, actors: &Actors) -> Recording {
@@ -209,41 +243,18 @@ fn with_actors(mut recording: Recording, actors: &Actors) -> Recording {
         let Some((actor, links)) = actors.get(&setup.actor.name) else {
             return false;
         };
+        let rules = |links: &[LinkRecord]| {
+            BTreeMap::from_iter(links.iter().map(|link| {
+                (
+                    link.interface.clone(),
+                    (link.target.clone(), link.options.clone()),
+                )
+            }))
+        };
+        setup.has_new_links = rules(&setup.links) != rules(links);
         setup.actor.clone_from(actor);
         setup.links.clone_from(links);
         true
     });
     recording
-}
-
-/// Orders recordings so that each endpoint gets a turn before any endpoint gets another. Returns each with its endpoint, in
-/// which `*` stands for the segments of a path that look like ids.
-fn varied(newest_first: Vec<RecordingSummary>) -> Vec<(String, RecordingSummary)> {
-    let is_id =
-        |part: &str| part.parse::<u8>().is_ok() || part.chars().filter(char::is_ascii_digit).count() >= 3;
-    let mut turns = HashMap::<String, usize>::new();
-    let mut all = Vec::from_iter(newest_first.into_iter().map(|summary| {
-        let parts = summary.call.split('/').map(|part| {
-            if is_id(part) && summary.call.contains(' ') {
-                "*"
-            } else {
-                part
-            }
-        });
-        let endpoint = Vec::from_iter(parts).join("/");
-        // The rejected requests of a scanner have many paths, so they share their turns.
-        let turn = *turns
-            .entry(if is_rejected(&summary) {
-                summary.outcome.clone()
-            } else {
-                endpoint.clone()
-            })
-            .and_modify(|turn| *turn += 1)
-            .or_default();
-        (turn, endpoint, summary)
-    }));
-    all.sort_by_key(|(turn, ..)| *turn);
-    all.into_iter()
-        .map(|(_, endpoint, summary)| (endpoint, summary))
-        .collect()
 }

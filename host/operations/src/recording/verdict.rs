@@ -8,13 +8,18 @@ use serde_json::Value as Json;
 use weft_compose::text::one_line;
 use weft_observability::Outcome;
 use weft_runtime::tape::Played;
-use weft_runtime::tape::format::{Call, HTTP, Invocation, Recording};
+use weft_runtime::tape::format::{Body, Call, HTTP, Invocation, Recording};
+use weft_runtime::tape::json::bytes_of;
 use weft_runtime::tape::values::is_same_value;
 
 use super::hidden::starred;
 
 pub(super) const LACKS_CALLEE: &str =
     "only the result of a nested call was recorded, because its host did not answer or had no room";
+const OTHER_TIMERS: &str =
+    "the code sets other timers than the original, and a replay can't tell which wait would end first";
+const LACKS_END: &str =
+    "the response continues beyond the recorded part, and the end of the original was not recorded";
 const LABEL_LEN_MAX: usize = 120;
 
 /// How a replay compares with its original. The verdict of a recording is the highest verdict of its invocations.
@@ -140,6 +145,16 @@ pub(super) fn difference(original: &Invocation, replayed: &Invocation) -> Option
     Some(what.to_owned())
 }
 
+/// Whether the replay's response has bytes that the recording can neither confirm nor contradict.
+fn exceeds_recorded_body(original: &Invocation, replayed: &Invocation) -> bool {
+    let [before, now] =
+        [original, replayed].map(|invocation| invocation.input.received.clone().unwrap_or_default());
+    let len = |body: &Body| bytes_of(&body.data).unwrap_or_default().len();
+    let has_content =
+        original.input.args["method"] != "HEAD" && !matches!(status(original), None | Some(204 | 205 | 304));
+    has_returned(original) && has_content && before.end.is_null() && len(&now) > len(&before)
+}
+
 /// Whether the timers differ that are short enough to have ended during the original.
 fn has_other_timers(original: &Invocation, replayed: &Invocation) -> bool {
     /// A timer that is set for a point in time gets shorter with each further reading of the clock.
@@ -205,7 +220,8 @@ pub(super) fn judge(original: &Invocation, played: &Played) -> (Verdict, String)
             .map(|call| format!("it does not make the write `{}`", call.title()))
     };
     match difference(original, replayed).or_else(omitted) {
-None if has_other_timers(original, replayed) => (Verdict::NotJudged, "the code sets other timers than the original, and a replay can't tell which wait would end first".to_owned()),
+        None if has_other_timers(original, replayed) => (Verdict::NotJudged, OTHER_TIMERS.to_owned()),
+        None if exceeds_recorded_body(original, replayed) => (Verdict::NotJudged, LACKS_END.to_owned()),
         None if had_failed => (
             Verdict::Same,
             format!("it fails like the original, with {}", outcome(original)),

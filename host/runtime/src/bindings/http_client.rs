@@ -3,6 +3,7 @@
 //! This module passes a guest's request to the platform's client, and converts the client's errors for the guest.
 //! Without a link, every request is denied. [`linked`] handles links to actors and links with options.
 
+mod awaited;
 mod linked;
 
 use std::fmt;
@@ -19,15 +20,17 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttp, WasiHttpHook
 use weft_compose::AllowPattern;
 use weft_http::{HttpError, Options, Policy, Verdict};
 use weft_observability::metrics::{Operation, Value, method_name};
-use weft_observability::stats::PartKind;
+use weft_observability::stats::{Part, PartKind};
 use weft_observability::trace::Span;
 
+use self::awaited::AwaitedBody;
 use super::function::begin_async;
 use super::operation::Running;
 use crate::invocation::Invocation;
 use crate::link::handling::within;
-use crate::link::{HttpLink, HttpRoute, Import};
+use crate::link::{HttpLink, HttpRoute, Import, NameIndex};
 use crate::store::InstanceState;
+use crate::tape::http::NewRules;
 
 /// An import by which a guest sends requests, with its position in [`crate::link::HTTP_IMPORTS`].
 #[derive(Clone, Copy)]
@@ -165,28 +168,67 @@ impl WasiHttpHooks for HttpHooks {
         // The guest may select another link before the future is polled.
         let selected = call.selected.of(import.0);
         let tape = call.active_tape().cloned();
+        let has_new_rules = call.target().links.has_new_rules;
+        let rules =
+            has_new_rules.then(|| new_rules(route_of(&call, (import, selected), request.uri()), &request));
         let send = move |request: Request<WasiBody>| {
             async move {
-                let table = &call.target().links;
-                let links =
-                    linked::links_of_host(table, import, request.uri()).unwrap_or_else(|| table.by(selected));
-                let response = match &links.http_routes[import.1] {
-                    route if route.actor.is_none() && route.handling.is_none() => {
-                        let to = request.uri().clone();
-                        let sent = attempt(&call, route, request, options, None).await;
-                        sent.map_err(|error| denied_or_failed(&call, route, &to, error))?
-                    }
-                    route => Box::pin(linked::send(&call, route, request, options)).await?,
+                let to = request.uri().clone();
+                let route = route_of(&call, (import, selected), &to);
+                let response = if route.actor.is_none() && route.handling.is_none() {
+                    let sent = attempt(&call, route, request, options, None).await;
+                    sent.map_err(|error| denied_or_failed(&call, route, &to, error))?
+                } else {
+                    Box::pin(linked::send(&call, route, request, options)).await?
                 };
-                Ok(response)
+                let (kind, name) = match &route.actor {
+                    Some(actor) => (PartKind::Actor, actor.name.as_str().into()),
+                    None => (PartKind::Server, server(&to).into()),
+                };
+                let part = Part {
+                    name: Some(name),
+                    ..Part::of(kind)
+                };
+                Ok(response.map(|body| AwaitedBody::new(body, call, part).boxed_unsync()))
             }
             .boxed()
         };
         let sent = match tape {
-            Some(tape) => tape.send(request, send),
+            Some(tape) => tape.send(request, rules, send),
             None => send(request),
         };
         Box::new(sent.map_ok(|response| (response, Box::new(async { Ok(()) }) as Done)))
+    }
+}
+
+/// The link that a request to `to` takes through an import, while the guest has selected a name.
+fn route_of<'c>(
+    call: &'c Invocation,
+    (import, selected): (HttpImport, NameIndex),
+    to: &Uri,
+) -> &'c HttpRoute {
+    let table = &call.target().links;
+    let links = linked::links_of_host(table, import, to).unwrap_or_else(|| table.by(selected));
+    &links.http_routes[import.1]
+}
+
+fn new_rules(route: &HttpRoute, request: &Request<WasiBody>) -> NewRules {
+    let (denial, timeout) = match (&route.actor, &route.allowed) {
+        (Some(_), _) => (None, Error::HttpResponseTimeout),
+        (None, Some(link)) => (
+            weft_http::check(link, request).err().map(to_guest),
+            Error::ConnectionReadTimeout,
+        ),
+        (None, None) => (Some(Error::HttpRequestDenied), Error::ConnectionReadTimeout),
+    };
+    NewRules {
+        options: route
+            .handling
+            .as_ref()
+            .map(|handling| handling.options.clone())
+            .unwrap_or_default(),
+        denial,
+        timeout,
     }
 }
 

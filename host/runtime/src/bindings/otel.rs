@@ -146,7 +146,18 @@ fn attributes(pairs: Vec<KeyValue>) -> Vec<(String, Value)> {
 /// Converts a value, which should be JSON. Anything else is a string.
 fn value(json: &str) -> Value {
     let json = &json[..json.floor_char_boundary(JSON_LEN_MAX)];
-    serde_json::from_str::<Json>(json).map_or_else(|_| json.into(), Value::from)
+    serde_json::from_str::<Json>(json)
+        .ok()
+        .or_else(|| cut_string(json))
+        .map_or_else(|| json.into(), Value::from)
+}
+
+/// Reads a string whose end was cut off, perhaps within the up to twelve characters of an escape.
+fn cut_string(json: &str) -> Option<Json> {
+    let starts = (0..12).filter_map(|dropped| json.get(..json.len().checked_sub(dropped)?));
+    starts
+        .filter(|start| start.starts_with('"'))
+        .find_map(|start| serde_json::from_str(&format!("{start}\"")).ok())
 }
 
 fn log(call: &Invocation, record: LogRecord) {

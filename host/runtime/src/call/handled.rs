@@ -1,7 +1,7 @@
 //! Calls through a link with options or injected faults: retries, failures as errors, and durable calls.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{ARGS_LEN_MAX, NewJob};
@@ -24,9 +24,6 @@ use crate::link::job_types::{JobTypes, parameter_names};
 use crate::link::queue::QueueLink;
 use crate::trace_context::stored_trace;
 use crate::value::wire::Signature;
-
-/// The most time that a caller keeps for handling a failure.
-const HANDLING_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn call(
     caller: &Invocation,
@@ -56,11 +53,13 @@ pub(super) async fn call(
     );
     let mut attempts = handling.attempts(name, caller.span.fault_marks());
     // A caller could not handle the timeout of a callee that has the same deadline.
-    let mut deadline = caller.deadline();
-    if handling.options.returns_failures {
-        deadline -= (deadline.saturating_duration_since(Instant::now()) / 10).min(HANDLING_TIME_MAX);
-    }
+    let left = caller.deadline().saturating_duration_since(Instant::now());
+    let deadline = caller.deadline() - handling.options.handling_time(left);
+    let mut earlier: Option<CallError> = None;
     let error = loop {
+        if let Some(tape) = caller.active_tape() {
+            tape.begins_attempt(&handling.options);
+        }
         let result = match attempts.begin().await {
             Ok(due) => {
                 let due = due.map_or(deadline, |due| due.min(deadline));
@@ -70,7 +69,7 @@ pub(super) async fn call(
                 } else {
                     args[..].into()
                 };
-                attempt(caller, at, types, args, due).await
+                attempt(caller, at, types, args, due, Some(&mut attempts.hosts)).await
             }
             Err(stopped) => {
                 let (mut observed, error) = (Observed::start(caller, at), CallError::from(stopped));
@@ -89,11 +88,20 @@ pub(super) async fn call(
         {
             *cause = format!("the call of the provider failed ({})", error.kind.as_str());
         }
-        match (attempts.should_retry(verdict, Some(deadline)), result) {
-            (Some(pause), _) => tokio::time::sleep(pause).await,
-            (None, Ok(output)) => return Ok(output),
-            (None, Err(error)) => break error,
-        }
+        let pause = attempts.should_retry(verdict, Some(deadline));
+        let error = match (result, earlier.take()) {
+            (Ok(output), _) => return Ok(output),
+            // A rejected retry says less about the callee than the failure before it.
+            (Err(_), Some(earlier)) if attempts.is_cut_off() => earlier,
+            (Err(error), earlier) => CallError {
+                may_have_started: error.may_have_started
+                    || earlier.is_some_and(|earlier| earlier.may_have_started),
+                ..error
+            },
+        };
+        let Some(pause) = pause else { break error };
+        earlier = Some(error);
+        tokio::time::sleep(pause).await;
     };
     let who = match (callee, provider) {
         (Some(_), _) => format!("the actor {}", service_name(name)),
@@ -104,6 +112,9 @@ pub(super) async fn call(
     let Some(output) = returned.and_then(|result| failure::result_of(result, &who, &error)) else {
         return Err(error);
     };
+    if let Some(tape) = caller.active_tape() {
+        tape.returns_failure(&error);
+    }
     handling.state.returned.fetch_add(1, Relaxed);
     caller
         .causes

@@ -14,6 +14,7 @@ use weft_observability::trace::Span;
 use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::group::RemoteActor;
 use crate::invocation::Invocation;
+use crate::link::hosts::HostChoice;
 use crate::standbys::RemoteWrites;
 use crate::trace_context::wire_trace;
 use crate::value::wire::Signature;
@@ -24,7 +25,7 @@ use crate::value::wire::Signature;
 /// [`CallError`]
 pub(super) async fn run(
     caller: &Invocation,
-    callee: &RemoteActor,
+    (callee, hosts): (&RemoteActor, Option<&mut HostChoice<'_>>),
     (interface, function): (&str, &str),
     types: &Signature,
     span: &Span,
@@ -49,7 +50,7 @@ pub(super) async fn run(
         long_poll: false,
         stream: None,
     };
-    let reach = callee.reach()?;
+    let reach = hosts.map_or_else(|| callee.reach(), |hosts| hosts.reach(callee))?;
     let writes = RemoteWrites::begin(caller.consistency.get(), &mut call);
     // The callee's time is charged to its own account, and nothing is computed here meanwhile.
     let answer = reach.client.call(&reach.targets, call).await;
@@ -77,7 +78,11 @@ pub fn failed(failure: Failure) -> CallError {
         FailureKind::NotFound => ErrorKind::NotFound,
         FailureKind::Overloaded => ErrorKind::Overloaded(ShedReason::QueueFull),
         FailureKind::Deadline => ErrorKind::Deadline,
-        FailureKind::Trap => ErrorKind::Trap,
+        // The wire has one kind for these failures, but a link must not retry an exceeded limit. All releases send these details.
+        FailureKind::Trap => [ErrorKind::CpuExhausted, ErrorKind::MemoryExhausted]
+            .into_iter()
+            .find(|kind| failure.detail == kind.to_string())
+            .unwrap_or(ErrorKind::Trap),
         FailureKind::Denied => ErrorKind::Denied,
         FailureKind::RefusedByGuest => ErrorKind::RefusedByGuest,
         FailureKind::Unavailable => ErrorKind::Unavailable,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 use weft_lattice::codec::Value;
 
-use super::ImportedFunction;
-use crate::error::CallError;
+use super::{ImportedFunction, failure};
+use crate::error::{CallError, ErrorKind};
 use crate::invocation::Invocation;
+use crate::link::Import;
 use crate::step::Step;
 use crate::tape::format::FUNCTION;
 use crate::tape::json::{Out, Put as _, Take, With};
@@ -44,19 +45,64 @@ pub(super) fn begin(
 /// Records the outcome of the call `real`, or returns the recorded outcome in a replay.
 pub(super) async fn finish(
     exchange: Exchange,
+    (caller, at): (&Invocation, ImportedFunction),
     types: &Signature,
     real: Pin<&mut (dyn Future<Output = Result<Vec<Value>, CallError>> + Send + '_)>,
 ) -> Result<Vec<Value>, CallError> {
     let put = |result: &Result<Vec<Value>, CallError>, out: &mut Out| {
         result.as_ref().map(|values| values.first()).put(out)
     };
-    let take = |json: &Json| match json.get("ok") {
-        Some(result) => Some(Ok(Vec::from_iter(
-            take_optional(types.result(), result)?.map(|value| *value),
-        ))),
-        None => Take::take(&json["err"]).map(Err),
+    let take = |json: &Json| {
+        let recorded = match json.get("ok") {
+            Some(result) => Ok(Vec::from_iter(
+                take_optional(types.result(), result)?.map(|value| *value),
+            )),
+            None => Err(Take::take(&json["err"])?),
+        };
+        if caller.target().links.has_new_rules {
+            under_new_rules(&exchange, (caller, at), types, recorded)
+        } else {
+            Some(recorded)
+        }
     };
     exchange.run(real, put, take).await
+}
+
+/// The outcome that the replay's link makes of a `recorded` outcome. Returns `None` if the recording cannot tell.
+fn under_new_rules(
+    exchange: &Exchange,
+    (caller, at): (&Invocation, ImportedFunction),
+    types: &Signature,
+    recorded: Result<Vec<Value>, CallError>,
+) -> Option<Result<Vec<Value>, CallError>> {
+    let interface = &caller.target().actor.component.description.actor_imports[at.import].interface;
+    let returned = exchange.returned_failure();
+    let failure = returned
+        .as_ref()
+        .or(recorded.as_ref().err())
+        .map(|error| error.kind);
+    let options = match caller.links(Import::actor(at.import)).handling(at.import) {
+        None if failure.is_none() => {
+            let cause = wasmtime::format_err!("nothing is linked to {interface}");
+            return Some(Err(CallError::refused(ErrorKind::NotFound, Some(cause))));
+        }
+        Some(handling) if handling.options.queue.is_none() || types.result().is_some() => &handling.options,
+        _ => return Some(recorded),
+    };
+    let error = match (
+        exchange.times_out(options, failure.is_some())?,
+        returned,
+        recorded,
+    ) {
+        (true, ..) => CallError::started(ErrorKind::Deadline),
+        (_, Some(error), _) if !options.returns_failures => error,
+        (_, _, Err(error)) => error,
+        (_, _, recorded) => return Some(recorded),
+    };
+    let result = types.result().filter(|_| options.returns_failures);
+    let output =
+        result.and_then(|result| failure::result_of(result, &format!("the link of {interface}"), &error));
+    Some(output.map(|output| vec![output]).ok_or(error))
 }
 
 /// Records which function of `call` runs, and its arguments.

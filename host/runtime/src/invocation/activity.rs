@@ -83,14 +83,15 @@ impl Activity {
 
 impl State {
     /// Waits that overlap share their time, so that the parts of an invocation never add up to more than the whole.
-    fn end_wait(&mut self, part: Part, began: Instant, duration: Duration) {
+    fn end_wait(&mut self, wait: Wait, began: Instant) {
+        let duration = wait.time;
         let (ended, counted_until) = (began + duration, self.counted_until.unwrap_or(began));
         self.unassigned += ended.saturating_duration_since(counted_until);
         self.counted_until = Some(ended.max(counted_until));
         let time = duration.min(self.unassigned);
         self.unassigned -= time;
         self.waiting -= 1;
-        Wait { part, calls: 1, time }.add_to(&mut self.waits);
+        Wait { time, ..wait }.add_to(&mut self.waits);
     }
 
     fn count(&mut self, statement: &Arc<Statement>) -> u32 {
@@ -125,9 +126,18 @@ impl Invocation {
     }
 
     /// Notes the end of a wait for `part`.
-    pub(crate) fn end_wait(&self, part: Part, began: Instant, duration: Duration) {
+    pub(crate) fn end_wait(&self, part: Part, began: Instant, time: Duration) {
+        self.add_wait(Wait { part, calls: 1, time }, began);
+    }
+
+    /// Like [`Self::end_wait`], for a call that has been counted already.
+    pub(crate) fn end_further_wait(&self, part: Part, began: Instant, time: Duration) {
+        self.add_wait(Wait { part, calls: 0, time }, began);
+    }
+
+    fn add_wait(&self, wait: Wait, began: Instant) {
         let mut state = self.activity.0.lock();
-        state.end_wait(part, began, duration);
+        state.end_wait(wait, began);
         if state.waiting == 0
             && let Some(ending) = state.ending.take()
         {
@@ -202,10 +212,11 @@ mod tests {
         let (activity, start) = (Activity::default(), Instant::now());
         let ms = Duration::from_millis;
         let end = |kind, from, to| {
+            let (part, time) = (Part::of(kind), ms(to - from));
             activity
                 .0
                 .lock()
-                .end_wait(Part::of(kind), start + ms(from), ms(to - from))
+                .end_wait(Wait { part, calls: 1, time }, start + ms(from))
         };
         activity.begin_wait(start);
         activity.begin_wait(start + ms(50));

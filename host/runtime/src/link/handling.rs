@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use weft_capabilities::Backoff;
 use weft_compose::injection::InjectedFailure;
-use weft_compose::link_options::RETRIES_MAX;
+use weft_compose::link_options::{RETRIES_MAX, RETRY_PAUSE_MIN};
 use weft_compose::{ActorName, LinkKey, LinkOptions};
 use weft_providers::breaker::{Breaker, RetryBudget};
 
 use super::fault::{Fault, INJECTED, Injectable as _};
+use super::hosts::HostChoice;
 use super::queue::QueueLink;
 use crate::error::{CallError, ErrorKind};
 
-/// The bounds of the pause before a retry.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The longest pause before a retry.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The options of one link in one snapshot.
@@ -96,6 +96,8 @@ pub(crate) enum Verdict {
         cause: String,
         /// Whether another attempt cannot repeat an effect.
         is_safe_to_retry: bool,
+        /// Whether the call's own input may be the cause, as with a trap. Any client could otherwise open the circuit.
+        may_be_input: bool,
     },
 }
 
@@ -133,18 +135,21 @@ pub(crate) fn verdict(error: &CallError, is_idempotent: bool) -> Verdict {
             error.kind.to_string()
         },
         is_safe_to_retry,
+        may_be_input: error.kind.is_of_guest(),
     }
 }
 
 /// The attempts of one call.
 pub(crate) struct Attempts<'a> {
     handling: &'a Handling,
-    destination: &'a str,
+    /// The hosts of the attempts.
+    pub(crate) hosts: HostChoice<'a>,
+    /// The hosts that have failed in a way that the input may explain, each with the cause.
+    suspects: Vec<(String, String)>,
     /// The fault marks of the calling invocation.
     marks: u32,
     retries_left: u32,
     backoff: Backoff,
-    is_cut_off: bool,
 }
 
 impl Handling {
@@ -157,11 +162,14 @@ impl Handling {
         }
         Attempts {
             handling: self,
-            destination,
+            hosts: HostChoice::new(
+                self.has_breaker(marks).then_some(&self.state.breaker),
+                destination,
+            ),
+            suspects: Vec::new(),
             marks,
             retries_left: retries.unwrap_or_default().min(RETRIES_MAX),
             backoff: Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
-            is_cut_off: false,
         }
     }
 
@@ -179,7 +187,7 @@ impl Handling {
     /// Whether the link has a circuit breaker. A fault alone must not change how a link treats failures. A fault for
     /// requests with a header must not cut off the other requests either, so such calls bypass the breaker.
     fn has_breaker(&self, marks: u32) -> bool {
-        !self.options.is_empty() && !self.namespace_faults.iter().any(|fault| fault.is_only_for(marks))
+        self.options.has_breaker() && !self.namespace_faults.iter().any(|fault| fault.is_only_for(marks))
     }
 }
 
@@ -190,10 +198,8 @@ impl Attempts<'_> {
     /// The attempt has already failed. The caller still passes that failure to [`Self::should_retry`].
     pub(crate) async fn begin(&mut self) -> Result<Option<Instant>, Stopped> {
         let (handling, now) = (self.handling, Instant::now());
-        self.is_cut_off =
-            handling.has_breaker(self.marks) && !handling.state.breaker.admits(self.destination, now);
-        if self.is_cut_off {
-            handling.state.rejected.fetch_add(1, Relaxed);
+        self.hosts.begin(now);
+        if self.hosts.is_cut_off {
             return Err(Stopped::CutOff);
         }
         let due = handling.options.timeout().map(|timeout| now + timeout);
@@ -213,27 +219,28 @@ impl Attempts<'_> {
     /// `deadline`.
     pub(crate) fn should_retry(&mut self, verdict: Verdict, deadline: Option<Instant>) -> Option<Duration> {
         let (state, now) = (&self.handling.state, Instant::now());
-        let has_breaker = self.handling.has_breaker(self.marks);
         let is_safe = match verdict {
-            _ if self.is_cut_off => false,
+            _ if self.is_cut_off() => {
+                state.rejected.fetch_add(1, Relaxed);
+                false
+            }
             Verdict::Unknown => false,
             Verdict::Works => {
-                if has_breaker {
-                    state.breaker.succeeded(self.destination);
-                }
+                self.note_success(now);
                 false
             }
             Verdict::Fails {
                 cause,
                 is_safe_to_retry,
+                may_be_input,
             } => {
-                if has_breaker {
-                    state.breaker.failed(self.destination, cause, now);
-                }
+                self.note_failure(cause, may_be_input, now);
                 is_safe_to_retry
             }
         };
-        if !is_safe || self.retries_left == 0 {
+        // The caller learns more from this failure than from the rejection of the next attempt.
+        let is_open = |breaker: &Breaker| breaker.is_open(self.hosts.destination, now);
+        if !is_safe || self.retries_left == 0 || self.hosts.breaker.is_some_and(is_open) {
             return None;
         }
         // An attempt that the caller's deadline cuts short would end the caller, which could otherwise handle the failure.
@@ -245,6 +252,38 @@ impl Attempts<'_> {
         self.retries_left -= 1;
         state.retried.fetch_add(1, Relaxed);
         Some(pause)
+    }
+
+    /// Whether the circuit breaker has rejected the current attempt.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.hosts.is_cut_off
+    }
+
+    fn note_success(&mut self, now: Instant) {
+        let Some(breaker) = self.hosts.breaker else { return };
+        let host = self.hosts.host();
+        if !breaker.is_empty() {
+            breaker.succeeded(self.hosts.destination);
+            breaker.succeeded(&self.hosts.circuit(host));
+        }
+        // The same input has worked on another host, so those hosts are at fault.
+        for (suspect, cause) in self
+            .suspects
+            .drain(..)
+            .filter(|(suspect, _)| Some(&**suspect) != host)
+        {
+            breaker.failed(&self.hosts.circuit(Some(&suspect)), cause, now);
+        }
+    }
+
+    fn note_failure(&mut self, cause: String, may_be_input: bool, now: Instant) {
+        let host = self.hosts.host().map(str::to_owned);
+        if may_be_input {
+            self.suspects.extend(host.clone().map(|host| (host, cause)));
+        } else if let Some(breaker) = self.hosts.breaker {
+            breaker.failed(&self.hosts.circuit(host.as_deref()), cause, now);
+        }
+        self.hosts.failed.extend(host);
     }
 }
 

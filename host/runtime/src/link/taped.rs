@@ -11,6 +11,7 @@ use weft_engine::component::description::Description;
 use weft_http::HttpClient;
 use weft_providers::{Backend, MEMORY, Provider};
 
+use super::handling::{Handling, LinkState};
 use super::{LINK_KEYS, LinkTable, Targets};
 use crate::callee::RemoteIndex;
 use crate::tape::Recorder;
@@ -62,6 +63,10 @@ impl LinkTable {
         table.config = config.into_iter().collect();
         table.deny(&Vec::from_iter(&setup.denied));
         table.replays_queues = setup.links.iter().any(|link| link.options.queue.is_some());
+        table.has_new_rules = setup.has_new_links;
+        if setup.has_new_links {
+            table.add_handling(component, &setup.links, rules_of);
+        }
         table.wrap_backends();
         table
     }
@@ -98,6 +103,21 @@ impl LinkTable {
             _ => database,
         }
     }
+}
+
+/// The options of a link, for the tape of a replay. Such a link makes no attempts.
+fn rules_of(link: &LinkRecord, _: &str) -> Option<Arc<Handling>> {
+    let state = LinkState::new(link.actor.clone(), link.interface.clone(), String::new());
+    (link.target != LinkTarget::Removed).then(|| {
+        Arc::new(Handling {
+            options: link.options.clone(),
+            state: Arc::new(state),
+            idempotent: Arc::default(),
+            queue: None,
+            faults: Vec::new(),
+            namespace_faults: Vec::new(),
+        })
+    })
 }
 
 /// An empty provider for a link to a store or a broker.

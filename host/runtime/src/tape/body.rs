@@ -81,7 +81,12 @@ impl<B: Body<Data = Bytes, Error: Put> + Unpin> Body for Tee<B> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        // A reader that learns of the end this way does not poll for it.
+        let has_ended = self.body.is_end_stream();
+        if has_ended {
+            self.note_end(&Ok::<_, ()>(()));
+        }
+        has_ended
     }
 
     fn size_hint(&self) -> SizeHint {

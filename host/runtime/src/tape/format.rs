@@ -79,6 +79,9 @@ pub struct Setup {
     /// The keys of its secrets and variables that had no value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unset: Vec<String>,
+    /// Whether `links` was changed for a replay, which then applies those links to the recorded calls.
+    #[serde(skip)]
+    pub has_new_links: bool,
 }
 
 impl Setup {
@@ -164,6 +167,28 @@ pub struct Call {
     /// Identifies its last attempt, if it called an actor of the same app.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub span: Option<String>,
+    /// For a request or a function, how long its last attempt took, in microseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duration_us: Option<u64>,
+    /// How its link has treated it, if that link had options.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handled: Option<Box<Handled>>,
+}
+
+/// How a link with options has treated a call.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Handled {
+    /// The number of attempts.
+    pub attempts: u32,
+    /// The link's `retries`.
+    pub retries: u32,
+    /// The link's `timeout`, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
+    /// The kind of the failure that the link has returned as the function's `err`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub returned: Option<String>,
 }
 
 impl Call {
@@ -235,6 +260,9 @@ pub struct Ending {
     pub cause: Json,
     /// How long it took, in microseconds.
     pub duration_us: u64,
+    /// The route that its framework has matched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub route: Option<String>,
     /// The job that it ran.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<CurrentJob>,

@@ -10,6 +10,7 @@ use http_body::Body;
 use http_body_util::{BodyExt as _, StreamBody};
 use serde_json::Value as Json;
 use wasmtime_wasi_http::{Error, WasiBody};
+use weft_compose::LinkOptions;
 
 use super::body::{Tee, play};
 use super::format::HTTP;
@@ -90,7 +91,29 @@ impl Take for Response<()> {
 
 type Sent = Result<Response<WasiBody>, Error>;
 
+/// What the changed link of a replay says about one request.
+pub(crate) struct NewRules {
+    pub(crate) options: LinkOptions,
+    /// The error with which the link denies the request.
+    pub(crate) denial: Option<Error>,
+    /// The error for a request that exceeds the link's timeout.
+    pub(crate) timeout: Error,
+}
+
 impl Exchange {
+    /// The outcome that `rules` make of a `recorded` outcome. Returns `None` if the recording cannot tell.
+    fn under(&self, rules: NewRules, recorded: Sent) -> Option<Sent> {
+        let has_failed = recorded
+            .as_ref()
+            .map_or(true, |response| response.status().is_server_error());
+        Some(match (rules.denial, &recorded) {
+            (_, Err(Error::HttpRequestDenied | Error::DestinationIpProhibited)) => recorded,
+            (Some(denial), _) => Err(denial),
+            _ if self.times_out(&rules.options, has_failed)? => Err(rules.timeout),
+            _ => recorded,
+        })
+    }
+
     fn tee_request<B: Body<Data = Bytes, Error = Error> + Send + Unpin + 'static>(
         &self,
         request: Request<B>,
@@ -158,6 +181,7 @@ impl Tape {
     pub(crate) fn send(
         self: Arc<Self>,
         request: Request<WasiBody>,
+        rules: Option<NewRules>,
         send: impl FnOnce(Request<WasiBody>) -> BoxFuture<'static, Sent> + Send + 'static,
     ) -> BoxFuture<'static, Sent> {
         // A credential is often derived from a secret, as in basic authentication. A replay does not need it.
@@ -201,9 +225,12 @@ impl Tape {
             }
             let take = |json: &Json| {
                 let body = StreamBody::new(play(&exchange.tape, exchange.recorded()?.received.as_ref()));
-                Some(
-                    Result::<Response<()>, Error>::take(json)?.map(|head| head.map(|()| body.boxed_unsync())),
-                )
+                let recorded =
+                    Result::<Response<()>, Error>::take(json)?.map(|head| head.map(|()| body.boxed_unsync()));
+                match rules {
+                    Some(rules) => exchange.under(rules, recorded),
+                    None => Some(recorded),
+                }
             };
             let response = exchange
                 .run(pin!(async { send(request).await }), Put::put, take)

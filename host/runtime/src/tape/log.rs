@@ -1,13 +1,13 @@
 //! The content of a running tape, in a form that is cheap to append to and to discard.
 
 use std::ops::Range;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use serde_json::Value as Json;
 use weft_compose::injection::InjectedFailure;
 use weft_observability::metrics::Operation;
 
-use super::format::{Body, Call, Ending, Fault, Invocation, Wait};
+use super::format::{Body, Call, Ending, FUNCTION, Fault, HTTP, Handled, Invocation, Wait};
 use super::json::{Out, Put, json_of};
 use super::{Effect, Finished};
 
@@ -64,6 +64,10 @@ struct Entry {
     began: u32,
     ended: u32,
     span: u64,
+    /// The start of the last attempt of a request or a function.
+    started: Option<Instant>,
+    duration_us: Option<u64>,
+    handled: Option<Box<Handled>>,
 }
 
 #[derive(Default)]
@@ -137,6 +141,7 @@ impl Log {
                 writes: effect == Effect::Writes,
                 args,
                 began,
+                started: [HTTP, FUNCTION].contains(&name).then(Instant::now),
                 ..Entry::default()
             });
             self.calls.len() - 1
@@ -146,7 +151,19 @@ impl Log {
     pub(super) fn end(&mut self, at: usize, waited: bool, put: impl FnOnce(&mut Out)) {
         self.calls[at].result = self.write(put);
         self.calls[at].ended = self.step();
-        self.calls[at].waited = waited;
+        let call = &mut self.calls[at];
+        call.waited = waited;
+        call.duration_us = call.started.map(|started| started.elapsed().as_micros() as u64);
+    }
+
+    pub(super) fn handled(&mut self, at: usize) -> Option<&mut Handled> {
+        Some(self.calls.get_mut(at)?.handled.get_or_insert_default())
+    }
+
+    /// Like [`Self::handled`], at the start of an attempt.
+    pub(super) fn restart(&mut self, at: usize) -> Option<&mut Handled> {
+        self.calls.get_mut(at)?.started = Some(Instant::now());
+        self.handled(at)
     }
 
     pub(super) fn set_span(&mut self, at: usize, span: u64) {
@@ -256,6 +273,8 @@ impl Log {
             ended: entry.ended,
             waited: entry.waited,
             span: (entry.span != 0).then(|| format!("{:016x}", entry.span)),
+            duration_us: entry.duration_us,
+            handled: entry.handled.clone(),
         }
     }
 

@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use weft_control_plane::config::Purpose;
 use weft_control_plane::data::DataDir;
+use weft_engine::admission::PoolSlots;
 use weft_engine::component::aot::AotCache;
 use weft_engine::component::compile::Compiler;
 use weft_engine::component::shared::SharedCode;
@@ -22,7 +23,6 @@ use weft_ingress::push::hub::Hub;
 use weft_ingress::workers::Workers;
 use weft_observability::HostMetrics;
 use weft_operations::recording::replay::Replayer;
-use weft_runtime::admission::PoolSlots;
 use weft_runtime::artifact::{Components, Residency};
 use weft_runtime::bindings;
 use weft_runtime::instance::idle::ReusableSlots;
@@ -100,6 +100,7 @@ impl Guests {
             state: self.invoker.state.clone(),
             limits: config.ingress.clone(),
             previews: config.preview_from.clone(),
+            https_redirect: config.redirect_http.then(Default::default),
             websocket_hint: std::sync::Once::new(),
             tasks: self.invoker.tasks.clone(),
             tracer: setup.telemetry.tracer(),

@@ -2,6 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
+/// The folders in which Next.js, Astro, SvelteKit and Nuxt put only files whose content never changes.
+const BUNDLER_FOLDERS: [&str; 4] = ["/_next/static/", "/_astro/", "/_app/immutable/", "/_nuxt/"];
+
 /// Whether a file is never served, because its name or the name of one of its folders begins with a dot.
 pub fn is_hidden(path: &str) -> bool {
     path.split('/')
@@ -28,10 +31,36 @@ pub(super) fn media_type(path: &str) -> &'static str {
         "map" => "application/json",
         "woff" => "font/woff",
         "otf" => "font/otf",
+        "m4a" => "audio/mp4",
+        "m4s" => "video/iso.segment",
+        "ts" => "video/mp2t",
+        "usdz" => "model/vnd.usdz+zip",
         extension => mime_guess::from_ext(extension)
             .first_raw()
             .unwrap_or("application/octet-stream"),
     }
+}
+
+/// The type of a file without an extension, if its name or its first bytes show one. Next.js exports images under such names.
+pub(super) fn type_without_extension(path: &str, content: &[u8]) -> Option<&'static str> {
+    match content {
+        _ if has_extension(path) => None,
+        _ if path.ends_with("apple-app-site-association") => Some("application/json"),
+        [0x89, b'P', b'N', b'G', ..] => Some("image/png"),
+        [0xff, 0xd8, 0xff, ..] => Some("image/jpeg"),
+        _ => None,
+    }
+}
+
+/// Whether the file's type is defined as compressed with gzip, which browsers undo only if a header says so.
+pub(super) fn is_gzip(path: &str) -> bool {
+    stem_and_extension(path).is_some_and(|(_, extension)| extension.eq_ignore_ascii_case("svgz"))
+}
+
+fn is_in_bundler_folder(path: &str) -> bool {
+    let path = format!("/{path}");
+    // Nuxt names its newest build in that folder.
+    BUNDLER_FOLDERS.iter().any(|folder| path.contains(folder)) && !path.contains("/_nuxt/builds/")
 }
 
 /// The last eight characters of a file's stem, if they have the place and the alphabet of a hash of Vite, Rollup or esbuild.
@@ -47,14 +76,16 @@ fn stem(path: &str) -> &str {
     stem_and_extension(path).unwrap_or_default().0
 }
 
-fn is_code(path: &str) -> bool {
+pub(super) fn is_code(path: &str) -> bool {
     ["text/javascript", "text/css", "application/wasm"].contains(&media_type(path))
 }
 
 fn has_hex_hash(path: &str) -> bool {
     stem(path).split(['.', '-', '_']).any(|part| {
         part.len() >= 8
-            && part.bytes().all(|b| b.is_ascii_hexdigit())
+            && part
+                .bytes()
+                .all(|b| b.is_ascii_hexdigit() && !b.is_ascii_uppercase())
             && part.contains(char::is_numeric)
             && part.contains(char::is_alphabetic)
     })
@@ -79,13 +110,16 @@ fn is_random(hash: &str) -> bool {
 /// decide such cases, because a bundler gives a hash to every file in its folder.
 pub(super) fn hashed<'p>(paths: impl Iterator<Item = &'p str>) -> HashSet<&'p str> {
     let mut folders: HashMap<&str, Vec<&str>> = HashMap::new();
-    for path in paths.filter(|path| is_asset(path)) {
+    let (of_bundlers, others): (Vec<_>, Vec<_>) = paths.partition(|path| is_in_bundler_folder(path));
+    for path in others.into_iter().filter(|path| is_asset(path)) {
         folders
             .entry(path.rsplit_once('/').unwrap_or_default().0)
             .or_default()
             .push(path);
     }
-    let is_bundle = |path: &str| is_code(path) && short_hash(stem(path)).is_some_and(is_random);
+    // A name of eight characters, such as `useAuth0`, is too often written by hand.
+    let is_bundle =
+        |path: &str| is_code(path) && stem(path).len() > 8 && short_hash(stem(path)).is_some_and(is_random);
     let has_capital =
         |path: &str| short_hash(stem(path)).is_some_and(|hash| hash.contains(char::is_uppercase));
     folders
@@ -97,19 +131,8 @@ pub(super) fn hashed<'p>(paths: impl Iterator<Item = &'p str>) -> HashSet<&'p st
                 has_hex_hash(path) || is_bundle(path) || is_generated && has_capital(path)
             })
         })
+        .chain(of_bundlers)
         .collect()
-}
-
-/// Whether the file is code that may have a hash in its name. Some hashes look like words, and a missing script breaks an open page.
-pub(super) fn may_be_hashed(path: &str) -> bool {
-    let stem = stem(path);
-    let has_number = || {
-        stem.split(['.', '-'])
-            .skip(1)
-            .any(|part| part.len() >= 6 && part.contains(char::is_numeric))
-    };
-    // A picture or a video may have been deleted because it must not be seen.
-    is_code(path) && (short_hash(stem).is_some() || has_number())
 }
 
 /// Whether pages load files of this type. Documents and data often have ids in their names, which look like hashes.
@@ -149,7 +172,9 @@ mod tests {
             "assets/index-BxK3_a9Z.js",
             "main.3f2a1b9c.chunk.css",
             "app-5XK2QWLA.js",
-            "chunks/DiwrgT4a.js",
+            "_app/immutable/chunks/DiwrgT4a.js",
+            "_next/static/chunks/397yx8xjk-0sw.js",
+            "base/_astro/font.C9ZXbHLj.woff2",
             "a-0123456789abcdef_bg.wasm",
         ] {
             assert!(is_hashed(path), "{path}");
@@ -166,11 +191,12 @@ mod tests {
             "3f2a1b9c.html",
             "users/3f2a1b9c.json",
             "ééééa.js",
+            "js/useAuth0.js",
+            "products/AB123456.jpg",
+            "my_astro/a.js",
+            "_nuxt/builds/latest.json",
         ] {
             assert!(!is_hashed(path), "{path}");
         }
-        assert!(
-            may_be_hashed("index-Dabcdefg.js") && !may_be_hashed("passport.jpg") && !may_be_hashed("app.js")
-        );
     }
 }

@@ -3,21 +3,23 @@
 //! One task fetches the keys: at the start, periodically, and when a token matches no key. Requests with known keys never wait
 //! for that task.
 
+use std::io::Read as _;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{ACCEPT, CACHE_CONTROL, USER_AGENT};
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_ENCODING, USER_AGENT};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use weft_http::{AllowAll, HttpClient, Options};
 
-use crate::headers::items;
+use super::Signed;
+use super::signature::{Algorithm, PublicKey};
+use crate::headers::{has_token, items};
 
 /// The longest time between two fetches, and thus for which a withdrawn key is accepted. `max-age` can shorten it.
 const REFRESH_MAX: Duration = Duration::from_secs(300);
@@ -35,26 +37,36 @@ const KEYS_MAX: usize = 100;
 pub(super) struct Key {
     id: Option<String>,
     algorithm: Option<Algorithm>,
-    pub(super) public: DecodingKey,
+    public: PublicKey,
 }
 
 impl Key {
     /// Reads a JSON Web Key. Returns `None` for a key that is not a supported public key for signatures.
     fn read(jwk: &Value) -> Option<Self> {
-        let public = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
-        let is_for_signatures =
-            jwk.get("use").is_none_or(|purpose| purpose == "sig") && public.family() != AlgorithmFamily::Hmac;
-        is_for_signatures.then_some(Self {
-            id: jwk["kid"].as_str().map(str::to_owned),
-            algorithm: jwk["alg"].as_str().map(str::parse).transpose().ok()?,
-            public,
-        })
+        let algorithm = match jwk["alg"].as_str() {
+            Some(name) => Some(Algorithm::named(name)?),
+            None => None,
+        };
+        jwk.get("use")
+            .is_none_or(|purpose| purpose == "sig")
+            .then_some(Self {
+                id: jwk["kid"].as_str().map(str::to_owned),
+                algorithm,
+                public: PublicKey::read(jwk)?,
+            })
     }
 
-    pub(super) fn fits(&self, header: &Header) -> bool {
-        self.public.family() == header.alg.family()
-            && self.algorithm.is_none_or(|own| own == header.alg)
-            && (self.id.is_none() || header.kid.is_none() || self.id == header.kid)
+    pub(super) fn fits(&self, token: &Signed<'_>) -> bool {
+        self.public.is_for(token.algorithm)
+            && self.algorithm.is_none_or(|own| own == token.algorithm)
+            && (self.id.is_none() || token.key_id.is_none() || self.id == token.key_id)
+    }
+
+    pub(super) fn has_signed(&self, token: &Signed<'_>) -> bool {
+        self.fits(token)
+            && self
+                .public
+                .verifies(token.algorithm, token.message.as_bytes(), &token.signature)
     }
 }
 
@@ -187,11 +199,21 @@ async fn fetch(client: &HttpClient, url: &str) -> Result<Document, String> {
     }
     let max_age =
         items(response.headers(), CACHE_CONTROL).find_map(|item| item.strip_prefix("max-age=")?.parse().ok());
-    let body = Limited::new(response.into_body(), DOCUMENT_LEN_MAX)
+    // Object stores send a compressed file as it is, whatever the request accepts.
+    let is_compressed = has_token(response.headers(), CONTENT_ENCODING, "gzip");
+    let mut body = Limited::new(response.into_body(), DOCUMENT_LEN_MAX)
         .collect()
         .await
         .map_err(|error| error.to_string())?
         .to_bytes();
+    if is_compressed {
+        let mut plain = Vec::new();
+        let mut reader = flate2::read::GzDecoder::new(&body[..]).take(DOCUMENT_LEN_MAX as u64);
+        reader
+            .read_to_end(&mut plain)
+            .map_err(|error| error.to_string())?;
+        body = plain.into();
+    }
     let document: Value =
         serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body)).unwrap_or_default();
     let keys = document["keys"].as_array().ok_or("the response is not JSON with a list of `keys`; an OpenID configuration names the right URL as `jwks_uri`")?;

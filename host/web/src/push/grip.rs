@@ -6,13 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::SEC_WEBSOCKET_EXTENSIONS;
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::Value;
 
 use super::Malformed;
 use super::events::{Event, Kind};
 use super::websocket;
-use crate::headers::items;
+use crate::headers::{items, media_type};
 
 /// The default of `Grip-Timeout`, and of the timeout of a keep-alive, in seconds.
 const TIMEOUT_DEFAULT_S: u64 = 55;
@@ -119,6 +119,12 @@ impl Hold {
                 .get(name)
                 .map(|value| String::from_utf8_lossy(value.as_bytes()))
         };
+        // Such a body names the subjects, so it must not reach the client.
+        if media_type(headers) == "application/grip-instruct" {
+            return Err(Malformed(
+                "instructions in a body of the type application/grip-instruct are not supported: send `Grip-Hold` and `Grip-Channel` instead",
+            ));
+        }
         let mode = match text("grip-hold")
             .map(|mode| mode.trim().to_ascii_lowercase())
             .as_deref()
@@ -143,6 +149,22 @@ impl Hold {
             channels: channels(headers)?,
         }))
     }
+}
+
+/// The status in the header `Grip-Status`. Libraries send a 304 that way, because some servers drop the other headers of a 304.
+///
+/// # Errors
+/// [`Malformed`].
+pub fn status(headers: &HeaderMap) -> Result<Option<StatusCode>, Malformed> {
+    let status = headers.get("grip-status").map(|value| {
+        let code = value.as_bytes().split(|byte| *byte == b' ').next()?;
+        StatusCode::from_bytes(code)
+            .ok()
+            .filter(|status| !status.is_informational())
+    });
+    status
+        .map(|status| status.ok_or(Malformed("`Grip-Status` must begin with a final status")))
+        .transpose()
 }
 
 /// The subjects in the headers `Grip-Channel`.
@@ -316,7 +338,7 @@ impl Transport {
                 .map(Some)
                 .ok_or(Malformed("the format of the GRIP item has no content")),
             "close" => {
-                let code = u16::try_from(format["code"].as_u64().unwrap_or(1000)).unwrap_or_default();
+                let code = u16::try_from(format["code"].as_u64().unwrap_or(1000)).unwrap_or(u16::MAX);
                 checked(Event::close(code, format["reason"].as_str().unwrap_or_default())).map(Some)
             }
             _ => Err(Malformed("the `action` of a GRIP item must be `send` or `close`")),
@@ -334,7 +356,11 @@ fn content_of(object: &Value, field: &str) -> Result<Option<Event>, Malformed> {
     }
 }
 
-fn checked(event: Event) -> Result<Event, Malformed> {
+fn checked(mut event: Event) -> Result<Event, Malformed> {
+    // The libraries of GRIP write the code 0 if the app names none.
+    if let (Kind::Close, [0, 0, reason @ ..]) = (event.kind, &event.content[..]) {
+        event.content = [&1000_u16.to_be_bytes()[..], reason].concat().into();
+    }
     websocket::check(&event)
         .map(|()| event)
         .map_err(|violation| Malformed(violation.reason))
@@ -399,6 +425,7 @@ mod tests {
             ("grip-channel", "a; filter=skip-self"),
             ("grip-channel", "é"),
             ("grip-timeout", "0"),
+            ("content-type", "Application/Grip-Instruct; charset=utf-8"),
             ("grip-link", "</next>; rel=next"),
         ] {
             assert!(
@@ -406,6 +433,20 @@ mod tests {
                 "{wrong:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_defaults_of_libraries_are_understood() {
+        assert_eq!(
+            Instruction::of(Event::close(0, ""), None).unwrap(),
+            Instruction::Send(Event::close(1000, ""))
+        );
+        assert!(Instruction::of(Event::close(1, ""), None).is_err());
+        assert_eq!(
+            status(&of(&[("grip-status", "304 Not Modified")])).unwrap(),
+            Some(StatusCode::NOT_MODIFIED)
+        );
+        assert!(status(&of(&[("grip-status", "101")])).is_err());
     }
 
     #[test]

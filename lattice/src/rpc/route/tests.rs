@@ -24,6 +24,7 @@ fn targets(rings: &[Ring]) -> Targets {
     Targets {
         rows: (0..).zip(rings).map(|(at, ring)| row(at, 1, *ring)).collect(),
         weights: vec![(1, 100)],
+        last_tried: None,
     }
 }
 
@@ -154,6 +155,7 @@ fn host_that_rejected_a_target_is_skipped_for_that_target_only_and_not_for_long(
     let targets = Targets {
         rows: vec![row(0, 1, Ring::Zone), row(1, 1, Ring::Far)],
         weights: Vec::new(),
+        last_tried: None,
     };
     let [near, far] = [0, 1].map(|at| &targets.rows[at].peer);
     near.record_full(TARGET, NOW, NOW);

@@ -3,9 +3,10 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { get } from "node:http";
 import http2 from "node:http2";
-import { deploy, host, NATS, until, weft } from "../lattice.js";
+import { deploy, FOLDER, host, NATS, until, weft } from "../lattice.js";
 import { connect, measured, publish, pusher } from "./clients.js";
 
 const { http, monitor } = await host("eu-1");
@@ -148,5 +149,31 @@ async function changes() {
   assert.equal(await witness.closed, 1001);
 }
 
-await ({ protocol, streams, limits, changes }[process.argv[2]] ?? assert.fail("name a scenario"))();
+async function openings() {
+  const release = (/** @type {string} */ version) => ({
+    ...pusher([{ push: true }], { version }),
+    rollout: { steps: ["50%"], each: "1h" },
+  });
+  await deploy(release("1"));
+  const foreign = { origin: "https://other.example" };
+  await assert.rejects(connect(http, { ...foreign, headers: { cookie: "weft-rollout=1; theme=dark" } }), /403/);
+  await measured(monitor, /^weft_push_closed_total.*"rejected"} 1$/);
+  await until("the log names the origin", async () =>
+    /rejected a WebSocket.*other\.example/.test(readFileSync(`${FOLDER}/eu-1.log`, "utf8")),
+  );
+  const ofHost = { ...foreign, headers: { cookie: "weft-rollout=1; weft-position=a-1-2" } };
+  const clients = await Promise.all([connect(http, ofHost), ...Array.from({ length: 15 }, () => connect(http))]);
+  await deploy(release("2"), "--detach");
+  await until("the step begins", async () => (await (await fetch(`${http}/version`)).text()) === "2");
+  clients.push(...(await Promise.all(Array.from({ length: 16 }, () => connect(http)))));
+  const seen = new Set();
+  for (const { ask } of clients) {
+    const first = await ask("version");
+    for (let n = 0; n < 5; n++) assert.equal(await ask("version"), first);
+    seen.add(first);
+  }
+  assert.equal(seen.size, 2);
+}
+
+await ({ protocol, streams, limits, changes, openings }[process.argv[2]] ?? assert.fail("name a scenario"))();
 process.exit();

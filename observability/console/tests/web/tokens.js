@@ -18,7 +18,11 @@ async function key(alg, kid = alg) {
   return { jwk: { ...(await exportJWK(publicKey)), kid }, sign };
 }
 
-const keys = await Promise.all(["RS256", "PS384", "ES256", "ES384", "EdDSA"].map((alg) => key(alg)));
+const keys = await Promise.all(
+  ["RS256", "PS384", "ES256", "ES384", "ES512", "EdDSA", "Ed25519"].map((alg) => key(alg)),
+);
+// Some issuers write their keys in the standard alphabet, with padding.
+keys[1].jwk.n = Buffer.from(String(keys[1].jwk.n), "base64url").toString("base64");
 const issuer = { keys, status: 200, fetches: 0 };
 const server = createServer((_, response) => {
   issuer.fetches++;
@@ -34,6 +38,7 @@ await deploy(
   pusher([
     { jwt, push: true },
     { path: "/open" },
+    { path: "/web", jwt: { issuer: ["id.test", CLAIMS.iss], jwks: jwt.jwks, claims: { client_id: ["web", "app"] } } },
     { path: "/few", jwt, rateLimit: { requests: 1, per: "1h", by: "claim:sub" } },
   ]),
 );
@@ -71,6 +76,8 @@ for (const token of [
   "a.b.c",
 ])
   assert.equal(await status(token), 401, await token);
+assert.equal(await status(sign({ aud: [], client_id: "app" }), "/web"), 200);
+assert.equal(await status(sign({ aud: [], client_id: "batch" }), "/web"), 401);
 for (const [sub, expected] of [
   ["a", 200],
   ["b", 200],

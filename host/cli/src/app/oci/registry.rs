@@ -19,6 +19,8 @@ use super::{Credentials, MANIFEST_LEN_MAX, Problem, Reference, Registries, trust
 
 /// Registries often redirect to the storage of their blobs, and seldom more than once.
 const REDIRECTS_MAX: usize = 5;
+/// The most pages of one list, so that a registry cannot keep a command busy indefinitely.
+const PAGES_MAX: usize = 1_000;
 /// The longest response with a token, in bytes.
 const ANSWER_LEN_MAX: usize = 1 << 20;
 /// How many characters of a registry's error message are shown.
@@ -95,6 +97,34 @@ impl<'r> Registry<'r> {
         let answer = self.send(Method::GET, url, headers, Bytes::new()).await?;
         let answer = self.expect(answer, StatusCode::OK).await?;
         self.body(answer, MANIFEST_LEN_MAX).await
+    }
+
+    /// Fetches all pages of the list at `path`, which the header `Link` connects.
+    pub(super) async fn pages(&self, path: &str, accept: &str) -> Result<Vec<Vec<u8>>, Problem> {
+        let (first, mut pages) = (self.url(path)?, Vec::new());
+        let mut next = Some(first.clone());
+        while let Some(url) = next {
+            if pages.len() == PAGES_MAX || url.origin() != first.origin() {
+                return Err(Problem::Unexpected(format!(
+                    "the list {path} does not end within {PAGES_MAX} pages of this registry"
+                )));
+            }
+            let headers = HeaderMap::from_iter([(ACCEPT, header(accept)?)]);
+            let answer = self.send(Method::GET, url.clone(), headers, Bytes::new()).await?;
+            let answer = self.expect(answer, StatusCode::OK).await?;
+            let links = answer.headers().get_all(http::header::LINK).iter();
+            next = links
+                .filter_map(|line| line.to_str().ok())
+                .flat_map(|line| line.split('<'))
+                .find_map(|link| {
+                    let (target, _) = link
+                        .split_once('>')
+                        .filter(|(_, relation)| relation.contains("next"))?;
+                    url.join(target).ok()
+                });
+            pages.push(self.body(answer, MANIFEST_LEN_MAX).await?);
+        }
+        Ok(pages)
     }
 
     /// Fetches the blob with this digest, at most `len_max` bytes. The caller has to check the digest.

@@ -5,16 +5,23 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::StatusCode;
 use serde_json::Value;
 use weft_api::Signature;
+use weft_control_plane::policy::signature::SIGNED;
 use weft_engine::digest::Digest;
 
 use super::registry::Registry;
 use super::{MANIFEST, Manifest, OTHER_MANIFESTS, OciError, Problem, Reference, Registries};
+use crate::output::print_stderr;
 
-/// The most signatures of one manifest that are fetched in each format.
-const SIGNATURES_MAX: usize = 8;
+/// The most signatures of one manifest that are sent in each format. Attestations do not count.
+const SIGNATURES_MAX: usize = 64;
+/// How many referrers are fetched at once.
+const FETCHES_MAX: usize = 8;
+/// The annotation in which cosign names the kind of a bundle's statement.
+const KIND: &str = "dev.sigstore.bundle.predicateType";
 /// The size limit for a statement or a bundle. Larger layers are attestations.
 const BLOB_LEN_MAX: u64 = 32 << 10;
 const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
@@ -67,7 +74,15 @@ type Signed = (String, Option<String>, String);
 async fn tagged(registry: &Registry<'_>, digest: &str) -> Result<Vec<Signed>, Problem> {
     let manifest = document(registry, &format!("manifests/{}.sig", digest.replace(':', "-"))).await?;
     let mut found = Vec::new();
-    for layer in newest(&manifest["layers"]) {
+    for layer in at_most(
+        manifest["layers"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .rev()
+            .collect(),
+        digest,
+    ) {
         if let Some(signature) = layer["annotations"]["dev.cosignproject.cosign/signature"].as_str()
             && let Some(payload) = blob(registry, layer).await?
         {
@@ -78,36 +93,78 @@ async fn tagged(registry: &Registry<'_>, digest: &str) -> Result<Vec<Signed>, Pr
 }
 
 async fn bundled(registry: &Registry<'_>, digest: &str) -> Result<Vec<Signed>, Problem> {
-    let mut index = document(registry, &format!("referrers/{digest}"))
-        .await
-        .unwrap_or_default();
-    if index["manifests"].as_array().is_none_or(Vec::is_empty) {
-        index = document(registry, &format!("manifests/{}", digest.replace(':', "-"))).await?;
+    let pages = registry
+        .pages(
+            &format!("referrers/{digest}"),
+            &format!("{MANIFEST}, {OTHER_MANIFESTS}"),
+        )
+        .await;
+    let mut pages = Vec::from_iter(
+        pages
+            .unwrap_or_default()
+            .iter()
+            .filter_map(|page| serde_json::from_slice::<Value>(page).ok()),
+    );
+    if pages.iter().all(|page| page["manifests"][0].is_null()) {
+        pages = vec![document(registry, &format!("manifests/{}", digest.replace(':', "-"))).await?];
     }
-    let mut found = Vec::new();
-    for referrer in newest(&index["manifests"]).filter_map(digest_of) {
-        let layer = &document(registry, &format!("manifests/{referrer}")).await?["layers"][0];
-        if layer["mediaType"]
-            .as_str()
-            .is_some_and(|kind| kind.starts_with(BUNDLE))
-            && let Some(bundle) = blob(registry, layer).await?
-        {
-            let envelope = &serde_json::from_slice::<Value>(&bundle).unwrap_or_default()["dsseEnvelope"];
-            let parts = [
-                &envelope["payload"],
-                &envelope["payloadType"],
-                &envelope["signatures"][0]["sig"],
-            ];
-            if let [Some(payload), Some(kind), Some(signature)] = parts.map(Value::as_str) {
-                found.push((payload.to_owned(), Some(kind.to_owned()), signature.to_owned()));
-            }
-        }
-    }
-    Ok(found)
+    let referrers = pages
+        .iter()
+        .filter_map(|page| page["manifests"].as_array())
+        .flatten();
+    let referrers = Vec::from_iter(
+        referrers
+            .filter(|referrer| may_be_signature(referrer))
+            .filter_map(digest_of),
+    );
+    let fetched = stream::iter(referrers).map(|referrer| signature_in(registry, referrer));
+    let found: Vec<_> = fetched.buffered(FETCHES_MAX).try_collect().await?;
+    Ok(at_most(found.into_iter().flatten().collect(), digest))
 }
 
-fn newest(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten().rev().take(SIGNATURES_MAX)
+/// Whether a referrer or its descriptor may be a signature. Not every registry and version of cosign names the kind there.
+fn may_be_signature(referrer: &Value) -> bool {
+    referrer["annotations"][KIND]
+        .as_str()
+        .is_none_or(|kind| kind == SIGNED)
+}
+
+/// The signature in a referrer, unless that is an attestation or any other artifact.
+async fn signature_in(registry: &Registry<'_>, referrer: Digest) -> Result<Option<Signed>, Problem> {
+    let manifest = document(registry, &format!("manifests/{referrer}")).await?;
+    let layer = &manifest["layers"][0];
+    if !may_be_signature(&manifest)
+        || !layer["mediaType"]
+            .as_str()
+            .is_some_and(|kind| kind.starts_with(BUNDLE))
+    {
+        return Ok(None);
+    }
+    let bundle = blob(registry, layer).await?.unwrap_or_default();
+    let envelope = &serde_json::from_slice::<Value>(&bundle).unwrap_or_default()["dsseEnvelope"];
+    let parts = [
+        &envelope["payload"],
+        &envelope["payloadType"],
+        &envelope["signatures"][0]["sig"],
+    ];
+    let [Some(payload), Some(kind), Some(signature)] = parts.map(Value::as_str) else {
+        return Ok(None);
+    };
+    let statement: Value =
+        serde_json::from_slice(&STANDARD.decode(payload).unwrap_or_default()).unwrap_or_default();
+    Ok((statement["predicateType"] == SIGNED)
+        .then(|| (payload.to_owned(), Some(kind.to_owned()), signature.to_owned())))
+}
+
+fn at_most<T>(mut signatures: Vec<T>, digest: &str) -> Vec<T> {
+    if signatures.len() > SIGNATURES_MAX {
+        print_stderr(&format!(
+            "weft: warning: {digest} has {} signatures, of which only {SIGNATURES_MAX} are checked: delete the outdated ones",
+            signatures.len()
+        ));
+        signatures.truncate(SIGNATURES_MAX);
+    }
+    signatures
 }
 
 /// The digest of a descriptor. It is validated, because it becomes part of a URL.

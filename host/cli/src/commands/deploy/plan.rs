@@ -31,7 +31,8 @@ pub(crate) struct Plan {
     /// Exit with code 1 if something would change.
     #[arg(long)]
     pub(crate) exit_code: bool,
-    /// Also replay recent recordings on the new revision. The exit code is 1 if a call that succeeded now fails.
+    /// Also replay recent recordings on the new revision. The exit code is 1 if a call that succeeded now fails, or
+    /// if no recorded call can be judged.
     #[arg(long)]
     rehearse: bool,
     /// Show the plan even if `protectCallers` would refuse the deploy.
@@ -85,8 +86,10 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
         );
         return Err(Failure::text(Exit::Failed, text));
     }
-    if let Some(reason) = rehearsal.and_then(|rehearsal| rehearsal.failure()) {
-        return Err(Failure::text(Exit::Failed, reason));
+    if let Some(reason) =
+        rehearsal.and_then(|rehearsal| rehearsal.failure().or_else(|| rehearsal.lack_of_evidence()))
+    {
+        return Err(Failure::text(Exit::Failed, text(&reason)));
     }
     if let Some(index) = planned
         .app_index

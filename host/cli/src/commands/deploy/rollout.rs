@@ -37,7 +37,7 @@ pub(crate) struct RolloutArgs {
 enum Command {
     /// Show the progress of a rollout until it finishes.
     ///
-    /// The exit code is 1 if the new revision is rolled back.
+    /// The exit code is 1 if the new revision is rolled back, or if its rehearsal could not judge any call.
     Status(App),
     /// Pause a rollout at its current step.
     ///
@@ -143,12 +143,22 @@ pub(crate) fn follow(
             rollout.rehearsal.iter().try_for_each(|line| print(&text(line)))?;
         }
         let reason = rollout.reason.as_deref().unwrap_or_default();
+        if let Some(missing) = &rollout.pause_reason {
+            return undone(&format!(
+                "is paused, because {missing}. The previous revision serves all calls. Run `weft rollout resume {app}` to continue \
+                 without a rehearsal, or `weft rollout abort {app}`"
+            ));
+        }
+        // The leader stores the report of a rehearsal shortly after the hosts have ended it.
+        let awaits_report =
+            rollout.rehearsal.is_empty() && rollout.hosts.iter().any(|host| host.rehearsal.is_some());
         match rollout.phase {
             Phase::Promoted => break known.index,
             Phase::Failed => return undone(&format!("failed and was rolled back: {reason}")),
             Phase::Aborted => return undone(&format!("was aborted: {reason}")),
             _ if until_paused
                 && rollout.paused
+                && !awaits_report
                 && rollout.hosts.iter().all(|host| host.obstacle().is_none()) =>
             {
                 return done(&format!(
@@ -193,6 +203,9 @@ pub(crate) fn state(rollout: &Rollout) -> String {
 pub(crate) fn details(rollout: &Rollout) -> String {
     if !rollout.phase.is_active() {
         return text(rollout.reason.as_deref().unwrap_or("-"));
+    }
+    if let Some(reason) = &rollout.pause_reason {
+        return text(reason);
     }
     let hosts = || rollout.hosts.iter();
     let waiting = hosts().filter_map(|host| host.obstacle());

@@ -107,19 +107,22 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     for (recording, original) in std::iter::zip(&recordings, &originals) {
         let mut report = player.replay(recording)?;
         let has_own_values = !(report.secrets.is_empty() && given.is_empty());
+        let is_initialized = original.actors.values().any(|setup| setup.actor.preinitialize);
         // The recorded components may be unavailable. The notes then still name the secrets.
-        if has_own_values
+        if (has_own_values || is_initialized)
             && !matches!(report.verdict, Verdict::Same | Verdict::NotJudged)
             && player
                 .replay(original)
                 .is_ok_and(|control| control.verdict != Verdict::Same)
         {
+            let causes = [
+                has_own_values.then_some("your secrets and credentials"),
+                is_initialized.then_some("the random numbers and the time of this machine's initialization"),
+            ];
+            let causes = Vec::from_iter(causes.into_iter().flatten()).join(", and with ");
+            let reason = format!("the recorded components do not reproduce the original with {causes}");
             report.verdict = Verdict::NotJudged;
-            report.notes.insert(std::mem::replace(
-                &mut report.reason,
-                "the recorded components do not reproduce the original with your secrets and credentials"
-                    .to_owned(),
-            ));
+            report.notes.insert(std::mem::replace(&mut report.reason, reason));
         }
         *counts.entry(report.verdict).or_default() += 1;
         if exit != Exit::Failed && exit_of(&report) != Exit::Ok {
@@ -196,7 +199,11 @@ pub(super) fn run_tests(
             ));
         }
     }
-    source.provide(changes::use_app(deployment, &mut recordings)?);
+    source.provide(changes::use_app(
+        deployment,
+        &mut recordings,
+        changes::Links::Recorded,
+    )?);
     let (mut player, mut passed, mut failed, mut outdated) =
         (Player::new(source, variables, output)?, 0, 0, 0);
     for recording in &recordings {

@@ -61,6 +61,9 @@ pub(crate) fn files(files: &[PathBuf], overrides: &Overrides, output: Output) ->
         {
             print_stderr(&format!("weft: warning: {problem}"));
         }
+        for warning in deployment.manifest.route_warnings() {
+            print_stderr(&format!("weft: warning: {}: {warning}", file.display()));
+        }
         // Several actors may run the same component.
         let mut valid = HashSet::new();
         for (actor, component) in &deployment.files {

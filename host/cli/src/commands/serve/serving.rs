@@ -37,6 +37,9 @@ pub(crate) struct Serving {
     /// files are reloaded without a restart.
     #[arg(long, value_name = "CERT:KEY", help_heading = "Network")]
     tls: Vec<CertificateFiles>,
+    /// Redirect requests over HTTP to HTTPS. Behind a proxy, this needs --trusted-proxy.
+    #[arg(long, help_heading = "Network")]
+    redirect_http: bool,
     /// Network of proxies whose X-Forwarded-* headers are trusted; may be repeated.
     #[arg(long = "trusted-proxy", value_name = "CIDR", help_heading = "Network")]
     trusted_proxies: Vec<IpNet>,
@@ -253,6 +256,7 @@ impl Serving {
             monitor: self.monitor,
             admin: self.admin,
             admin_tls: self.admin_tls,
+            redirect_http: self.redirect_http,
             trusted_proxies: self.trusted_proxies,
             proxy_guests: self.proxy_guests,
             preview_from: self.preview_from,

@@ -161,16 +161,9 @@ async fn call_that_may_have_run_is_retried_only_if_it_is_idempotent() {
 
 #[tokio::test]
 async fn callee_that_keeps_failing_is_cut_off_until_a_trial_succeeds() {
-    let host = Weft::app(&Work::with("onFailure: error").file(), &[]);
-    // Errors that the function itself returns are not failures.
-    for _ in 0..20 {
-        assert_eq!(text(&host, "/call/text?how=refuse").await, r#"Err("refused")"#);
-    }
-    for _ in 0..10 {
-        assert_has(&text(&host, "/call/typed?how=trap").await, "FailureKind::Trap");
-    }
+    let host = Weft::app(&Work::with("timeout: 300ms, onFailure: error").file(), &[]);
     eventually("a call is rejected", async || {
-        text(&host, "/call/typed?how=trap").await.contains("Unavailable")
+        text(&host, "/call/typed?how=hang").await.contains("Unavailable")
     })
     .await;
     let conditions = host.cli(&["get", "conditions"]).await;
@@ -181,6 +174,87 @@ async fn callee_that_keeps_failing_is_cut_off_until_a_trial_succeeds() {
     })
     .await;
     assert!(!host.cli(&["get", "conditions"]).await.contains("circuit"));
+}
+
+#[tokio::test]
+async fn bad_input_of_one_client_does_not_cut_off_the_others() {
+    let work = Work {
+        back: "idempotent: [test:resilient/work.typed]",
+        ..Work::with("retries: 1, onFailure: error")
+    };
+    let host = Weft::app(&work.file(), &[]);
+    for _ in 0..12 {
+        assert_eq!(text(&host, "/call/text?how=refuse").await, r#"Err("refused")"#);
+    }
+    for _ in 0..12 {
+        assert_has(&text(&host, "/call/typed?how=trap").await, "FailureKind::Trap");
+    }
+    assert_eq!(text(&host, "/call/typed").await, "Ok(42)");
+}
+
+#[tokio::test]
+async fn link_without_a_breaker_keeps_calling_a_callee_that_hangs() {
+    let link = "timeout: 20ms, onFailure: error, circuitBreaker: false";
+    let host = Weft::app(&Work::with(link).file(), &[]);
+    for _ in 0..12 {
+        assert_has(&text(&host, "/call/typed?how=hang").await, "FailureKind::Timeout");
+    }
+}
+
+#[tokio::test]
+async fn call_whose_retry_is_cut_off_reports_that_its_earlier_attempt_may_have_run() {
+    let work = Work {
+        back: "idempotent: [test:resilient/work.typed]",
+        ..Work::with("timeout: 50ms, retries: 2, onFailure: error")
+    };
+    let host = Weft::app(&work.file(), &[]);
+    // The circuit opens after the first attempt of the fourth call.
+    for _ in 0..4 {
+        let failure = text(&host, "/call/typed?how=hang").await;
+        assert_has(&failure, "FailureKind::Timeout");
+        assert_has(&failure, "may-have-run: true");
+    }
+}
+
+#[test]
+fn option_that_can_never_take_effect_gets_a_note() {
+    for (link, back, expected) in [
+        ("timeout: 30s, retries: 3", "", "`retries` has no effect"),
+        (
+            "timeout: 29s, retries: 3, onFailure: error",
+            "",
+            "`retries` has no effect",
+        ),
+        (
+            "timeout: 5s",
+            "limits: { timeout: 2s }",
+            "the `timeout` of 5s has no effect",
+        ),
+        (
+            "circuitBreaker: false",
+            "",
+            "`circuitBreaker: false` has no effect",
+        ),
+        ("timeout: 29s, retries: 3", "", ""),
+        ("timeout: 30s, retries: 3, queue: db", "", ""),
+    ] {
+        let validated = weft(&[
+            "validate",
+            &Work {
+                back,
+                ..Work::with(link)
+            }
+            .file()
+            .arg(),
+        ]);
+        let notes = String::from_utf8(validated.stderr).unwrap();
+        assert!(
+            validated.status.success()
+                && notes.contains(expected)
+                && notes.contains("no effect") != expected.is_empty(),
+            "{link}: {notes}"
+        );
+    }
 }
 
 #[tokio::test]

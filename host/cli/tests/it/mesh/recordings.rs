@@ -135,7 +135,7 @@ async fn rehearsal_does_not_pass_for_requests_of_a_scanner_a_changed_route_or_a_
     );
     assert_has(
         &run(
-            0,
+            1,
             "sed 's|actor: api|&, path: /v2|' app.yaml > v2.yaml; weft plan v2.yaml --rehearse",
         ),
         "0 same, 0 differs, 0 broken, 3 not-judged",

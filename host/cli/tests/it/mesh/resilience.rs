@@ -60,12 +60,11 @@ async fn sell_until(host: &Weft, product: &str, kind: &str) {
 async fn shop_keeps_selling_while_the_recommender_traps() {
     let lattice = shop_with(BROKEN_RECOMMENDER, "").await;
     let front = &lattice.hosts[0];
-    sell_until(front, "rug", "trap").await;
-    sell_until(front, "rug", "unavailable").await;
-    assert_has(
-        &lattice.cli(&["get", "conditions"]),
-        "has cut off default/shop/recommender",
-    );
+    // One product's traps must not cut off the recommendations for the other products.
+    for _ in 0..12 {
+        sell_until(front, "rug", "trap").await;
+    }
+    assert!(!lattice.cli(&["get", "conditions"]).contains("has cut off"));
     eventually("recommendations return", async || {
         cart(front, "towel").await["recommended"] == json!(["hammock"])
     })

@@ -75,6 +75,23 @@ async fn a_deployer_can_deploy_only_what_an_allowed_key_has_signed() {
         assert_has(&deploy(&reference).unwrap_err(), "has no signature");
         sign("ours.key");
         assert_has(&deploy(&component(guest)).unwrap_err(), "has no signature");
+        for night in 0..12 {
+            let scan = file.beside("scan.json", format!(r#"{{"night": {night}}}"#));
+            let offline = [
+                "attest",
+                "--yes",
+                "--tlog-upload=false",
+                "--use-signing-config=false",
+                format,
+            ];
+            cosign(
+                &[
+                    &offline[..],
+                    &["--key", "ours.key", "--predicate", scan.to_str().unwrap(), &image],
+                ]
+                .concat(),
+            );
+        }
         deploy(&reference).unwrap();
     }
 }

@@ -203,6 +203,15 @@ app.use('/shelves/:shelf', shelves);
 app.listen(3000);
 END"#;
 
+const HONO_MOUNTS: &str = r#"cat >api/app.js <<'END'
+import { Hono } from 'hono';
+const [app, shelves, items] = [new Hono(), new Hono(), new Hono()];
+items.all('/items/:id', (c, next) => (c.req.method === 'GET' ? c.text('found') : next()));
+shelves.mount('/', items.fetch, { replaceRequest: false });
+app.use((_, next) => next()).mount('/shelves/:shelf', shelves.fetch);
+export default app;
+END"#;
+
 const STARLETTE: &str = r#"echo starlette >requirements.txt; cat >api/app.py <<'END'
 from starlette.applications import Starlette
 from starlette.responses import Response
@@ -255,6 +264,12 @@ async fn check_route(language: &str, source: &str, route: &str) {
 #[ignore = "compiles interpreters: `cargo xtask soak --only sdk` runs it"]
 async fn sdk_reports_the_route_of_each_framework() {
     check_route("js", EXPRESS, "/shelves/:shelf/items/:id").await;
+    check_route(
+        "js",
+        &format!("npm install hono; {HONO_MOUNTS}"),
+        "/shelves/:shelf/items/:id",
+    )
+    .await;
     check_route("python", STARLETTE, "/shelves/{shelf}/items/{id}").await;
     check_route("python", DJANGO, "/shelves/<shelf>/items/<int:id>").await;
     check_route("go", GO, "/shelves/{shelf}/items/{id}").await;

@@ -6,7 +6,7 @@ use weft_servers::{eventually, when};
 
 use super::{ask, pusher};
 use crate::support::guests::MIDDLEWARE;
-use crate::support::{Weft, guest};
+use crate::support::{Weft, empty, guest, request, send};
 
 const ORIGIN: (&str, &str) = ("origin", "https://app.example.com");
 const ALLOWED: &str = "access-control-allow-origin";
@@ -131,7 +131,9 @@ async fn another_method_or_the_short_path_of_a_file_does_not_bypass_a_guard() {
     );
     app.beside("dist/report.html", "");
     let weft = Weft::app(&app, &[]);
-    assert_eq!(ask(&weft, "HEAD /read/version", &[]).await.status, 400);
+    for status in [200, 429] {
+        assert_eq!(ask(&weft, "HEAD /read/version", &[]).await.status, status);
+    }
     for (line, upgrade) in [("GET /write/version", "websocket"), ("GET /site/report", "")] {
         assert_eq!(
             ask(&weft, line, &[("upgrade", upgrade)]).await.problem(),
@@ -165,6 +167,53 @@ async fn a_client_cannot_pose_as_the_host_through_a_middleware() {
                 .await
                 .text(),
             seen
+        );
+    }
+}
+
+#[tokio::test]
+async fn requests_without_tls_are_redirected_unless_a_trusted_proxy_had_tls() {
+    let flags = ["--redirect-http", "--trusted-proxy", "127.0.0.1/32"];
+    let weft = Weft::app(&pusher("[{ actor: api }]"), &flags);
+    let host = ("host", "shop.example:8080");
+    for (line, header, status, location) in [
+        (
+            "POST /version?a=%20",
+            ("x-forwarded-proto", "http"),
+            308,
+            "https://shop.example/version?a=%20",
+        ),
+        (
+            "GET /version",
+            ("x-forwarded-host", "www.example"),
+            308,
+            "https://www.example/version",
+        ),
+        (
+            "GET /version",
+            ("x-forwarded-host", "a/@b"),
+            308,
+            "https://shop.example/version",
+        ),
+        ("GET /version", ("x-forwarded-proto", "https"), 200, ""),
+        (
+            "GET /.well-known/acme-challenge/version",
+            ("accept", "*/*"),
+            200,
+            "",
+        ),
+    ] {
+        let (method, path) = line.split_once(' ').unwrap();
+        let mut asked = request(method, path)
+            .header(header.0, header.1)
+            .body(empty())
+            .unwrap();
+        asked.headers_mut().insert(host.0, host.1.parse().unwrap());
+        let reply = send(weft.http, asked).await;
+        assert_eq!(
+            (reply.status, reply.header("location")),
+            (status, location),
+            "{line} {header:?}"
         );
     }
 }

@@ -17,6 +17,7 @@ use crate::error::{CallError, ErrorKind};
 use crate::invocation::Invocation;
 use crate::link::fault::INJECTED;
 use crate::link::handling::{Stopped, Verdict, verdict, within};
+use crate::link::hosts::HostChoice;
 use crate::link::{HttpActor, HttpRoute, LinkTable, Links};
 
 /// The links whose name the host of `uri` is, if they send requests to an actor. The host is `NAME`, `NAME.internal`, or
@@ -73,6 +74,23 @@ enum Failure {
     Actor(CallError),
 }
 
+impl Failure {
+    fn may_have_started(&self) -> bool {
+        match self {
+            Self::Actor(error) => error.may_have_started,
+            Self::Network(error) => !is_before_request(error),
+        }
+    }
+}
+
+fn is_before_request(error: &HttpError) -> bool {
+    use HttpError::{ConnectionRefused, ConnectionTimeout, DestinationUnavailable, DnsError};
+    matches!(
+        error,
+        DnsError(_) | ConnectionRefused | DestinationUnavailable(_) | ConnectionTimeout
+    )
+}
+
 pub(super) async fn send(
     call: &Invocation,
     route: &HttpRoute,
@@ -93,16 +111,24 @@ pub(super) async fn send(
             request.map(|body| body.map_err(Into::into).boxed_unsync()),
         )),
     };
+    // The last failure of an attempt that may have reached its handler.
+    let mut after_start = None;
     let result = loop {
+        if let Some((tape, handling)) = call.active_tape().zip(handling) {
+            tape.begins_attempt(&handling.options);
+        }
         let begun = match &mut attempts {
             Some(attempts) => attempts.begin().await,
             None => Ok(None),
         };
         let request = source.next().ok_or(Error::ConnectionTerminated)?;
         let result = match (&route.actor, begun) {
-            (Some(actor), begun) => to_actor(call, actor, request, begun)
-                .await
-                .map_err(Failure::Actor),
+            (Some(actor), begun) => {
+                let hosts = attempts.as_mut().map(|attempts| &mut attempts.hosts);
+                to_actor(call, actor, request, begun, hosts)
+                    .await
+                    .map_err(Failure::Actor)
+            }
             (None, Ok(due)) => attempt(call, route, request, options, due)
                 .await
                 .map_err(Failure::Network),
@@ -119,12 +145,14 @@ pub(super) async fn send(
             .and_then(|attempts| attempts.should_retry(verdict, Some(call.deadline())))
         {
             Some(pause) => {
-                drop(result);
+                after_start = result.err().filter(Failure::may_have_started).or(after_start);
                 tokio::time::sleep(pause).await;
             }
             None => break result,
         }
     };
+    // The guest must not take the error of the last attempt to mean that no attempt has arrived.
+    let result = result.map_err(|last| after_start.filter(|_| !last.may_have_started()).unwrap_or(last));
     if route.actor.is_some()
         && result
             .as_ref()
@@ -150,6 +178,7 @@ fn verdict_of(result: &Result<Response, Failure>, is_idempotent: bool) -> Verdic
     let fails = |cause: String, is_safe_to_retry| Verdict::Fails {
         cause,
         is_safe_to_retry,
+        may_be_input: false,
     };
     match result {
         Ok(response) if response.status().is_server_error() => {
@@ -158,21 +187,20 @@ fn verdict_of(result: &Result<Response, Failure>, is_idempotent: bool) -> Verdic
                 StatusCode::SERVICE_UNAVAILABLE,
                 StatusCode::GATEWAY_TIMEOUT,
             ];
+            let is_passing = passing.contains(&response.status());
             // A server that names a time does not want an earlier retry.
-            let may_retry = passing.contains(&response.status())
-                && !response.headers().contains_key(http::header::RETRY_AFTER);
-            fails(
-                format!("the response had the status {}", response.status()),
-                is_idempotent && may_retry,
-            )
+            let names_time = response.headers().contains_key(http::header::RETRY_AFTER);
+            Verdict::Fails {
+                cause: format!("the response had the status {}", response.status()),
+                is_safe_to_retry: is_idempotent && is_passing && !names_time,
+                // Frameworks answer an exception with 500.
+                may_be_input: !is_passing,
+            }
         }
         Ok(_) => Verdict::Works,
         Err(Failure::Actor(error)) => verdict(error, is_idempotent),
         Err(Failure::Network(error)) => match error {
-            HttpError::DnsError(_)
-            | HttpError::ConnectionRefused
-            | HttpError::DestinationUnavailable(_)
-            | HttpError::ConnectionTimeout => fails(error.to_string(), true),
+            _ if is_before_request(error) => fails(error.to_string(), true),
             HttpError::ConnectionReadTimeout
             | HttpError::ConnectionTerminated
             | HttpError::HttpProtocolError(_) => fails(error.to_string(), is_idempotent),
@@ -206,6 +234,7 @@ async fn to_actor(
     actor: &HttpActor,
     mut request: Request<WasiBody>,
     begun: Result<Option<Instant>, Stopped>,
+    hosts: Option<&mut HostChoice<'_>>,
 ) -> Result<Response, CallError> {
     let (running, name) = (
         Running::start(call, Operation::HttpRequest).waiting_for(PartKind::Actor, actor.name.as_str().into()),
@@ -226,7 +255,7 @@ async fn to_actor(
         let target = actor.callee.zip(call.state.actor_http.as_ref());
         let (callee, host) =
             target.ok_or_else(|| CallError::refused(ErrorKind::NotFound, Some(missing())))?;
-        let response = within(due, host.send(call, callee, &running.span, request)).await;
+        let response = within(due, host.send(call, callee, &running.span, request, hosts)).await;
         response.unwrap_or(Err(CallError::started(ErrorKind::Deadline)))
     };
     let response = running.run(sent).await;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 use weft_compose::deploy::rollout::Canary;
-use weft_compose::{ActorRecord, LinkRecord};
+use weft_compose::{ActorRecord, LinkRecord, LinkTarget};
 use weft_control_plane::config::Deployment;
 use weft_engine::component::ComponentBytes;
 use weft_operations::recording::hidden;
@@ -24,6 +24,7 @@ pub(super) fn apply(with: &str, recordings: &mut [Recording]) -> Result<Vec<Comp
         return use_app(
             files::one(Path::new(with), &Default::default(), &registries)?.0,
             recordings,
+            Links::OfManifest,
         );
     }
     let named = with.split_once('=').filter(|_| !Path::new(with).exists());
@@ -56,10 +57,19 @@ pub(super) fn apply(with: &str, recordings: &mut [Recording]) -> Result<Vec<Comp
     Ok(vec![component])
 }
 
+/// Whose `allow` lists and options the links of a replay have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Links {
+    /// A saved test may come from an environment with other servers than the project's manifest names.
+    Recorded,
+    OfManifest,
+}
+
 /// Makes the recordings of an app run the code of `deployment`, and returns its components.
 pub(super) fn use_app(
     deployment: Deployment,
     recordings: &mut [Recording],
+    rules: Links,
 ) -> Result<Vec<ComponentBytes>, Failure> {
     let digests = deployment
         .files
@@ -86,7 +96,12 @@ pub(super) fn use_app(
                 .values()
                 .find(|(actor, _)| actor.name.name() == setup.actor.name.name());
             found
-                .map(|(actor, links)| update(setup, actor, links, &mut kept))
+                .map(|(actor, links)| {
+                    update(setup, actor, links, &mut kept);
+                    if rules == Links::OfManifest {
+                        use_rules(setup, links);
+                    }
+                })
                 .is_some()
         });
     }
@@ -132,6 +147,22 @@ fn update(setup: &mut Setup, new: &ActorRecord, links: &[LinkRecord], kept: &mut
             setup.links.push(link.clone());
         }
     }
+}
+
+/// Gives the recorded links the `allow` lists and the options of `links`. A link that the manifest has dropped is removed.
+fn use_rules(setup: &mut Setup, links: &[LinkRecord]) {
+    let before = setup.links.clone();
+    setup.links.retain_mut(|own| {
+        let Some(link) = links.iter().find(|link| link.interface == own.interface) else {
+            return own.declared.is_none();
+        };
+        own.options.clone_from(&link.options);
+        if let LinkTarget::Http { .. } = link.target {
+            own.target.clone_from(&link.target);
+        }
+        true
+    });
+    setup.has_new_links |= setup.links != before;
 }
 
 /// Applies `--header`. Each credential is replaced wherever it occurs in its recording. Returns the new credentials.

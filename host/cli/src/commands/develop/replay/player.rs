@@ -11,7 +11,7 @@ use tokio_util::sync::DropGuard;
 use weft_compose::SecretSource;
 use weft_control_plane::data::DataDir;
 use weft_engine::profiler::Profiler;
-use weft_operations::recording::hidden::{Needles, find_credentials, starred};
+use weft_operations::recording::hidden::{Needles, find_credentials, secrets_in, starred};
 use weft_operations::recording::replay::{Loaded, Replayer, Report, Secrets, secrets_of};
 use weft_runtime::tape::format::{Call, Recording};
 use weft_secrets::Secret;
@@ -68,7 +68,16 @@ impl<'a> Player<'a> {
             .actors
             .values()
             .flat_map(|setup| secrets_of(&setup.actor));
-        let variables = BTreeMap::from_iter(sources.map(|(name, source)| (name, variable_of(source))));
+        // A recording also lacks the secrets of providers and of other apps that occurred in its data.
+        let hidden = secrets_in(recording).into_iter().filter_map(|name| {
+            let source = name.rsplit_once(" of ")?.0.parse().ok()?;
+            Some((name, source))
+        });
+        let variables = BTreeMap::from_iter(
+            sources
+                .chain(hidden)
+                .map(|(name, source)| (name, variable_of(source))),
+        );
         let secrets = Secrets::from_iter(
             variables
                 .iter()

@@ -67,7 +67,7 @@ impl PoolSlots {
     }
 
     /// Reduces the pool to `slots`, and the reservations with it. Calls that run are not affected.
-    pub(crate) fn shrink_to(&self, slots: u32) {
+    pub fn shrink_to(&self, slots: u32) {
         let asked = self.0.asked.lock();
         let (root, nested) = shares(slots);
         for (len, common, wanted) in [

@@ -27,13 +27,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use weft_compose::{AppName, Limits};
-use weft_engine::memory::guests;
 use weft_observability::metrics::ShedReason;
 
 use self::queues::Answer;
 use self::share::{ActorSlots, Taken};
 use self::slots::AppSlots;
 pub use self::slots::PoolSlots;
+use crate::memory::guests;
 
 /// One actor's slots and queue, which last across its revisions.
 pub struct Admission {
@@ -162,7 +162,10 @@ impl Admission {
     }
 
     /// Like [`Self::admit`], but waits for at most `wait_max`.
-    pub(crate) async fn admit_within(
+    ///
+    /// # Errors
+    /// The reason why the call was shed.
+    pub async fn admit_within(
         self: &Arc<Self>,
         is_root: bool,
         wait_max: Duration,

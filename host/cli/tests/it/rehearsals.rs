@@ -1,0 +1,168 @@
+//! What a rehearsal on one host can judge, and what happens if it cannot.
+
+use crate::apps::link_options::Work;
+use crate::replay::{assert_all_same, raffle, recorded, shell};
+use crate::support::guests::{FETCH, HELLO, PUSHER};
+use crate::support::{AppFile, Weft, assert_has, guest};
+
+const REHEARSED: &str = "record: 100%\nrollout: { rehearse: 200 }";
+
+/// The report of a rehearsal of `app`, which may pass or fail.
+async fn report(host: &Weft, app: &AppFile) -> String {
+    let output = host.try_cli(&["plan", &app.arg(), "--rehearse"]).await;
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[tokio::test]
+async fn changed_link_of_a_function_is_applied_or_named() {
+    let work = |link| Work {
+        back: "idempotent: [test:resilient/work.typed]",
+        more: REHEARSED,
+        ..Work::with(link)
+    };
+    let host = Weft::app(&work("retries: 1, onFailure: error").file(), &[]);
+    for path in ["/call/plain?how=slow-300", "/call/typed?how=flaky-1-a"] {
+        assert_eq!(host.get(path).await.status, 200);
+    }
+    recorded(&host, 2).await;
+    for (link, expected) in [
+        ("retries: 1, onFailure: error", "2 same"),
+        ("retries: 2, timeout: 20s, circuitBreaker: false", "2 same"),
+        (
+            "retries: 1, timeout: 250ms",
+            "broken: 1 × `GET /call/plain`: it ends with deadline",
+        ),
+        (
+            "onFailure: error",
+            "`GET /call/typed`: a call succeeded or ended only after more retries",
+        ),
+    ] {
+        assert_has(&report(&host, &work(link).file()).await, expected);
+    }
+    let app = work("retries: 1").file();
+    let text = std::fs::read_to_string(app.path()).unwrap();
+    for (from, to, expected) in [
+        (
+            "{ actor: back, retries",
+            "{ actor: front, retries",
+            "has another target",
+        ),
+        (
+            "front: { ",
+            "front: { limits: { timeout: 290ms }, ",
+            "took longer than the new `limits.timeout`",
+        ),
+    ] {
+        app.write(&text.replace(from, to));
+        assert_has(&report(&host, &app).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn request_to_a_server_that_is_no_longer_allowed_is_denied_in_the_replay() {
+    let server = Weft::start(&[HELLO], &[]);
+    let app = |allowed: &str| {
+        AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: web\n{REHEARSED}\nroutes: [{{ actor: api }}]
+actors: {{ api: {{ component: {}, links: {{ wasi:http: {{ allow: [{allowed}] }} }} }} }}",
+            guest(FETCH).display()
+        ))
+    };
+    let (own, other) = (format!("'http://{}'", server.http), "'https://example.com'");
+    let host = Weft::app(&app(&own), &[]);
+    assert_has(
+        host.get(&format!("/?url=http://{}/", server.http)).await.text(),
+        "200",
+    );
+    let id = recorded(&host, 1).await.remove(0);
+    assert_has(&report(&host, &app(&format!("{own}, {other}"))).await, "1 same");
+    let narrow = app(other);
+    assert_has(&report(&host, &narrow).await, "0 same");
+    assert_has(
+        &shell(
+            &narrow,
+            Some(&host),
+            1,
+            &format!("weft replay {id} --with app.yaml"),
+        ),
+        "HttpRequestDenied",
+    );
+}
+
+#[tokio::test]
+async fn rollout_pauses_if_no_recording_can_be_judged_and_passes_without_recordings() {
+    let app = raffle("fixed", REHEARSED);
+    let host = Weft::app(&app, &[]);
+    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+    assert_has(
+        &run(0, "weft deploy app.yaml --set actors.api.config.a=b"),
+        "nothing was rehearsed",
+    );
+    host.get("/draw").await;
+    host.get("/unknown").await;
+    recorded(&host, 2).await;
+    let paused = run(1, "weft deploy app.yaml --set actors.api.component=moved.wasm");
+    for part in [
+        "could not judge any successful call: the call `key-value",
+        "`weft rollout resume default/raffle`",
+    ] {
+        assert_has(&paused, part);
+    }
+    assert_has(
+        &host.api("/v1/problems").to_string(),
+        "could not judge any successful call",
+    );
+    assert_eq!(host.api("/v1/apps")["apps"][0]["revision"], 2);
+    assert_has(
+        &run(0, "weft rollout resume raffle && weft rollout status raffle"),
+        "now serves all calls",
+    );
+}
+
+#[tokio::test]
+async fn secret_of_another_app_in_a_request_does_not_prevent_a_verdict() {
+    let app = raffle("fixed", REHEARSED);
+    let host = Weft::app(&app, &[]);
+    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+    run(
+        0,
+        "sed 's/name: raffle/name: other/; /^routes/d' app.yaml >other.yaml && weft deploy other.yaml \
+         && printf Adelheid | weft secret put other/db-user && weft deploy other.yaml --set actors.api.secrets.key=secret:db-user",
+    );
+    host.get("/enter?names=Adelheid").await;
+    let id = recorded(&host, 1).await.remove(0);
+    assert_has(
+        &run(
+            0,
+            "weft plan app.yaml --rehearse --set actors.api.component=moved.wasm",
+        ),
+        "1 differs",
+    );
+    assert_has(&run(3, &format!("weft replay {id}")), "set DB_USER in .env");
+    assert_has(&run(0, &format!("DB_USER=Adelheid weft replay {id}")), "same");
+}
+
+#[tokio::test]
+async fn end_of_every_response_is_recorded() {
+    let app = AppFile::new(&format!(
+        "apiVersion: weft/v1\nname: web\n{REHEARSED}\nroutes: [{{ actor: api }}]
+actors: {{ api: {{ component: {}, links: {{ wasmcloud:messaging: {{ provider: events }} }} }} }}
+providers: {{ events: {{ capability: messaging, backend: lattice }} }}",
+        guest(PUSHER).display()
+    ));
+    let host = Weft::app(&app, &[]);
+    let requests = [
+        ("GET", "/respond"),
+        ("HEAD", "/respond?body=a"),
+        ("GET", "/respond?status=304&body=a"),
+        ("GET", "/respond?body=a"),
+    ];
+    for (method, path) in requests.repeat(5) {
+        host.send(method, path, "").await;
+    }
+    recorded(&host, 20).await;
+    for replay in assert_all_same(&host.stop().path().join("recordings")) {
+        let input = &replay["invocations"][0]["original"]["input"];
+        assert!(!input["received"]["end"].is_null(), "{input}");
+    }
+}
