@@ -235,6 +235,14 @@ impl Manifest {
             .filter_map(|declared| declared.trigger.as_route())
     }
 
+    /// A warning for each pair of a route's options that cannot work together.
+    #[must_use]
+    pub fn route_warnings(&self) -> Vec<String> {
+        self.routes()
+            .flat_map(|route| route.warnings(self.rollout.as_ref()))
+            .collect()
+    }
+
     /// The static files of its routes, with their positions.
     pub fn static_files(&self) -> impl Iterator<Item = (&Files, Span)> {
         self.triggers.iter().filter_map(|declared| {

@@ -83,6 +83,9 @@ pub struct ReplacedFiles {
     pub digest: String,
     /// The time of that deploy, in RFC 3339 format.
     pub at: String,
+    /// The patterns of the files that the route declared as immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub immutable: Option<Vec<String>>,
 }
 
 /// A replaced revision of an app. Its components are retained, so that it can be deployed again.

@@ -1,4 +1,4 @@
-//! Tracks the static files that deploys have replaced, so that hosts keep serving their hashed assets to open pages.
+//! Tracks the static files that deploys have replaced, so that hosts keep serving their code and their immutable files to open pages.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,9 @@ pub(super) fn replaced(
     at: &str,
 ) -> Vec<ReplacedFiles> {
     let route_before = |key: &str| current.triggers.get(key)?.record.as_route();
-    let newest = current.triggers.values().filter_map(|stored| {
-        let route = stored.record.as_route()?;
-        Some(ReplacedFiles {
-            route: route.id(),
-            digest: route.files_digest()?.clone(),
-            at: at.to_owned(),
-        })
-    });
+    let newest = routes_of(current).filter_map(|route| files_of(route, at));
+    let route_after = |key: &String| triggers.get(key)?.as_route().cloned();
+    let lost = lost_guards(routes_of(current), route_after);
     let older = current
         .app
         .iter()
@@ -38,7 +33,7 @@ pub(super) fn replaced(
         let after = triggers.get(&files.route).and_then(Trigger::as_route);
         route_before(&files.route)
             .zip(after)
-            .is_some_and(|(before, after)| may_serve(after, before, &files.digest))
+            .is_some_and(|(before, after)| may_serve(after, before, &files.digest, &lost))
     }))
 }
 
@@ -49,16 +44,12 @@ pub fn keep_canary_files(current: &CurrentApp, canary: Option<&Manifest>, at: &s
         None if change.deletes.contains(id) => None,
         None => current.triggers.get(id)?.record.as_route().cloned(),
     };
-    let withdrawn: Vec<_> = canary
-        .into_iter()
-        .flat_map(Manifest::routes)
+    let routes = || canary.into_iter().flat_map(Manifest::routes);
+    let lost = lost_guards(routes(), route_after);
+    let withdrawn: Vec<_> = routes()
         .filter_map(|before| {
-            let (route, digest) = (before.id(), before.files_digest()?.clone());
-            may_serve(&route_after(&route)?, before, &digest).then(|| ReplacedFiles {
-                route,
-                digest,
-                at: at.to_owned(),
-            })
+            let files = files_of(before, at)?;
+            may_serve(&route_after(&files.route)?, before, &files.digest, &lost).then_some(files)
         })
         .collect();
     let app_key = key::app(&current.name);
@@ -71,10 +62,48 @@ pub fn keep_canary_files(current: &CurrentApp, canary: Option<&Manifest>, at: &s
     }
 }
 
-/// Whether `route` may serve, beside its own files, the files `digest` of the route `before`. Files that needed a token must not
-/// become available to other clients.
-fn may_serve(route: &RouteRecord, before: &RouteRecord, digest: &str) -> bool {
-    route.options.jwt == before.options.jwt && route.files_digest().is_some_and(|own| own != digest)
+fn routes_of(app: &CurrentApp) -> impl Iterator<Item = &RouteRecord> {
+    app.triggers
+        .values()
+        .filter_map(|stored| stored.record.as_route())
+}
+
+fn files_of(route: &RouteRecord, at: &str) -> Option<ReplacedFiles> {
+    let caching = route.options.response_headers.get("cache-control");
+    let has_only_immutable = caching.is_some_and(|value| value.to_ascii_lowercase().contains("immutable"));
+    let declared = route.options.files.as_ref()?.immutable.clone();
+    Some(ReplacedFiles {
+        route: route.id(),
+        digest: route.files_digest()?.clone(),
+        at: at.to_owned(),
+        immutable: has_only_immutable.then(|| vec!["*".to_owned()]).or(declared),
+    })
+}
+
+/// The routes with `jwt` among `before` that have no successor with `jwt`. `after` finds a route by the key of a claim.
+fn lost_guards<'r>(
+    before: impl Iterator<Item = &'r RouteRecord>,
+    after: impl Fn(&String) -> Option<RouteRecord>,
+) -> Vec<&'r RouteRecord> {
+    let is_guarded = |route: &RouteRecord| route.options.jwt.is_some();
+    before
+        .filter(|route| {
+            is_guarded(route)
+                && !route
+                    .claims()
+                    .all(|claim| after(&claim.key()).is_some_and(|route| is_guarded(&route)))
+        })
+        .collect()
+}
+
+/// Whether `route` may serve, beside its own files, the files `digest` of the route `before`. Files that needed a token, on that
+/// route or on one of the `lost` routes, must not become available to other clients.
+fn may_serve(route: &RouteRecord, before: &RouteRecord, digest: &str, lost: &[&RouteRecord]) -> bool {
+    route.options.jwt == before.options.jwt
+        && route.files_digest().is_some_and(|own| own != digest)
+        && !lost
+            .iter()
+            .any(|guarded| guarded.may_cover(&route.path) || route.may_cover(&guarded.path))
 }
 
 fn within_limits(newest_first: impl Iterator<Item = ReplacedFiles>) -> Vec<ReplacedFiles> {

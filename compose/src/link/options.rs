@@ -203,6 +203,11 @@ impl LinkOptions {
                      `limits.timeout` of {}: shorten the link's `timeout`",
                     duration_text(caller)
                 ));
+            } else if self.queue.is_none() && timeout > caller {
+                notes.push(format!(
+                    "the `timeout` of {own} has no effect, because the actor's own `limits.timeout` is {}: shorten the link's `timeout`",
+                    duration_text(caller)
+                ));
             }
             if let Some(callee) = callee.filter(|callee| *callee < timeout) {
                 notes.push(format!(

@@ -37,7 +37,7 @@ impl Manifest {
             found.push(Feature::RouteParameters.into());
         }
         let mut guards = self.routes().filter_map(|route| route.options.jwt.as_ref());
-        if guards.any(|jwt| !jwt.other_issuers.is_empty()) {
+        if guards.any(|jwt| jwt.issuers().count() > 1) {
             found.push(Feature::SeveralIssuers.into());
         }
         if self.routes().any(RouteRecord::fills_redirect) {

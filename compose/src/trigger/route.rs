@@ -38,14 +38,12 @@ pub const EXACT: &str = " exactly";
 /// The version of a route with `files`, `redirect` or `jwt`. An older host that joins later rejects such a record, instead of
 /// serving the route without checking tokens.
 const VERSION_WITH_OPTIONS: u32 = 2;
-/// The version of a route whose `jwt` requires claims, which a host of Weft 0.3 would not check.
-const VERSION_WITH_CLAIMS: u32 = 3;
 
 /// A route of an app, stored once for each of its claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRecord {
-    /// [`VERSION`], or 2 or 3 if older hosts must not serve the route.
-    #[serde(deserialize_with = "version_up_to::<VERSION_WITH_CLAIMS, _>")]
+    /// [`VERSION`], or 2 if older hosts must not serve the route.
+    #[serde(deserialize_with = "version_up_to::<VERSION_WITH_OPTIONS, _>")]
     pub v: u32,
     /// The app that declares it.
     pub app: AppName,
@@ -138,6 +136,16 @@ impl RouteRecord {
             .redirect
             .as_ref()
             .is_some_and(|redirect| redirect.filled(removed) != redirect.to)
+    }
+
+    /// Whether `path` may be its path or a path below it. A segment `:NAME` on either side matches any segment.
+    pub fn may_cover(&self, path: &str) -> bool {
+        let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+        self.path.split('/').filter(|own| !own.is_empty()).all(|own| {
+            segments
+                .next()
+                .is_some_and(|segment| own == segment || own.starts_with(':') || segment.starts_with(':'))
+        })
     }
 
     fn has_parameter(&self, name: &str) -> bool {
@@ -410,10 +418,10 @@ impl TriggerRecord for RouteRecord {
             exact,
             strip_prefix,
             spin_headers,
-            v: match &options.jwt {
-                Some(jwt) if !jwt.claims.is_empty() => VERSION_WITH_CLAIMS,
-                None if actor.is_some() => VERSION,
-                _ => VERSION_WITH_OPTIONS,
+            v: if actor.is_some() && options.jwt.is_none() {
+                VERSION
+            } else {
+                VERSION_WITH_OPTIONS
             },
             app: AppName::new(&reader.namespace, &reader.app).ok()?,
             actor: actor.map(|actor| actor.value),

@@ -1,6 +1,6 @@
 //! Recordings of calls, and rehearsals of new revisions on them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -130,8 +130,14 @@ pub struct Rehearsal {
     pub broken: u64,
     /// Calls that could not be judged.
     pub not_judged: u64,
-    /// Whether a call was judged whose original had not been rejected with a status of 400 or higher.
+    /// Whether a call was replayed to its end and judged, whose original had not been rejected with a status of 400 or higher.
     pub has_evidence: bool,
+    /// The actors for which such a call was judged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub judged_actors: BTreeSet<String>,
+    /// The actors that the release affects, and whose successful calls could all not be judged, each with one of the reasons.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unjudged_actors: BTreeMap<String, String>,
     /// The calls that were not the same, grouped by their endpoint and reason. Broken calls come first.
     pub findings: Vec<RehearsalFinding>,
     /// The endpoints of which a recording was chosen.
@@ -190,6 +196,10 @@ impl Rehearsal {
             .sort_by(|one, other| one.verdict.cmp(&other.verdict));
         self.findings.truncate(Self::FINDINGS_MAX);
         self.has_evidence |= other.has_evidence;
+        self.judged_actors.extend(other.judged_actors);
+        self.unjudged_actors.extend(other.unjudged_actors);
+        self.unjudged_actors
+            .retain(|actor, _| !self.judged_actors.contains(actor));
         self.unanswered.extend(other.unanswered);
         self.endpoints.extend(other.endpoints);
         self.left_out.extend(other.left_out);
@@ -226,7 +236,7 @@ impl Rehearsal {
     })
     }
 
-    /// Why the rehearsal says nothing about the new revision, although there are recordings.
+    /// Why the rehearsal says nothing about the new revision or one of its actors, although there are recordings.
     #[must_use]
     pub fn lack_of_evidence(&self) -> Option<String> {
         let findings = self
@@ -234,10 +244,21 @@ impl Rehearsal {
             .iter()
             .filter(|finding| finding.verdict == "not-judged");
         let commonest = findings.max_by_key(|finding| finding.count);
-        (!self.has_evidence && self.not_judged > 0 && self.failure().is_none()).then(|| {
-            let reason = commonest.map_or("the report names the reasons", |finding| &finding.reason);
-            format!("the rehearsal could not judge any successful call: {reason}")
-        })
+        let reason = commonest.map(|finding| &finding.reason);
+        let of_actor = self.unjudged_actors.first_key_value();
+        let (of, reason) = match of_actor {
+            _ if self.failure().is_some() => return None,
+            Some((actor, reason)) if self.has_evidence => (format!(" of the actor {actor}"), reason.as_str()),
+            Some((_, own)) => (String::new(), reason.unwrap_or(own).as_str()),
+            None if self.has_evidence || self.not_judged == 0 => return None,
+            None => (
+                String::new(),
+                reason.map_or("the report names the reasons", String::as_str),
+            ),
+        };
+        Some(format!(
+            "the rehearsal could not judge any successful call{of}: {reason}"
+        ))
     }
 
     /// Describes the result. The first line has the totals.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
@@ -265,6 +266,32 @@ impl Desired {
     pub(crate) fn all_routes(&self) -> impl Iterator<Item = &weft_compose::RouteRecord> {
         let deployed = self.triggers.values().filter_map(|trigger| trigger.as_route());
         deployed.chain(self.canaries.values().flat_map(|canary| canary.manifest.routes()))
+    }
+
+    /// The files that `route` served recently, newest first, each with the end of its grace.
+    pub(crate) fn replaced_files(
+        &self,
+        route: &weft_compose::RouteRecord,
+    ) -> impl Iterator<Item = (&weft_compose::record::ReplacedFiles, SystemTime)> {
+        /// How long the files of an earlier revision stay available, which covers a page that stays open overnight.
+        const GRACE: Duration = Duration::from_secs(24 * 3_600);
+        let id = route.id();
+        let all = self
+            .apps
+            .get(&route.app)
+            .into_iter()
+            .flat_map(|app| &app.replaced_files);
+        all.filter(move |files| files.route == id).filter_map(|files| {
+            let replaced_s = files
+                .at
+                .parse::<jiff::Timestamp>()
+                .ok()?
+                .as_second()
+                .try_into()
+                .ok()?;
+            let until = SystemTime::UNIX_EPOCH + Duration::from_secs(replaced_s) + GRACE;
+            (until > SystemTime::now()).then_some((files, until))
+        })
     }
 
     /// The digests of the static files that routes serve or have served recently, each with its app.

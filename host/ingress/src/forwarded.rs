@@ -124,11 +124,9 @@ impl Peer {
         // Each proxy may have added its own scheme; the first one is the client's.
         let first = said.and_then(|list| list.split(',').next());
         let first = first.unwrap_or_default().trim();
-        if first.eq_ignore_ascii_case("https") {
-            true
-        } else {
-            !first.eq_ignore_ascii_case("http") && self.scheme == "https"
-        }
+        // Traefik names the schemes of WebSockets.
+        let is_among = |schemes: [&str; 2]| schemes.iter().any(|scheme| first.eq_ignore_ascii_case(scheme));
+        is_among(["https", "wss"]) || !is_among(["http", "ws"]) && self.scheme == "https"
     }
 
     /// Sets `X-Forwarded-For` and `-Proto`, and keeps what a trusted proxy has set.
@@ -201,6 +199,8 @@ mod tests {
             ("10.0.0.1", "https", true),
             ("10.0.0.1", "HTTPS", true),
             ("10.0.0.1", "https, http", true),
+            ("10.0.0.1", "wss", true),
+            ("10.0.0.1", "ws", false),
             ("10.0.0.1", "http", false),
             ("192.0.2.7", "https", false),
         ] {

@@ -109,6 +109,9 @@ impl<'s> Choice<'s> {
             .header
             .filter(|(name, _)| name != SET_COOKIE || !is_immutable())
         {
+            if name == SET_COOKIE {
+                weft_web::overrides::keep_cookie_private(response.headers_mut());
+            }
             // This fails only if the guest has filled the header map.
             let _ = response.headers_mut().try_append(name, value);
         }

@@ -30,6 +30,11 @@ pub(crate) enum TypeMismatch {
     InResult(CodecError),
 }
 
+/// The arguments or the result of a call do not fit into a message between hosts.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Oversized(pub(crate) String);
+
 impl From<TypeMismatch> for CallError {
     fn from(mismatch: TypeMismatch) -> Self {
         let has_run = matches!(mismatch, TypeMismatch::InResult(_));
@@ -176,6 +181,13 @@ impl CallError {
     /// The difference of types that has caused the failure, if any.
     pub(crate) fn type_mismatch(&self) -> Option<&TypeMismatch> {
         self.source.as_ref()?.downcast_ref()
+    }
+
+    /// Whether the call or its result was too large for a message.
+    pub(crate) fn is_oversized(&self) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|source| source.is::<Oversized>())
     }
 
     /// Ends `span` with this failure and its first cause.

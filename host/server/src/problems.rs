@@ -47,7 +47,13 @@ pub async fn collect(get: Get<'_>) -> Problems {
         reader.read::<DeadMessages>("/v1/messages/dead?limit=20"),
     );
     let (dead_messages, errors) = dead.map(|dead| (dead.messages, dead.errors)).unwrap_or_default();
-    let hides_hosts = hosts.is_none();
+    // A failure is noted, but a missing permission is not.
+    let hides_hosts = hosts.is_none()
+        && !reader
+            .unchecked
+            .lock()
+            .iter()
+            .any(|note| note.starts_with("hosts: "));
     let Hosts { hosts, gone } = hosts.unwrap_or_default();
     let mut evidence = Evidence {
         now: seconds_now(),

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use http::header::*;
 use http::{Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
-use weft_compose::AppName;
+use weft_compose::trigger::route::normal_path;
+use weft_compose::{AppName, RouteRecord};
 use weft_util::budget::Turns;
 
 use self::conditions::Selection;
@@ -100,6 +101,15 @@ impl Site {
         self.files.contains_key(path)
     }
 
+    /// The changes of the rules for `path`. Cloudflare serves a page only at its short path, so those rules apply to its file too.
+    fn headers(&self, host: &str, path: &str) -> Result<Overrides, TooLong> {
+        let of_folder = path
+            .strip_suffix("index.html")
+            .filter(|folder| folder.ends_with('/'));
+        let short = of_folder.or_else(|| path.strip_suffix(".html"));
+        self.rules.headers(host, [path].into_iter().chain(short))
+    }
+
     /// The file, the line and the pattern of each compiled rule.
     pub fn rules(&self) -> impl Iterator<Item = (RuleFile, usize, &str)> {
         self.rules.sources()
@@ -145,14 +155,26 @@ impl File {
     }
 }
 
+/// The files of another revision, of which only the code and the immutable files are served.
+pub struct OtherSite {
+    /// The files.
+    pub site: Arc<Site>,
+    /// The files that were immutable in that revision.
+    pub immutable: Immutable,
+    /// The time from which none is served.
+    pub until: Option<SystemTime>,
+}
+
 /// The files of a route, and its settings.
 pub struct FileServer {
     /// The app of the route.
     pub app: AppName,
     /// The files of the route's revision.
     pub site: Arc<Site>,
-    /// The files of other revisions, whose code and immutable files are served until the given time, if there is one.
-    pub others: Vec<(Arc<Site>, Option<SystemTime>)>,
+    /// The files of other revisions.
+    pub others: Vec<OtherSite>,
+    /// The routes with `jwt` in both revisions of a rollout. The files of other revisions are not served at their paths.
+    pub guarded: Vec<RouteRecord>,
     /// The file for pages that do not exist.
     pub fallback: Option<String>,
     /// The files that never change.
@@ -213,10 +235,7 @@ impl FileServer {
         } else {
             request
         };
-        let changes = self
-            .site
-            .rules
-            .headers(paths::host(uri, request).unwrap_or_default(), in_site)?;
+        let host = paths::host(uri, request).unwrap_or_default();
         let decoded = percent_decode_str(rest)
             .decode_utf8()
             .map_err(|_| NoFile::Missing)?;
@@ -225,15 +244,28 @@ impl FileServer {
             decoded.len() != rest.len() && decoded.matches('/').count() != rest.matches('/').count();
         let path = decoded.strip_prefix('/').unwrap_or(&decoded);
         let files = &self.site.files;
-        if let Some(file) = self.find(path, rest).filter(|_| !has_escaped_slash) {
-            let response = self
-                .send(file, self.immutable.covers(file), &changes, request)
-                .await;
+        let own = self
+            .find(path, rest)
+            .map(|file| (&*self.site, &self.immutable, file));
+        let found = own.or_else(|| self.find_in_others(host, uri.path(), path));
+        if let Some((site, immutable, file)) = found.filter(|_| !has_escaped_slash) {
+            let changes = site.headers(host, in_site)?;
+            let response = self.send(file, immutable.covers(file), &changes, request).await;
             return Ok(self.changed(response, &changes));
         }
-        if !has_escaped_slash
-            && files.contains_key(format!("{decoded}/index.html").get(1..).unwrap_or_default())
-        {
+        let index = files.get(format!("{decoded}/index.html").get(1..).unwrap_or_default());
+        if let Some(index) = index.filter(|_| !has_escaped_slash) {
+            let with_slash = format!("{in_site}/");
+            // A rule that removes the final slash would send the client back.
+            if self
+                .site
+                .rules
+                .redirect((prefix, &with_slash), None)?
+                .is_some_and(|(_, target)| target == uri.path())
+            {
+                let changes = self.site.headers(host, in_site)?;
+                return Ok(self.changed(self.send(index, false, &changes, request).await, &changes));
+            }
             // The relative links of a folder's page need the final slash.
             let location = paths::location("/", &format!("{}/", uri.path()), uri.query());
             let response = Response::builder()
@@ -251,7 +283,7 @@ impl FileServer {
             .fallback
             .as_deref()
             .filter(|_| is_page && !is_hidden(path) && !is_well_known);
-        let changes = changes.for_fallback();
+        let changes = self.site.headers(host, in_site)?.for_fallback();
         if let Some(file) = fallback.and_then(|name| files.get(name)) {
             let response = self.send(file, false, &changes, request).await;
             return Ok(self.changed(response, &changes));
@@ -289,17 +321,29 @@ impl FileServer {
         if rest.ends_with('/') {
             return files.get(&*format!("{path}index.html"));
         }
-        files
-            .get(path)
-            .or_else(|| files.get(&*format!("{path}.html")))
-            .or_else(|| {
-                let mut others = self
-                    .others
-                    .iter()
-                    .filter(|(_, until)| until.is_none_or(|until| SystemTime::now() < until));
-                let (site, file) = others.find_map(|(site, _)| Some((site, site.files.get(path)?)))?;
-                site.outlives_deploy(file, &self.immutable).then_some(file)
-            })
+        files.get(path).or_else(|| files.get(&*format!("{path}.html")))
+    }
+
+    /// Finds the file `path` in another revision. `requested` is the whole path of the request.
+    fn find_in_others(
+        &self,
+        host: &str,
+        requested: &str,
+        path: &str,
+    ) -> Option<(&Site, &Immutable, &Arc<File>)> {
+        let requested = normal_path(requested);
+        if self.guarded.iter().any(|route| route.may_cover(&requested)) {
+            return None;
+        }
+        let mut others = self
+            .others
+            .iter()
+            .filter(|other| other.until.is_none_or(|until| SystemTime::now() < until));
+        let (other, file) = others.find_map(|other| Some((other, other.site.files.get(path)?)))?;
+        other
+            .site
+            .outlives_deploy(host, file, &other.immutable)
+            .then_some((&other.site, &other.immutable, file))
     }
 
     async fn send(

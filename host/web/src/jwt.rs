@@ -47,7 +47,7 @@ pub struct Claims(Value);
 impl Claims {
     /// The value of the claim `name`, as JSON.
     pub fn get(&self, name: &str) -> Option<String> {
-        self.0.get(name).map(Value::to_string)
+        claims::named(&self.0, name).map(Value::to_string)
     }
 
     /// How much longer the token is accepted.

@@ -80,7 +80,23 @@ impl Overrides {
         }
         if is_private && has_changed_caching {
             make_private(headers);
+        } else if self.changes(&SET_COOKIE) && headers.contains_key(SET_COOKIE) {
+            keep_cookie_private(headers);
         }
+    }
+}
+
+/// Keeps a response with a cookie out of shared caches, unless they would not reuse it anyway.
+pub fn keep_cookie_private(headers: &mut HeaderMap) {
+    let is_reused = |name: &HeaderName| {
+        (is_for_caches(name) || name == EXPIRES)
+            && (name != CACHE_CONTROL
+                || !["no-cache", "no-store", "private"]
+                    .iter()
+                    .any(|own| has_token(headers, CACHE_CONTROL, own)))
+    };
+    if headers.keys().any(is_reused) {
+        make_private(headers);
     }
 }
 
@@ -92,6 +108,17 @@ fn describes_content(name: &HeaderName) -> bool {
 mod tests {
     use super::*;
     use crate::headers::of;
+
+    #[test]
+    fn a_declared_cookie_is_never_shared() {
+        let overrides = Overrides::new(&[("set-cookie".to_owned(), "a=b".to_owned())].into());
+        for (own, expected) in [("public, s-maxage=9", "private"), ("no-cache", "no-cache")] {
+            let mut response = Response::new(());
+            *response.headers_mut() = of(&[("cache-control", own)]);
+            overrides.apply(&mut response, false);
+            assert_eq!(response.headers()["cache-control"], expected);
+        }
+    }
 
     #[test]
     fn no_change_lets_a_cache_keep_an_error_or_share_a_private_response() {

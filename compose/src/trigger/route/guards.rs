@@ -242,14 +242,18 @@ impl fmt::Display for LimitKey {
     }
 }
 
+/// The first issuer of a route that requires claims. A host of Weft 0.3 knows neither claims nor further issuers, so it rejects
+/// every token. If it rejected the record instead, a wider route would serve the guarded paths.
+const NO_ISSUER: &str = "(none, because this route needs Weft 0.4)";
+
 /// The tokens that the requests of a route must carry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Jwt {
-    /// The value of the claim `iss`.
-    pub issuer: String,
+    /// The value of the claim `iss`, or a placeholder if the route has `claims`. Use [`Self::issuers`].
+    issuer: String,
     /// Further accepted values of that claim. They share the keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub other_issuers: Vec<String>,
+    other_issuers: Vec<String>,
     /// The claims that a token must have, each with its accepted values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub claims: BTreeMap<String, Vec<String>>,
@@ -292,7 +296,9 @@ pub(super) static JWT: Object = Object {
 impl Jwt {
     /// The accepted values of the claim `iss`.
     pub fn issuers(&self) -> impl Iterator<Item = &String> {
-        std::iter::once(&self.issuer).chain(&self.other_issuers)
+        std::iter::once(&self.issuer)
+            .filter(|issuer| *issuer != NO_ISSUER)
+            .chain(&self.other_issuers)
     }
 
     /// The host and port from which the keys are fetched.
@@ -304,7 +310,7 @@ impl Jwt {
         let fields = reader.object(entry.key_span, &entry.node, &JWT)?;
         let issuers = fields.get("issuer").map(|entry| accepted_values(reader, entry));
         let claims = reader.entries(fields.get("claims")).iter();
-        let claims = claims
+        let claims: BTreeMap<_, _> = claims
             .map(|entry| (entry.key.clone(), accepted_values(reader, entry)))
             .collect();
         let audience = texts(reader, fields.get("audience"), |text| Ok(text.to_owned()));
@@ -314,7 +320,8 @@ impl Jwt {
         let expected =
             || "expected a URL such as `https://id.example.com/keys`, without a user name".to_owned();
         let jwks = reader.checked("jwks", &entry.node, is_url.then_some(jwks).ok_or_else(expected))?;
-        let mut issuers = issuers?.into_iter();
+        let placeholder = (!claims.is_empty()).then(|| NO_ISSUER.to_owned());
+        let mut issuers = placeholder.into_iter().chain(issuers?);
         Some(Self {
             issuer: issuers.next()?,
             other_issuers: issuers.collect(),
@@ -326,10 +333,10 @@ impl Jwt {
 
     pub(super) fn write(&self) -> Keys {
         let mut keys = Keys::default();
-        if self.other_issuers.is_empty() {
-            keys.text("issuer", &self.issuer);
-        } else {
-            keys.list("issuer", self.issuers().cloned().map(Yaml::Text));
+        match Vec::from_iter(self.issuers())[..] {
+            [only] => keys.text("issuer", only),
+            [] => keys.text("issuer", &self.issuer),
+            _ => keys.list("issuer", self.issuers().cloned().map(Yaml::Text)),
         }
         let claims = self.claims.iter().map(|(name, values)| {
             (

@@ -3,7 +3,6 @@
 
 use super::RouteRecord;
 use super::guards::LimitKey;
-use crate::manifest::Manifest;
 use crate::rollout::{Affinity, Strategy};
 
 /// The headers that a browser sends without a script, so that no preflight request names them.
@@ -24,20 +23,16 @@ fn is_of_browsers(name: &str) -> bool {
             .any(|prefix| name.starts_with(prefix))
 }
 
-impl Manifest {
-    /// A warning for each pair of options of a route that cannot work together.
-    #[must_use]
-    pub fn route_warnings(&self) -> Vec<String> {
-        let of_route = |route: &RouteRecord| {
-            let warnings = route.target_conflicts().into_iter();
-            let warnings = warnings.chain(route.cors_conflicts(self.rollout.as_ref()));
-            Vec::from_iter(warnings.map(|warning| format!("{route}: {warning}")))
-        };
-        self.routes().flat_map(of_route).collect()
-    }
-}
-
 impl RouteRecord {
+    /// A warning for each pair of options that cannot work together.
+    pub(crate) fn warnings(&self, rollout: Option<&Strategy>) -> impl Iterator<Item = String> {
+        let conflicts = self
+            .target_conflicts()
+            .into_iter()
+            .chain(self.cors_conflicts(rollout));
+        conflicts.map(move |conflict| format!("{self}: {conflict}"))
+    }
+
     /// The required headers that only a script can set.
     fn script_headers(&self) -> impl Iterator<Item = &str> {
         self.headers
@@ -64,6 +59,16 @@ impl RouteRecord {
         if options.files.is_some() && self.exact {
             found.push(
                 "with `exact`, only index.html of the `files` is served: remove `exact` to serve the others"
+                    .to_owned(),
+            );
+        }
+        if options
+            .jwt
+            .as_ref()
+            .is_some_and(|jwt| jwt.audience.is_empty() && jwt.claims.contains_key("aud"))
+        {
+            found.push(
+                "no token can pass, because `claims` requires `aud`: name its values in `audience` instead"
                     .to_owned(),
             );
         }
@@ -118,6 +123,20 @@ mod tests {
     use crate::manifest::parse;
 
     #[test]
+    fn stored_route_with_claims_admits_no_issuer_on_a_host_that_ignores_claims() {
+        let text = "{ apiVersion: weft/v1, name: n, routes: [{ files: d, jwt: { issuer: i, jwks: 'https://i', claims: { a: b } } }] }";
+        let manifest = parse("app.yaml", text).unwrap();
+        let route = manifest.routes().next().unwrap();
+        let jwt = route.options.jwt.as_ref().unwrap();
+        assert_eq!(
+            (route.v, Vec::from_iter(jwt.issuers())),
+            (2, vec![&"i".to_owned()])
+        );
+        assert_ne!(serde_json::to_value(jwt).unwrap()["issuer"], "i");
+        assert!(manifest.to_yaml().contains("issuer: i"));
+    }
+
+    #[test]
     fn only_options_that_defeat_each_other_cause_a_warning() {
         let jwt = "jwt: { issuer: i, jwks: 'https://i' }";
         for (route, rest, expected) in [
@@ -129,6 +148,11 @@ mod tests {
             ),
             ("actor: a, push: true, headers: { x-a: b }", "", "requires x-a"),
             ("files: d, methods: [PUT]", "", "lacks GET"),
+            (
+                "actor: a, jwt: { issuer: i, jwks: 'https://i', claims: { aud: a } }",
+                "",
+                "no token can pass",
+            ),
             ("files: d, exact: true", "", "only index.html"),
             ("redirect: /a, compress: true", "", "no body"),
             ("redirect: '/a/:slug', path: '/b/:id'", "", "contains :slug"),

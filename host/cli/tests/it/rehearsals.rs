@@ -114,6 +114,10 @@ async fn rollout_pauses_if_no_recording_can_be_judged_and_passes_without_recordi
     );
     assert_eq!(host.api("/v1/apps")["apps"][0]["revision"], 2);
     assert_has(
+        &run(1, "weft rollout pause raffle; weft rollout status raffle"),
+        "could not judge",
+    );
+    assert_has(
         &run(0, "weft rollout resume raffle && weft rollout status raffle"),
         "now serves all calls",
     );
@@ -133,7 +137,7 @@ async fn secret_of_another_app_in_a_request_does_not_prevent_a_verdict() {
     let id = recorded(&host, 1).await.remove(0);
     assert_has(
         &run(
-            0,
+            1,
             "weft plan app.yaml --rehearse --set actors.api.component=moved.wasm",
         ),
         "1 differs",
@@ -165,4 +169,87 @@ providers: {{ events: {{ capability: messaging, backend: lattice }} }}",
         let input = &replay["invocations"][0]["original"]["input"];
         assert!(!input["received"]["end"].is_null(), "{input}");
     }
+}
+
+#[tokio::test]
+async fn only_a_complete_replay_of_the_changed_actor_is_evidence() {
+    let app = raffle("fixed", REHEARSED);
+    let text = std::fs::read_to_string(app.path()).unwrap();
+    let other =
+        "  other: { component: fixed.wasm, links: { wasi:keyvalue: { provider: keys } } }\nproviders:";
+    let text = text.replace("providers:", other).replace(
+        "routes: [",
+        "routes: [{ actor: other, path: /other, stripPrefix: true }, ",
+    );
+    app.write(&text);
+    let host = Weft::app(&app, &[]);
+    for path in ["/enter?names=Ada", "/other/enter?names=Bo"] {
+        assert_eq!(host.get(path).await.status, 200);
+    }
+    recorded(&host, 2).await;
+    for (from, to, expected) in [
+        (
+            "api: { component: fixed",
+            "api: { component: moved",
+            "any successful call of the actor api: the write",
+        ),
+        (
+            "routes: [",
+            "routes: [{ path: /other/enter, redirect: / }, ",
+            "of the actor other: the actor's result is the same, but the new route",
+        ),
+        (
+            "routes: [",
+            "routes: [{ path: /enter/more, redirect: / }, ",
+            "2 same",
+        ),
+    ] {
+        app.write(&text.replace(from, to));
+        assert_has(&report(&host, &app).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn shorter_timeout_of_a_job_is_named() {
+    let work = |link| {
+        Work {
+            more: REHEARSED,
+            ..Work::with(link)
+        }
+        .file()
+    };
+    let host = Weft::app(&work("queue: db"), &[]);
+    assert_eq!(
+        host.get("/enqueue?name=a&how=slow-300&end=batch&before=create%20table%20ran(a,b)")
+            .await
+            .status,
+        200
+    );
+    recorded(&host, 2).await;
+    assert_has(
+        &report(&host, &work("queue: db, timeout: 100ms")).await,
+        "the new `timeout` of its queue's link",
+    );
+}
+
+#[tokio::test]
+async fn replay_goes_on_after_a_rollback_that_the_original_did_not_make() {
+    let app = Work {
+        more: REHEARSED,
+        ..Work::with("")
+    }
+    .file();
+    let host = Weft::app(&app, &[]);
+    for query in ["end=batch&before=create%20table%20committed(a)", "end=commit"] {
+        assert_eq!(host.get(&format!("/enqueue?times=0&{query}")).await.status, 200);
+    }
+    let ids = recorded(&host, 2).await;
+    let commands = format!(
+        "weft replay {} --download in/ && weft replay {} --download in/ && sed -i s/end=commit/end=rollback/ in/*.json; weft replay in/ || true",
+        ids[0], ids[1]
+    );
+    assert_has(
+        &shell(&app, Some(&host), 0, &commands),
+        "it does not make the write `sql.commit`",
+    );
 }

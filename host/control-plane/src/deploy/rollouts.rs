@@ -138,7 +138,7 @@ impl Deployer {
         let paused = |paused| {
             Transition::Update(Box::new(RolloutRecord {
                 paused,
-                pause_reason: None,
+                pause_reason: active.pause_reason.clone().filter(|_| paused),
                 ..RolloutRecord::clone(active)
             }))
         };

@@ -1,6 +1,6 @@
 //! Stores and checks the static files of a manifest's routes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use weft_compose::release::Feature;
@@ -86,12 +86,27 @@ impl Deployer {
             if let Some((before, digest)) = before.zip(old_digest)
                 && let Ok(old) = self.components.site(digest).await
             {
-                let immutable = Immutable::new(patterns(before).as_deref()).unwrap_or_default();
-                let changed = old.changed_in(&site, &immutable);
+                let changed = old.changed_in(&site, &Immutable::of(before));
+                let mut changed = BTreeSet::from_iter(changed.into_iter().map(str::to_owned));
+                // A file may return after a deploy has removed it.
+                for (files, _) in desired.replaced_files(before) {
+                    let Ok(digest) = files.digest.parse() else {
+                        continue;
+                    };
+                    let Ok(older) = self.components.site(digest).await else {
+                        continue;
+                    };
+                    let immutable = Immutable::new(files.immutable.as_deref()).unwrap_or_default();
+                    let returned = older
+                        .changed_in(&site, &immutable)
+                        .into_iter()
+                        .filter(|path| !old.contains(path));
+                    changed.extend(returned.map(str::to_owned));
+                }
                 found.extend((!changed.is_empty()).then(|| format!(
                     "browsers keep the old content of these files for up to a year, because they were served as immutable: {}. \
                      Give the new content new names, and list only files that never change in the route's `immutable`",
-                    listed_up_to(&changed, NAMED_MAX)
+                    listed_up_to(&Vec::from_iter(&changed), NAMED_MAX)
                 )));
             }
             warnings.extend(found.into_iter().map(|warning| format!("{route}: {warning}")));

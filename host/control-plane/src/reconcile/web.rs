@@ -3,12 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use jiff::Timestamp;
 use weft_capabilities::error_chain;
 use weft_compose::capability::LATTICE;
-use weft_compose::record::ReplacedFiles;
 use weft_compose::trigger::route::guards::RateLimit;
 use weft_compose::{AppName, LinkTarget, RouteRecord};
 use weft_ingress::push::hub::Wanted;
@@ -17,7 +15,7 @@ use weft_observability::trace::step::traced_as;
 use weft_providers::Backend;
 use weft_runtime::snapshot::Snapshot;
 use weft_runtime::web_route::WebRoute;
-use weft_web::files::{FileServer, Immutable, Site};
+use weft_web::files::{FileServer, Immutable, OtherSite, Site};
 use weft_web::jwt::KeySet;
 use weft_web::overrides::Overrides;
 use weft_web::rate_limit::Limiter;
@@ -25,9 +23,6 @@ use weft_web::rate_limit::Limiter;
 use super::Reconciler;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-
-/// How long the code and the immutable files of an earlier revision stay available, which covers a page that stays open overnight.
-const REPLACED_FILES_GRACE: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Default)]
 pub(super) struct WebState {
@@ -43,25 +38,6 @@ impl WebState {
     pub(super) fn site(&self, digest: &str) -> Option<Arc<Site>> {
         self.sites.get(digest)?.clone()
     }
-}
-
-/// The files that `route` served recently, newest first, each with the end of its grace.
-fn replaced_files<'d>(
-    desired: &'d Desired,
-    route: &RouteRecord,
-) -> impl Iterator<Item = (&'d String, SystemTime)> {
-    let id = route.id();
-    let all = desired
-        .apps
-        .get(&route.app)
-        .into_iter()
-        .flat_map(|app| &app.replaced_files);
-    all.filter(move |files| files.route == id)
-        .filter_map(|ReplacedFiles { digest, at, .. }| {
-            let replaced_s = at.parse::<Timestamp>().ok()?.as_second().try_into().ok()?;
-            let until = SystemTime::UNIX_EPOCH + Duration::from_secs(replaced_s) + REPLACED_FILES_GRACE;
-            (until > SystemTime::now()).then_some((digest, until))
-        })
 }
 
 impl Reconciler {
@@ -108,8 +84,8 @@ impl Reconciler {
         }
         let replaced: BTreeSet<_> = routes
             .iter()
-            .flat_map(|route| replaced_files(desired, route))
-            .map(|(digest, _)| digest)
+            .flat_map(|route| desired.replaced_files(route))
+            .map(|(files, _)| &files.digest)
             .collect();
         for digest in replaced {
             let site = match next.sites.get(digest).or(self.web.sites.get(digest)) {
@@ -181,34 +157,46 @@ impl Reconciler {
             .get(&id)
             .and_then(|trigger| trigger.as_route())
             .filter(is_sibling);
-        let of_canary = desired
-            .canaries
-            .get(&route.app)
-            .and_then(|canary| canary.manifest.routes().find(is_sibling));
+        let canary = desired.canaries.get(&route.app).map(|canary| &canary.manifest);
+        let of_canary = canary.and_then(|canary| canary.routes().find(is_sibling));
         // During a rollout, a page of one revision may request its assets from the other revision.
-        let running = current
-            .into_iter()
-            .chain(of_canary)
-            .filter_map(|route| Some((route.files_digest()?, None)));
+        let running = current.into_iter().chain(of_canary).filter_map(|route| {
+            Some(OtherSite {
+                site: self.web.site(route.files_digest()?)?,
+                immutable: Immutable::of(route),
+                until: None,
+            })
+        });
         let replaced = current
             .into_iter()
-            .flat_map(|route| replaced_files(desired, route))
-            .map(|(digest, until)| (digest, Some(until)));
-        let others: Vec<_> = running
-            .chain(replaced)
-            .filter_map(|(digest, until)| Some((self.web.site(digest)?, until)))
-            .collect();
+            .flat_map(|route| desired.replaced_files(route))
+            .filter_map(|(files, until)| {
+                Some(OtherSite {
+                    site: self.web.site(&files.digest)?,
+                    immutable: Immutable::new(files.immutable.as_deref()).unwrap_or_default(),
+                    until: Some(until),
+                })
+            });
+        let others: Vec<_> = running.chain(replaced).collect();
+        let of_app = desired
+            .all_routes()
+            .filter(|other| canary.is_some() && other.app == route.app);
+        let guarded =
+            of_app.filter(|other| other.options.jwt.is_some() && other.options.jwt != route.options.jwt);
         Some(FileServer {
             app: route.app.clone(),
             // As with actors, the previous revision serves while the new one cannot be loaded.
             site: self
                 .web
                 .site(&files.source)
-                .or_else(|| Some(others.first()?.0.clone()))?,
+                .or_else(|| Some(others.first()?.site.clone()))?,
             others,
+            guarded: guarded
+                .filter(|other| route.may_cover(&other.path) && other.id() != id)
+                .cloned()
+                .collect(),
             fallback: files.fallback.clone(),
-            // The deploy has checked the patterns.
-            immutable: Immutable::new(files.immutable.as_deref()).unwrap_or_default(),
+            immutable: Immutable::of(route),
             compresses: route.options.compress != Some(false),
             is_private: route.options.jwt.is_some(),
         })

@@ -39,10 +39,15 @@ impl Opening {
         (request.method() == Method::GET && header(ACCEPT) == Some(EVENT_STREAM)).then_some(Self::EventSource)
     }
 
-    /// Reports a rejected WebSocket, or lets an `EventSource` try again after an outage.
+    /// Reports a rejected WebSocket, or lets an `EventSource` try again after an outage or a rate limit.
     pub(crate) fn finish(self, handler: &Handler, web: &WebRoute, response: &mut Response<ResponseBody>) {
         let (status, problem) = (response.status(), response.extensions().get::<Problem>());
-        let is_outage = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT].contains(&status);
+        let is_temporary = [
+            StatusCode::TOO_MANY_REQUESTS,
+            StatusCode::SERVICE_UNAVAILABLE,
+            StatusCode::GATEWAY_TIMEOUT,
+        ]
+        .contains(&status);
         match (self, problem) {
             (Self::WebSocket { origin, host }, _) => {
                 let is_reported = response.extensions().get::<Reported>().is_some();
@@ -73,7 +78,7 @@ impl Opening {
                 }
             }
             // An `EventSource` connects again after a stream has ended, but never after a status other than 200.
-            (Self::EventSource, Some(problem)) if is_outage => {
+            (Self::EventSource, Some(problem)) if is_temporary => {
                 let comment = Bytes::from(format!(": {} {}\n\n", status.as_u16(), problem.detail));
                 *response = Response::new(ResponseBody::full(comment));
                 let headers = response.headers_mut();

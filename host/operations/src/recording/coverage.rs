@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use weft_compose::platform::{Need, need};
-use weft_compose::{ActorName, ActorRecord, Capability, LinkRecord, LinkTarget};
+use weft_compose::{ActorName, ActorRecord, Capability, LinkRecord, LinkTarget, RouteRecord};
 use weft_runtime::tape::format::{Call, FUNCTION, HTTP, Invocation, Recording};
 
 /// The actors of one revision, with their links.
@@ -25,11 +25,27 @@ pub(super) fn unchecked_change(recording: &Recording, current: &Actors, new: &Ac
                 name.name()
             ));
         }
+        if invocation.parent.is_none() && ends_job_earlier(&invocation.input, took, current, new) {
+            return Some("the original took longer than the new `timeout` of its queue's link, and a replay does not wait".to_owned());
+        }
         links.iter().find_map(|link| {
             let before = old_links.iter().find(|old| old.interface == link.interface)?;
             let change = change_of(before, link, invocation)?;
             Some(format!("the link {} of {} {change}", link.interface, name.name()))
         })
+    })
+}
+
+/// Whether a link with a queue may deliver `call`, and has a new timeout that is shorter than the call `took`.
+fn ends_job_earlier(call: &Call, took: Duration, current: &Actors, new: &Actors) -> bool {
+    let is_too_short = |link: &LinkRecord| {
+        link.options.queue.is_some()
+            && may_use(call, link)
+            && link.options.timeout().is_some_and(|timeout| timeout < took)
+    };
+    new.iter().any(|(name, (_, links))| {
+        let is_new = |link| current.get(name).is_none_or(|(_, before)| !before.contains(link));
+        links.iter().any(|link| is_too_short(link) && is_new(link))
     })
 }
 
@@ -82,4 +98,58 @@ fn has_host_name(call: &Call) -> bool {
         .and_then(|uri| uri.parse::<http::Uri>().ok());
     let host = uri.as_ref().and_then(http::Uri::host).unwrap_or_default();
     host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_err()
+}
+
+/// The routes of an app before and after a release, without the options that cannot keep a request from its actor.
+pub(super) struct RouteChanges {
+    current: Vec<RouteRecord>,
+    new: Vec<RouteRecord>,
+}
+
+impl RouteChanges {
+    pub(super) fn new<'r>(
+        current: impl Iterator<Item = &'r RouteRecord>,
+        new: impl Iterator<Item = &'r RouteRecord>,
+    ) -> Self {
+        let way_to_actor = |route: &RouteRecord| {
+            let mut route = route.clone();
+            route.options.compress = None;
+            route.options.response_headers.clear();
+            route
+        };
+        Self {
+            current: current.map(way_to_actor).collect(),
+            new: new.map(way_to_actor).collect(),
+        }
+    }
+
+    /// Describes a change that may keep the request of `recording` from its actor.
+    pub(super) fn unchecked_change(&self, recording: &Recording) -> Option<String> {
+        let first = recording
+            .invocations
+            .first()
+            .filter(|first| first.input.name == HTTP)?;
+        let actor = &recording.actors.get(&first.actor)?.actor.name;
+        let own = || {
+            self.current
+                .iter()
+                .filter(|route| route.actor.as_ref() == Some(actor))
+        };
+        if own().any(|route| !self.new.contains(route)) {
+            return Some("the actor's result is the same, but one of its routes has changed, and routes are not rehearsed".to_owned());
+        }
+        let uri: http::Uri = first.input.args["uri"].as_str()?.parse().ok()?;
+        let segments = |path: &str| path.split('/').filter(|segment| !segment.is_empty()).count();
+        let takes_request = |added: &RouteRecord, own: &RouteRecord| {
+            let path = format!("{}{}", if own.strip_prefix { &own.path } else { "" }, uri.path());
+            own.may_cover(&added.path)
+                && added.may_cover(&path)
+                && (!added.exact || segments(&added.path) == segments(&path))
+        };
+        let mut added = self.new.iter().filter(|route| !self.current.contains(route));
+        let added = added.find(|added| own().any(|own| takes_request(added, own)))?;
+        Some(format!(
+            "the actor's result is the same, but the new {added} may take this request, and routes are not rehearsed"
+        ))
+    }
 }

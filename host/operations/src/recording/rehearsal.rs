@@ -1,6 +1,6 @@
 //! Replays this host's recordings of successful calls on a revision that gets no calls yet.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use weft_api::{Rehearsal, RehearsalFinding};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::text::one_line;
-use weft_compose::{ActorRecord, AppName, LinkRecord, RouteRecord, SecretSource};
+use weft_compose::{ActorRecord, AppName, LinkRecord, SecretSource};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::reconcile::RecordingStore as _;
 use weft_control_plane::secret::opened::{name_of, secret_name, sources_of, sources_of_actor};
@@ -18,7 +18,7 @@ use weft_observability::trace::step::fail;
 use weft_runtime::tape::format::Recording;
 
 use super::Recordings;
-use super::coverage::{Actors, unchecked_change};
+use super::coverage::{Actors, RouteChanges, unchecked_change};
 use super::replay::{Loaded, Secrets};
 use super::sample::{Sample, is_rejected};
 use super::verdict::Verdict;
@@ -35,8 +35,30 @@ const INITIALIZED_AGAIN: &str = "the result differs with the recorded component,
 struct Revisions<'a> {
     new: &'a Actors,
     current: Actors,
+    routes: RouteChanges,
     secrets: Secrets,
     loaded: Loaded,
+}
+
+/// What the replay of one recording says about a release.
+struct Judgment {
+    verdict: Verdict,
+    reason: String,
+    /// Whether each invocation ran to its end. The code may fail right after the call at which a replay stops.
+    is_complete: bool,
+    /// Whether the release changes an actor of the call, or the way to it.
+    is_affected: bool,
+}
+
+impl Judgment {
+    fn without_replay(reason: String) -> Self {
+        Self {
+            verdict: Verdict::NotJudged,
+            reason,
+            is_complete: false,
+            is_affected: true,
+        }
+    }
 }
 
 impl Recordings {
@@ -79,18 +101,8 @@ impl Recordings {
             })
             .collect();
         let sources = secret_sources(canary, &desired);
-        let is_kept = |route: &RouteRecord| {
-            canary
-                .manifest
-                .triggers
-                .iter()
-                .any(|trigger| trigger.trigger.as_route() == Some(route))
-        };
         let routes = desired.triggers.values().filter_map(|trigger| trigger.as_route());
-        let rerouted: HashSet<_> = routes
-            .filter(|route| route.app == *app && !is_kept(route))
-            .filter_map(|route| Some(route.actor.as_ref()?.to_string()))
-            .collect();
+        let routes = RouteChanges::new(routes.filter(|route| route.app == *app), canary.manifest.routes());
         let vault = self.vault.clone();
         let secrets = tokio::task::spawn_blocking(move || {
             let read = |(owner, source)| match name_of(&owner, &source) {
@@ -105,32 +117,37 @@ impl Recordings {
         let mut revisions = Revisions {
             new: &canary.actors,
             current,
+            routes,
             secrets: secrets.await.unwrap_or_default(),
             loaded: Loaded::default(),
         };
         let mut rehearsal = Rehearsal::default();
         for (call, summary) in chosen {
             let judged = timeout_at(until, self.judge(&summary.id, &mut revisions)).await;
-            let (verdict, reason) = judged.unwrap_or_else(|_| {
-                (
-                    Verdict::NotJudged,
-                    format!("the rehearsal reached its limit of {} s", TIME_MAX.as_secs()),
-                )
+            let Judgment {
+                verdict,
+                reason,
+                is_complete,
+                is_affected,
+            } = judged.unwrap_or_else(|_| {
+                Judgment::without_replay(format!(
+                    "the rehearsal reached its limit of {} s",
+                    TIME_MAX.as_secs()
+                ))
             });
-            let (verdict, reason) = if verdict == Verdict::Same
-                && call.contains(" /")
-                && rerouted.contains(&summary.actor)
-            {
-                (Verdict::NotJudged, "the actor's result is the same, but one of its routes has changed, and routes are not rehearsed".to_owned())
-            } else {
-                (verdict, reason)
-            };
             self.count(app, verdict.as_str());
-            let has_evidence = verdict != Verdict::NotJudged && !is_rejected(&summary);
+            let (reason, is_successful) = (one_line(&reason, REASON_LEN_MAX), !is_rejected(&summary));
+            let has_evidence = is_successful && is_complete && verdict != Verdict::NotJudged;
+            let actor = || summary.actor.rsplit('/').next().unwrap_or_default().to_owned();
+            let judged_actors = has_evidence.then(actor).into_iter().collect();
+            let unjudged_actors = (is_successful && is_affected)
+                .then(|| (actor(), reason.clone()))
+                .into_iter()
+                .collect();
             let finding = RehearsalFinding {
                 verdict: verdict.as_str().to_owned(),
                 call,
-                reason: one_line(&reason, REASON_LEN_MAX),
+                reason,
                 id: summary.id,
                 count: 1,
             };
@@ -149,6 +166,8 @@ impl Recordings {
                 not_judged,
                 findings,
                 has_evidence,
+                judged_actors,
+                unjudged_actors,
                 ..Rehearsal::default()
             });
         }
@@ -167,17 +186,16 @@ impl Recordings {
         rehearsal
     }
 
-    async fn judge(self: &Arc<Self>, id: &str, revisions: &mut Revisions<'_>) -> (Verdict, String) {
+    async fn judge(self: &Arc<Self>, id: &str, revisions: &mut Revisions<'_>) -> Judgment {
         let _turn = self.rehearsing.lock().await;
         let recording = match self.read(id, true).await {
             Ok(recording) => recording,
-            Err(error) => {
-                return (Verdict::NotJudged, format!("{UNREADABLE}: {}", error.kind()));
-            }
+            Err(error) => return Judgment::without_replay(format!("{UNREADABLE}: {}", error.kind())),
         };
         let Revisions {
             new,
             current,
+            routes,
             secrets,
             loaded,
         } = revisions;
@@ -185,29 +203,42 @@ impl Recordings {
             .replayer
             .replay(with_actors(recording.clone(), new), secrets, loaded)
             .await;
+        let mut verdict_before = async || {
+            let recording = with_actors(recording.clone(), current);
+            self.replayer.replay(recording, secrets, loaded).await.verdict
+        };
+        let rerouted = routes.unchecked_change(&recording);
+        let mut names = recording.actors.values().map(|setup| &setup.actor.name);
+        let is_affected = rerouted.is_some()
+            || names.any(|name| new.get(name).is_some_and(|new| current.get(name) != Some(new)));
         let unchecked = match report.verdict {
-            Verdict::Same => unchecked_change(&recording, current, new),
-            Verdict::Differs => is_initialized_again(&recording, new).then(|| INITIALIZED_AGAIN.to_owned()),
+            Verdict::Same => unchecked_change(&recording, current, new).or(rerouted),
+            Verdict::Differs
+                if is_initialized_again(&recording, new) && verdict_before().await != Verdict::Same =>
+            {
+                Some(INITIALIZED_AGAIN.to_owned())
+            }
+            // A rotated secret, or a change in an earlier deploy, must not be blamed on this revision.
+            Verdict::Broken if verdict_before().await == Verdict::Broken => Some(format!(
+                "the replay also fails on the current revision: {}",
+                report.reason
+            )),
             _ => None,
         };
-        if let Some(reason) = unchecked {
-            return (Verdict::NotJudged, reason);
+        let mut replays = report
+            .invocations
+            .iter()
+            .flat_map(|invocation| &invocation.replay);
+        let is_complete = replays.all(|played| played.stop.is_none());
+        let (verdict, reason) = unchecked.map_or((report.verdict, report.reason), |reason| {
+            (Verdict::NotJudged, reason)
+        });
+        Judgment {
+            verdict,
+            reason,
+            is_complete,
+            is_affected,
         }
-        // A rotated secret, or a change in an earlier deploy, must not be blamed on this revision.
-        if report.verdict == Verdict::Broken
-            && self
-                .replayer
-                .replay(with_actors(recording, current), secrets, loaded)
-                .await
-                .verdict
-                == Verdict::Broken
-        {
-            return (
-                Verdict::NotJudged,
-                format!("the replay also fails on the current revision: {}", report.reason),
-            );
-        }
-        (report.verdict, report.reason)
     }
 }
 

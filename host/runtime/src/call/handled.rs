@@ -19,7 +19,7 @@ use crate::group::is_listed;
 use crate::invocation::Invocation;
 use crate::link::Import;
 use crate::link::fault::Injectable as _;
-use crate::link::handling::{Handling, Verdict, verdict};
+use crate::link::handling::{Handling, Verdict, begins_late, verdict};
 use crate::link::job_types::{JobTypes, parameter_names};
 use crate::link::queue::QueueLink;
 use crate::trace_context::stored_trace;
@@ -60,6 +60,7 @@ pub(super) async fn call(
         if let Some(tape) = caller.active_tape() {
             tape.begins_attempt(&handling.options);
         }
+        let is_late = begins_late(&handling.options, deadline, caller.actor.limits.timeout);
         let result = match attempts.begin().await {
             Ok(due) => {
                 let due = due.map_or(deadline, |due| due.min(deadline));
@@ -79,10 +80,11 @@ pub(super) async fn call(
                 Err(error)
             }
         };
-        let mut verdict = result
-            .as_ref()
-            .err()
-            .map_or(Verdict::Works, |error| verdict(error, is_idempotent));
+        let mut verdict = match &result {
+            Ok(_) => Verdict::Works,
+            Err(error) if is_late && error.kind == ErrorKind::Deadline => Verdict::Unknown,
+            Err(error) => verdict(error, is_idempotent),
+        };
         if let (Verdict::Fails { cause, .. }, Some(_), Err(error)) = (&mut verdict, provider, &result)
             && *cause == error.kind.to_string()
         {

@@ -11,7 +11,7 @@ use weft_lattice::rpc::{self, Ring};
 use weft_observability::metrics::{CallPath, ShedReason};
 use weft_observability::trace::Span;
 
-use crate::error::{CallError, ErrorKind, TypeMismatch};
+use crate::error::{CallError, ErrorKind, Oversized, TypeMismatch};
 use crate::group::RemoteActor;
 use crate::invocation::Invocation;
 use crate::link::hosts::HostChoice;
@@ -90,7 +90,12 @@ pub fn failed(failure: Failure) -> CallError {
     CallError {
         kind,
         may_have_started: failure.may_have_started,
-        source: Some(wasmtime::Error::msg(failure.to_string())),
+        // The wire has no kind for this failure either.
+        source: Some(if failure.detail.contains(" is longer than the limit of ") {
+            wasmtime::Error::new(Oversized(failure.to_string()))
+        } else {
+            wasmtime::Error::msg(failure.to_string())
+        }),
     }
 }
 

@@ -121,7 +121,7 @@ pub(crate) fn verdict(error: &CallError, is_idempotent: bool) -> Verdict {
     let is_safe_to_retry = match error.kind {
         ErrorKind::Denied => return Verdict::Unknown,
         // A retry would fail again, and an open circuit would stop the calls that fit.
-        _ if error.type_mismatch().is_some() => return Verdict::Unknown,
+        _ if error.type_mismatch().is_some() || error.is_oversized() => return Verdict::Unknown,
         // The same arguments would exceed the same limit again.
         ErrorKind::CpuExhausted | ErrorKind::MemoryExhausted => false,
         _ => is_idempotent || !error.may_have_started,
@@ -137,6 +137,12 @@ pub(crate) fn verdict(error: &CallError, is_idempotent: bool) -> Verdict {
         is_safe_to_retry,
         may_be_input: error.kind.is_of_guest(),
     }
+}
+
+/// Whether the caller has so little time left before `deadline` that a timeout would say nothing about the target. `limit` is the
+/// caller's whole time.
+pub(crate) fn begins_late(options: &LinkOptions, deadline: Instant, limit: Duration) -> bool {
+    deadline < Instant::now() + options.timeout().unwrap_or(limit).min(limit / 2)
 }
 
 /// The attempts of one call.
@@ -292,5 +298,53 @@ pub(crate) async fn within<T>(due: Option<Instant>, future: impl Future<Output =
     match due {
         Some(due) => tokio::time::timeout_at(due.into(), future).await.ok(),
         None => Some(future.await),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weft_lattice::envelope::{Failure, FailureKind};
+    use weft_lattice::transport::TransportError;
+
+    use super::*;
+
+    #[test]
+    fn call_that_is_too_large_for_a_message_says_nothing_about_its_target() {
+        let too_large = TransportError::TooLarge {
+            subject: weft_lattice::subject::Subjects::new("a")
+                .unwrap()
+                .stream("b")
+                .unwrap(),
+            len: 2,
+            len_max: 1,
+            may_have_started: false,
+        };
+        for (error, counts) in [(too_large, false), (TransportError::Disconnected, true)] {
+            let failure = Failure {
+                kind: FailureKind::Unavailable,
+                may_have_started: false,
+                detail: error.to_string(),
+            };
+            let verdict = verdict(&crate::call::remote::failed(failure), true);
+            assert_eq!(matches!(verdict, Verdict::Fails { .. }), counts, "{error}");
+        }
+    }
+
+    #[test]
+    fn attempt_begins_late_only_without_its_timeout_and_without_half_of_the_limit() {
+        let limit = Duration::from_secs(1_000);
+        for (options, left_s, is_late) in [
+            ("{}", 900, false),
+            ("{}", 400, true),
+            (r#"{"timeout_ms":100000}"#, 400, false),
+            (r#"{"timeout_ms":100000}"#, 50, true),
+        ] {
+            let options: LinkOptions = serde_json::from_str(options).unwrap();
+            assert_eq!(
+                begins_late(&options, Instant::now() + Duration::from_secs(left_s), limit),
+                is_late,
+                "{options:?} {left_s}"
+            );
+        }
     }
 }

@@ -107,6 +107,12 @@ impl Exchange {
             .as_ref()
             .map_or(true, |response| response.status().is_server_error());
         Some(match (rules.denial, &recorded) {
+            (None, Err(Error::HttpRequestDenied)) => {
+                let reason =
+                    "the links have changed, and the recording has no response for a request that was denied";
+                self.tape.player()?.stop(super::Stop::because(reason));
+                return None;
+            }
             (_, Err(Error::HttpRequestDenied | Error::DestinationIpProhibited)) => recorded,
             (Some(denial), _) => Err(denial),
             _ if self.times_out(&rules.options, has_failed)? => Err(rules.timeout),

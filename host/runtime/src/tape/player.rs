@@ -203,6 +203,15 @@ impl Player {
         Some(found)
     }
 
+    /// Whether the recording has a call with this name that has not been made yet.
+    pub(super) fn expects(&self, name: &str) -> bool {
+        self.state
+            .lock()
+            .open
+            .iter()
+            .any(|at| self.recorded.calls[*at].name == name)
+    }
+
     /// Waits until it is the turn of a recorded call's result.
     pub(super) async fn answer(&self, recorded: Option<usize>) -> &Json {
         let Some(call) = recorded.map(|at| &self.recorded.calls[at]) else {

@@ -5,6 +5,8 @@
 
 mod pattern;
 
+use std::collections::BTreeSet;
+
 use http::{HeaderName, HeaderValue, StatusCode};
 use weft_compose::text::excerpt;
 use weft_compose::trigger::route::response_headers::{check_value, checked_name};
@@ -97,6 +99,13 @@ impl Rules {
                     block = Some(added.is_ok());
                     Some(added.map_err(|reason| format!("{reason}; the headers below it are not set")))
                 }
+                _ if is_meant_as_pattern(line) => {
+                    block = Some(false);
+                    Some(Err(
+                        "expected a path that begins with a slash; the headers below it are not set"
+                            .to_owned(),
+                    ))
+                }
                 (_, Some(true)) => Some(self.add_header(line)),
                 (_, Some(false)) => None,
                 (_, None) => Some(Err(
@@ -179,10 +188,23 @@ impl Rules {
             .map(|(file, line, pattern)| (*file, *line, pattern.as_str()))
     }
 
-    /// The changes of all rules that match `path` on `host`.
-    pub(super) fn headers(&self, host: &str, path: &str) -> Result<Overrides, TooLong> {
+    /// A host name for each rule that names one, and the empty name for all other hosts.
+    pub(super) fn example_hosts(&self) -> BTreeSet<&str> {
+        let urls = self.sources().filter(|(.., pattern)| !pattern.starts_with('/'));
+        // A placeholder matches its own name.
+        urls.filter_map(|(.., url)| url.split('/').nth(2))
+            .chain([""])
+            .collect()
+    }
+
+    /// The changes of all rules that match one of `paths` on `host`.
+    pub(super) fn headers<'p>(
+        &self,
+        host: &str,
+        paths: impl IntoIterator<Item = &'p str>,
+    ) -> Result<Overrides, TooLong> {
         let (mut changes, mut room) = (Vec::new(), RESULT_LEN_MAX);
-        for (block, values) in self.headers.matching(host, path) {
+        for (block, values) in self.headers.matching(host, paths) {
             for (name, value) in block {
                 let value = value
                     .as_ref()
@@ -205,7 +227,7 @@ impl Rules {
         (prefix, path): (&str, &str),
         query: Option<&str>,
     ) -> Result<Option<(StatusCode, String)>, TooLong> {
-        let Some((Redirect { to, status }, values)) = self.redirects.matching("", path).into_iter().next()
+        let Some((Redirect { to, status }, values)) = self.redirects.matching("", [path]).into_iter().next()
         else {
             return Ok(None);
         };
@@ -228,6 +250,13 @@ impl Rules {
 
 fn is_scheme(text: &str) -> bool {
     text.eq_ignore_ascii_case("https") || text.eq_ignore_ascii_case("http")
+}
+
+/// Whether a line of `_headers` that does not begin like a path is still more like a path than like a header.
+fn is_meant_as_pattern(line: &str) -> bool {
+    let line = without_comment(line);
+    let name = line.split([':', ' ', '\t']).next().unwrap_or_default();
+    !line.starts_with('!') && (name == line || name.is_empty() || name.contains(['/', '*']))
 }
 
 fn without_comment(line: &str) -> &str {
@@ -269,6 +298,12 @@ fn redirect_target(text: &str) -> Result<String, String> {
         }
         None if target.starts_with("//") => {
             Err("the target begins with two slashes: write `https://` before its host".to_owned())
+        }
+        None if target.split_once(':').is_some_and(|(scheme, _)| {
+            !scheme.is_empty() && scheme.bytes().all(|b| b.is_ascii_alphabetic())
+        }) =>
+        {
+            Err("the target must be a path, or a URL that begins with `https://` or `http://`".to_owned())
         }
         None => Ok(format!("/{}", target.trim_start_matches('/'))),
     }
@@ -326,6 +361,7 @@ mod tests {
             "https://old.example/* https://new.example/:splat",
             "/a/* https://example.com:splat",
             "/a //other.example",
+            "/a mailto:a@example.com",
             "/*/b/* /c",
             "/* /en/:splat",
             "/a",
@@ -350,16 +386,39 @@ mod tests {
             ),
         ] {
             let mut response = Response::new(());
-            rules.headers(host, path).unwrap().apply(&mut response, false);
+            rules.headers(host, [path]).unwrap().apply(&mut response, false);
             assert_eq!(*response.headers(), crate::headers::of(expected), "{host}{path}");
+        }
+    }
+
+    #[test]
+    fn headers_below_a_malformed_pattern_do_not_join_the_previous_block() {
+        for pattern in [
+            "assets/*",
+            "*.html",
+            "about # a page",
+            "users/:id",
+            ":id",
+            "example.com/a",
+        ] {
+            let (rules, problems) = rules(
+                RuleFile::Headers,
+                &format!("/*\nX-A 1\nX-B: 1\n{pattern}\nX-C: 1"),
+            );
+            assert_eq!(problems, [2, 4], "{pattern}");
+            assert_eq!(
+                rules.headers("", ["/", "/index.html"]).unwrap().0.len(),
+                1,
+                "{pattern}"
+            );
         }
     }
 
     #[test]
     fn a_long_path_cannot_multiply_into_a_huge_response() {
         let (rules, _) = rules(RuleFile::Headers, &format!("/*\nX-A: {}", ":splat".repeat(1_000)));
-        assert!(rules.headers("", "/a").is_ok());
-        assert!(rules.headers("", &"/a".repeat(1_000)).is_err());
+        assert!(rules.headers("", ["/a"]).is_ok());
+        assert!(rules.headers("", [&*"/a".repeat(1_000)]).is_err());
     }
 
     proptest! {
@@ -370,7 +429,7 @@ mod tests {
         ) {
             for file in RuleFile::ALL {
                 let (rules, _) = rules(file, &lines.join("\n"));
-                prop_assert!(rules.headers("a", &path).is_ok());
+                prop_assert!(rules.headers("a", [&*path]).is_ok());
                 let location = rules.redirect(("", &path), None).unwrap().unwrap_or_default().1;
                 prop_assert!(!location.starts_with("//") && !location.starts_with("/\\"), "{}", location);
             }

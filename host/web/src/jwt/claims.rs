@@ -61,22 +61,38 @@ fn strings(claim: &Value) -> Option<Vec<&str>> {
     }
 }
 
-/// Whether the claim `name` is or contains one of the `accepted` values. Dots in the name lead into objects, unless a claim has
-/// that very name, as the URLs of Auth0 do.
-fn has_claim(claims: &Value, name: &str, accepted: &[String]) -> bool {
+/// The claim `name`. Dots in the name lead into objects, unless a claim has that very name, as the URLs of Auth0 do.
+pub(super) fn named<'c>(claims: &'c Value, name: &str) -> Option<&'c Value> {
     let nested = || name.split('.').try_fold(claims, |object, key| object.get(key));
-    let is_accepted = |text: &str| accepted.iter().any(|own| own == text);
-    let matches = |value: &Value| match value {
-        // OAuth separates scopes with spaces.
-        Value::String(scopes) if ["scope", "scp"].contains(&name) => scopes.split(' ').any(is_accepted),
-        Value::String(text) => is_accepted(text),
-        Value::Bool(_) | Value::Number(_) => is_accepted(&value.to_string()),
-        _ => false,
+    claims.get(name).or_else(nested)
+}
+
+/// Whether the claim `name` is or contains one of the `accepted` values.
+fn has_claim(claims: &Value, name: &str, accepted: &[String]) -> bool {
+    let values = match named(claims, name) {
+        Some(Value::Array(items)) => items.as_slice(),
+        claim => claim.map_or(&[][..], std::slice::from_ref),
     };
-    match claims.get(name).or_else(nested) {
-        Some(Value::Array(items)) => items.iter().any(matches),
-        claim => claim.is_some_and(matches),
-    }
+    let has = |wanted: &str| {
+        values.iter().any(|value| match value {
+            Value::String(scopes) if is_scope(name) => scopes.split(' ').any(|scope| scope == wanted),
+            Value::String(text) => text == wanted,
+            Value::Bool(_) | Value::Number(_) => wanted.parse::<Value>().is_ok_and(|wanted| wanted == *value),
+            _ => false,
+        })
+    };
+    accepted.iter().any(|own| {
+        if is_scope(name) {
+            own.split(' ').all(has)
+        } else {
+            has(own)
+        }
+    })
+}
+
+/// Whether the claim contains scopes, which OAuth separates with spaces.
+fn is_scope(name: &str) -> bool {
+    ["scope", "scp"].contains(&name)
 }
 
 #[cfg(test)]
@@ -119,6 +135,16 @@ mod tests {
             (&requires("client_id", "web"), json!({}), false),
             (&requires("scope", "read"), json!({ "scope": "write read" }), true),
             (&requires("scope", "read"), json!({ "scope": "reader" }), false),
+            (
+                &requires("scp", "read write"),
+                json!({ "scp": ["write", "a", "read"] }),
+                true,
+            ),
+            (
+                &requires("scope", "read write"),
+                json!({ "scope": "read" }),
+                false,
+            ),
             (&requires("verified", "true"), json!({ "verified": true }), true),
             (
                 &requires("realm.roles", "admin"),

@@ -76,7 +76,10 @@ export const options = ({ issuer, jwks, token }) => ({
   spinHeaders: {
     target: "actor",
     route: { spinHeaders: true },
-    check: async ({ header, path }) => assert((await header("spin-full-url")).includes(path)),
+    async check({ header, has, path }) {
+      // The headers describe the request as the actor receives it.
+      assert.equal(new URL(await header("spin-full-url")).pathname, `${has("stripPrefix") ? "" : path}/header`);
+    },
   },
   fallback: {
     target: "files",

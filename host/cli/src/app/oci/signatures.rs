@@ -119,7 +119,7 @@ async fn bundled(registry: &Registry<'_>, digest: &str) -> Result<Vec<Signed>, P
     );
     let fetched = stream::iter(referrers).map(|referrer| signature_in(registry, referrer));
     let found: Vec<_> = fetched.buffered(FETCHES_MAX).try_collect().await?;
-    Ok(at_most(found.into_iter().flatten().collect(), digest))
+    Ok(at_most(found.into_iter().flatten().rev().collect(), digest))
 }
 
 /// Whether a referrer or its descriptor may be a signature. Not every registry and version of cosign names the kind there.

@@ -173,6 +173,7 @@ pub(crate) fn prepare(
             "weft: {name} is served at /{name}, because {holder} has the route /"
         ));
     }
+    super::older_leader::check(client, &deployment)?;
     let signatures = required_signatures(client, &deployment, registries)?;
     let app = deployment.manifest.app.value.clone();
     // Hosts do not read WIT files, so they get a manifest that contains the types.

@@ -223,3 +223,24 @@ async fn server_that_keeps_timing_out_is_cut_off_and_other_servers_are_not() {
         .await;
     assert_eq!(text(&host, &works).await, "ConnectionTerminated\n");
 }
+
+#[tokio::test]
+async fn error_after_an_earlier_response_does_not_say_that_the_request_never_arrived() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let links = format!("wasi:http/outgoing-handler: {{ allow: ['{url}'], retries: 1 }}");
+    let host = Weft::app(&app(FETCH, &links), &[]);
+    let answers_once = async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        drop(listener);
+        assert!(stream.read(&mut [0; 4_096]).await.unwrap() > 0);
+        let response = "HTTP/1.1 504 Gateway Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+        stream.write_all(response.as_bytes()).await.unwrap();
+        stream
+    };
+    let path = format!("/?url={url}/");
+    let (error, _stream) = tokio::join!(text(&host, &path), answers_once);
+    assert_eq!(error, "ConnectionTerminated\n");
+}

@@ -235,6 +235,11 @@ fn option_that_can_never_take_effect_gets_a_note() {
             "",
             "`circuitBreaker: false` has no effect",
         ),
+        (
+            "timeout: 60s",
+            "limits: { timeout: 90s }",
+            "the actor's own `limits.timeout` is 30s",
+        ),
         ("timeout: 29s, retries: 3", "", ""),
         ("timeout: 30s, retries: 3, queue: db", "", ""),
     ] {

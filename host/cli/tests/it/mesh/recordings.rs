@@ -82,7 +82,7 @@ async fn rehearsal_stops_a_release_that_breaks_one_endpoint_before_any_request_f
         )
     };
     assert_has(&planned(0, "fixed"), "41 same, 0 differs, 0 broken, 0 not-judged");
-    assert_has(&planned(0, "moved"), "0 same, 1 differs, 0 broken, 40 not-judged");
+    assert_has(&planned(1, "moved"), "0 same, 1 differs, 0 broken, 40 not-judged");
     assert_has(
         &planned(1, "buggy"),
         "× `GET /draw`: it ends with trap instead of status 200",
@@ -139,6 +139,13 @@ async fn rehearsal_does_not_pass_for_requests_of_a_scanner_a_changed_route_or_a_
             "sed 's|actor: api|&, path: /v2|' app.yaml > v2.yaml; weft plan v2.yaml --rehearse",
         ),
         "0 same, 0 differs, 0 broken, 3 not-judged",
+    );
+    assert_has(
+        &run(
+            0,
+            "sed 's|actor: api|&, compress: true, responseHeaders: { x-a: b }|' app.yaml > v2.yaml; weft plan v2.yaml --rehearse",
+        ),
+        "3 same",
     );
     host.kill();
     lattice.hosts[0].get("/favicon.ico").await;

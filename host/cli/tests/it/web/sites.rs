@@ -1,7 +1,7 @@
 //! Sites as their generators write them: immutable files, `_headers`, `_redirects`, and the headers of a route.
 
 use super::ask;
-use crate::support::{AppFile, Weft, assert_has, weft};
+use crate::support::{AppFile, Weft, assert_has, released_command, weft};
 
 fn site(routes: &str) -> AppFile {
     let app = AppFile::new(&format!("apiVersion: weft/v1\nname: site\nroutes: [{routes}]"));
@@ -67,6 +67,95 @@ async fn code_and_immutable_files_outlive_a_deploy_and_a_changed_immutable_file_
             );
         }
     }
+}
+
+#[tokio::test]
+async fn kept_file_follows_the_declarations_of_its_own_revision() {
+    let app = site("{ files: dist, immutable: [v1] }");
+    app.beside(
+        "dist/_headers",
+        "/a.js\n  X-A: 1\nhttps://:sub.example.com/lib/*\n  Cache-Control: immutable",
+    );
+    for name in ["v1/logo.png", "img/withdrawn.png", "a.js", "lib/a.txt"] {
+        app.beside(&format!("dist/{name}"), "first");
+    }
+    let weft = Weft::app(&app, &[]);
+    std::fs::remove_dir_all(app.path().with_file_name("dist")).unwrap();
+    app.write("apiVersion: weft/v1\nname: site\nroutes: [{ files: dist, immutable: [img] }]");
+    app.beside("dist/lib/a.txt", "second");
+    assert_has(&deploy(&weft, &app).await, "immutable: lib/a.txt. ");
+    assert_has(
+        weft.get("/v1/logo.png").await.header("cache-control"),
+        "immutable",
+    );
+    assert_eq!(weft.get("/img/withdrawn.png").await.status, 404);
+    assert_eq!(weft.get("/a.js").await.header("x-a"), "1");
+    app.beside("dist/v1/logo.png", "third");
+    assert_has(&deploy(&weft, &app).await, "immutable: v1/logo.png. ");
+}
+
+#[tokio::test]
+async fn script_that_another_route_guarded_is_never_served_as_a_kept_file() {
+    let routes = "{ files: dist }, { files: dist/admin, path: /admin, jwt: { issuer: i, jwks: 'http://127.0.0.1:1' } }";
+    let (guarded, open) = (site(routes), site("{ files: dist }"));
+    guarded.beside("dist/admin/report.js", "secret");
+    guarded.beside("dist/new.js", "public");
+    // The host fetches the keys from its own site. This key is the example of RFC 8037.
+    open.beside(
+        "dist/keys.json",
+        r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#,
+    );
+    let weft = Weft::app(&guarded, &[]);
+    let routes = routes.replace("127.0.0.1:1", &format!("{}/keys.json", weft.http));
+    let status = async |path| weft.get(path).await.status;
+    assert_eq!(status("/admin/report.js").await, 401);
+    deploy(&weft, &open).await;
+    assert_eq!(status("/admin/report.js").await, 404);
+    guarded.write(&format!(
+        "apiVersion: weft/v1\nname: site\nroutes: [{routes}]\nrollout: {{ steps: [1%], each: 1h }}"
+    ));
+    weft.cli(&["deploy", &guarded.arg(), "--paused"]).await;
+    assert_eq!(status("/new.js").await, 200);
+    for path in ["/admin/report.js", "/%61dmin/report.js"] {
+        assert_ne!(status(path).await, 200, "{path}");
+    }
+    weft.cli(&["rollout", "abort", "site"]).await;
+    assert_ne!(status("/admin/report.js").await, 200);
+}
+
+#[tokio::test]
+async fn page_has_its_headers_under_each_name_and_a_rule_may_remove_its_final_slash() {
+    let app = site("{ files: dist }");
+    app.beside(
+        "dist/_headers",
+        "/*\n  X-A: all\n/\n  X-A: home\n/login\n  X-A: login",
+    );
+    app.beside("dist/_redirects", "/*/ /:splat 301");
+    app.beside("dist/login.html", "page");
+    app.beside("dist/docs/index.html", "page");
+    let weft = Weft::app(&app, &[]);
+    for (path, expected) in [
+        ("/index.html", "all, home"),
+        ("/login.html", "all, login"),
+        ("/login", "all, login"),
+        ("/docs", "all"),
+    ] {
+        let reply = weft.get(path).await;
+        assert_eq!((reply.status, reply.header("x-a")), (200, expected), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn cache_control_of_a_route_decides_whether_a_changed_file_is_named() {
+    let app = site(
+        "{ files: dist, path: /kept, responseHeaders: { Cache-Control: 'max-age=600, immutable' } }, \
+         { files: dist, path: /checked, immutable: ['*'], responseHeaders: { Cache-Control: no-cache } }",
+    );
+    let weft = Weft::app(&app, &[]);
+    app.beside("dist/index.html", "next");
+    let warnings = deploy(&weft, &app).await;
+    assert_has(&warnings, "/kept: browsers keep the old content");
+    assert!(!warnings.contains("/checked"), "{warnings}");
 }
 
 #[tokio::test]
@@ -187,4 +276,20 @@ async fn headers_of_a_route_cover_its_errors_and_a_redirect_fills_in_its_paramet
             "{message}"
         );
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the path of a released `weft` in WEFT_TEST_RELEASED_PROGRAM"]
+async fn released_leader_gets_no_rule_without_a_warning() {
+    let (nats, mut program) = (weft_servers::Nats::start(""), released_command());
+    program.args(["host", "--nats", &nats.url(), "--name", "old", "--controller"]);
+    let old = Weft::spawn(program, tempfile::tempdir().unwrap().into());
+    let app = site("{ files: dist }");
+    app.beside("dist/_redirects", "# moved\n/a /b");
+    assert_has(&deploy(&old, &app).await, "dist/_redirects:2: some hosts ignore");
+    let app = site("{ path: '/u/:name', redirect: '/users/:name' }");
+    assert_has(
+        &old.cli_fails(1, &["deploy", &app.arg()]).await,
+        "upgrade all hosts first",
+    );
 }

@@ -16,7 +16,7 @@ use crate::bindings::operation::Running;
 use crate::error::{CallError, ErrorKind};
 use crate::invocation::Invocation;
 use crate::link::fault::INJECTED;
-use crate::link::handling::{Stopped, Verdict, verdict, within};
+use crate::link::handling::{Stopped, Verdict, begins_late, verdict, within};
 use crate::link::hosts::HostChoice;
 use crate::link::{HttpActor, HttpRoute, LinkTable, Links};
 
@@ -117,6 +117,9 @@ pub(super) async fn send(
         if let Some((tape, handling)) = call.active_tape().zip(handling) {
             tape.begins_attempt(&handling.options);
         }
+        let is_late = handling.is_some_and(|handling| {
+            begins_late(&handling.options, call.deadline(), call.actor.limits.timeout)
+        });
         let begun = match &mut attempts {
             Some(attempts) => attempts.begin().await,
             None => Ok(None),
@@ -136,7 +139,10 @@ pub(super) async fn send(
                 record_stopped(call, &method, &to, stopped).await,
             )),
         };
-        let mut verdict = verdict_of(&result, is_idempotent);
+        let mut verdict = match &result {
+            Err(Failure::Actor(error)) if is_late && error.kind == ErrorKind::Deadline => Verdict::Unknown,
+            result => verdict_of(result, is_idempotent),
+        };
         if let Verdict::Fails { is_safe_to_retry, .. } = &mut verdict {
             *is_safe_to_retry &= source.is_repeatable();
         }
@@ -145,7 +151,11 @@ pub(super) async fn send(
             .and_then(|attempts| attempts.should_retry(verdict, Some(call.deadline())))
         {
             Some(pause) => {
-                after_start = result.err().filter(Failure::may_have_started).or(after_start);
+                // A response cannot be kept, because it holds a connection or a slot of the callee.
+                let failure = result
+                    .err()
+                    .unwrap_or(Failure::Network(HttpError::ConnectionTerminated));
+                after_start = Some(failure).filter(Failure::may_have_started).or(after_start);
                 tokio::time::sleep(pause).await;
             }
             None => break result,
@@ -164,6 +174,7 @@ pub(super) async fn send(
         Failure::Network(error) => denied_or_failed(call, route, &to, error),
         Failure::Actor(error) => match error.kind {
             ErrorKind::Deadline => Error::HttpResponseTimeout,
+            ErrorKind::Unavailable if error.may_have_started => Error::ConnectionTerminated,
             ErrorKind::Overloaded(_) | ErrorKind::Unavailable | ErrorKind::NotFound => {
                 Error::DestinationUnavailable
             }

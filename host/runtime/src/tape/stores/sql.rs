@@ -157,6 +157,13 @@ impl SqlTransaction for Taped<Box<dyn SqlTransaction>> {
     }
 
     fn rollback(self: Box<Self>) -> Answer<'static, ()> {
+        // New code that fails in a transaction rolls it back. The replay must go on, or it would not see that failure.
+        if crate::tape::current().is_some_and(|tape| {
+            tape.player()
+                .is_some_and(|player| !player.expects("sql.rollback"))
+        }) {
+            return Box::pin(async { Ok(()) });
+        }
         through(
             self.exchange("sql.rollback", Effect::Writes, &[]),
             self.inner.rollback(),

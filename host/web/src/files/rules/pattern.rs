@@ -183,11 +183,25 @@ impl<T> Table<T> {
         self.rules.last_mut()
     }
 
-    /// The rules that match `path` on `host`, in the order of their lines.
-    pub(super) fn matching(&self, host: &str, path: &str) -> Vec<(&T, Values<'_>)> {
+    /// The rules that match one of `paths` on `host`, in the order of their lines.
+    pub(super) fn matching<'p>(
+        &self,
+        host: &str,
+        paths: impl IntoIterator<Item = &'p str>,
+    ) -> Vec<(&T, Values<'_>)> {
         if self.rules.is_empty() {
             return Vec::new();
         }
+        let mut found = Vec::from_iter(paths.into_iter().flat_map(|path| self.positions(host, path)));
+        found.sort_by_key(|(at, _)| *at);
+        found.dedup_by_key(|(at, _)| *at);
+        found
+            .into_iter()
+            .map(|(at, values)| (&self.rules[at], values))
+            .collect()
+    }
+
+    fn positions(&self, host: &str, path: &str) -> Vec<(usize, Values<'_>)> {
         let url = host.to_ascii_lowercase() + &normal_path(path);
         let path = &url[host.len()..];
         let subjects = [path]
@@ -208,11 +222,6 @@ impl<T> Table<T> {
                 ),
             ))
         });
-        let mut found = Vec::from_iter(fixed.map(|at| (*at, Values::default())).chain(dynamic));
-        found.sort_by_key(|(at, _)| *at);
-        found
-            .into_iter()
-            .map(|(at, values)| (&self.rules[at], values))
-            .collect()
+        fixed.map(|at| (*at, Values::default())).chain(dynamic).collect()
     }
 }
