@@ -14,6 +14,8 @@ items, price, stock = meter.create_counter("items"), meter.create_histogram("pri
 def chain(id: int) -> str:
     with tracer.start_as_current_span("load item", attributes={"item": id, "price": 1.5, "is_cached": True}) as span:
         span.set_attribute("shelf", "north")
+        parent = trace.set_span_in_context(trace.NonRecordingSpan(span.get_span_context()))
+        tracer.start_span("by ids", parent).end()
         items.add(2, {"shelf": "north"})
         price.record(1.5)
         stock.set(9)

@@ -1,5 +1,5 @@
 // The actor in TypeScript for the suite in tests/it/project/telemetry.rs.
-import { metrics, trace } from "@opentelemetry/api";
+import { metrics, ROOT_CONTEXT, trace } from "@opentelemetry/api";
 import * as sql from "@weft/sdk/sql";
 import { Hono } from "hono";
 
@@ -17,6 +17,7 @@ app.get("/chain/:id", (c) => {
   const attributes = { item: Number(c.req.param("id")), price: 1.5, is_cached: true, shelf: "north" };
   return tracer.startActiveSpan("load item", { attributes }, async (span) => {
     const [{ name }] = sql.query("SELECT 'typescript' AS name");
+    tracer.startSpan("by ids", {}, trace.setSpanContext(ROOT_CONTEXT, span.spanContext())).end();
     items.add(2, { shelf: "north" });
     price.record(1.5);
     stock.record(9);

@@ -119,6 +119,11 @@ routes: [{{ actor: front }}]
         (&lattice.hosts[0], "back on bad"),
         (&lattice.hosts[2], "back on this host"),
     ] {
+        // A host learns up to a second later that another host has begun to serve.
+        weft_servers::eventually("the good host is known", async || {
+            text(host, "/call/typed?how=env").await == "Ok(42)"
+        })
+        .await;
         let conditions = weft_servers::eventually("the bad host is cut off", async || {
             for _ in 0..20 {
                 assert_eq!(text(host, "/call/typed?how=env").await, "Ok(42)");

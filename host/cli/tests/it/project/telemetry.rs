@@ -175,6 +175,14 @@ async fn one_trace_through_three_languages_arrives_at_the_collectors_receiver() 
             .find(|parent| Some(parent.span_id) == child.parent_span_id);
     }
     assert_eq!(own_ancestors, 3);
+    // TypeScript and Python each name the parent of one span only by its ids.
+    let parents = spans.iter().filter(|span| span.name == "by ids").map(|child| {
+        let parent = spans
+            .iter()
+            .find(|parent| Some(parent.span_id) == child.parent_span_id);
+        parent.map(|parent| (parent.name.as_str(), parent.resource == child.resource))
+    });
+    assert_eq!(Vec::from_iter(parents), [Some(("load item", true)); 2]);
     weft.get("/chain/7").await;
     for (actor, route) in [("typescript", "/chain/:id"), ("python", "/chain/<int:id>")] {
         check(&weft, &collector, actor, route, 2).await;
