@@ -17,6 +17,12 @@ const MODES: [&str; 3] = [
     "pool_mode = transaction\nignore_startup_parameters = options",
 ];
 
+/// The URL for a test that opens many connections at once. Without optimization, hashing their passwords takes seconds on a busy
+/// machine.
+fn patient_url(server: &Postgres, pooler: &PgBouncer) -> String {
+    format!("{}?connect_timeout=30", server.url_at(pooler.port()))
+}
+
 async fn text(database: &dyn Sql, statement: &str) -> String {
     match &database.query(statement, Vec::new(), None).await.unwrap().rows[0][0] {
         SqlValue::Text(text) => text.clone(),
@@ -35,7 +41,7 @@ async fn passes_the_conformance_suite_through_pgbouncer() {
                 run(&admin, "CREATE SCHEMA public").await;
             };
             tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(emptied));
-            Arc::new(open(&server.url_at(pooler.port())))
+            Arc::new(open(&patient_url(&server, &pooler)))
         };
         let dialect = SqlDialect {
             blob: "BYTEA",
@@ -94,7 +100,7 @@ async fn limits_and_forms_of_values_hold_behind_a_pooler() {
 async fn clients_that_share_one_connection_of_a_pooler_leave_nothing_on_it() {
     let server = Postgres::start();
     let pooler = PgBouncer::start(&server, "pool_mode = transaction\ndefault_pool_size = 1");
-    let [one, other] = [(); 2].map(|()| open(&server.url_at(pooler.port())));
+    let [one, other] = [(); 2].map(|()| open(&patient_url(&server, &pooler)));
     let body = "$$ SELECT pg_advisory_lock(1); SELECT set_config('search_path', 'left', false) $$";
     let script = Script {
         before: "SELECT 1".to_owned(),
