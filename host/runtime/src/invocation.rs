@@ -290,6 +290,13 @@ impl Invocation {
         span
     }
 
+    /// The id of the guest's active span, or of the invocation's span. An operation that starts in another task needs it in
+    /// advance, because the guest may have left that span by then.
+    pub(crate) fn active_span_id(&self) -> u64 {
+        let of_guest = self.guest_spans.get().and_then(|spans| spans.parent_for_host());
+        of_guest.unwrap_or_else(|| self.span.at().span_id)
+    }
+
     /// The hop count for a nested call of this invocation.
     ///
     /// # Errors

@@ -167,7 +167,7 @@ impl WasiHttpHooks for HttpHooks {
         let _ = request.body().is_end_stream();
         // The guest may select another link before the future is polled.
         let selected = call.selected.of(import.0);
-        let tape = call.active_tape().cloned();
+        let (parent, tape) = (call.active_span_id(), call.active_tape().cloned());
         let has_new_rules = call.target().links.has_new_rules;
         let rules =
             has_new_rules.then(|| new_rules(route_of(&call, (import, selected), request.uri()), &request));
@@ -176,10 +176,10 @@ impl WasiHttpHooks for HttpHooks {
                 let to = request.uri().clone();
                 let route = route_of(&call, (import, selected), &to);
                 let response = if route.actor.is_none() && route.handling.is_none() {
-                    let sent = attempt(&call, route, request, options, None).await;
+                    let sent = attempt(&call, parent, route, request, options, None).await;
                     sent.map_err(|error| denied_or_failed(&call, route, &to, error))?
                 } else {
-                    Box::pin(linked::send(&call, route, request, options)).await?
+                    Box::pin(linked::send(&call, parent, route, request, options)).await?
                 };
                 let (kind, name) = match &route.actor {
                     Some(actor) => (PartKind::Actor, actor.name.as_str().into()),
@@ -232,9 +232,10 @@ fn new_rules(route: &HttpRoute, request: &Request<WasiBody>) -> NewRules {
     }
 }
 
-/// Sends a request to the network once, within its own span. The response's head must arrive before `due`.
+/// Sends a request to the network once, within its own span below `parent`. The response's head must arrive before `due`.
 async fn attempt(
     call: &Invocation,
+    parent: u64,
     route: &HttpRoute,
     mut request: Request<WasiBody>,
     options: Option<RequestOptions>,
@@ -242,6 +243,7 @@ async fn attempt(
 ) -> Result<Response, HttpError> {
     let (running, to) = (
         Running::start(call, Operation::HttpRequest)
+            .under(parent)
             .waiting_for(PartKind::Server, server(request.uri()).into()),
         request.uri().clone(),
     );

@@ -167,6 +167,12 @@ impl<'a> Running<'a> {
         }
     }
 
+    /// Makes the span with the id `parent` the parent of its span.
+    pub(crate) fn under(self, parent: u64) -> Self {
+        self.span.set_parent(parent);
+        self
+    }
+
     /// Names the actor or the server that answers.
     pub(crate) fn waiting_for(mut self, kind: PartKind, name: Arc<str>) -> Self {
         (self.part.kind, self.part.name) = (kind, Some(name));

@@ -128,6 +128,32 @@ async fn rust_reports_its_route_spans_and_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn outgoing_request_belongs_to_the_span_in_which_the_guest_sent_it() {
+    let (collector, actor) = (TestCollector::start().await.unwrap(), guest(INSTRUMENTED));
+    // The first actor calls an actor, and the second one a server that is not allowed.
+    let weft = serve(&[("first", &actor), ("second", &actor)], &collector.endpoint());
+    for _ in 0..20 {
+        weft.get("/chain/7").await;
+    }
+    let parents = eventually("all requests have arrived with their parents", async || {
+        let all = collector.spans();
+        let requests = all
+            .iter()
+            .filter(|span| span.name == "GET" && span.kind == SpanKind::Client);
+        let parents = requests.filter_map(|request| {
+            all.iter()
+                .find(|span| Some(span.span_id) == request.parent_span_id)
+        });
+        when(
+            Vec::from_iter(parents.map(|parent| parent.name.clone())),
+            |names| names.len() == 40,
+        )
+    })
+    .await;
+    assert_eq!(parents, ["load item"; 40]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "compiles interpreters: `cargo xtask faults --only signals` installs the receiver, and runs this test"]
 async fn one_trace_through_three_languages_arrives_at_the_collectors_receiver() {
     let typescript = build(

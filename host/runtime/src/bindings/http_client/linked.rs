@@ -93,6 +93,7 @@ fn is_before_request(error: &HttpError) -> bool {
 
 pub(super) async fn send(
     call: &Invocation,
+    parent: u64,
     route: &HttpRoute,
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
@@ -128,15 +129,15 @@ pub(super) async fn send(
         let result = match (&route.actor, begun) {
             (Some(actor), begun) => {
                 let hosts = attempts.as_mut().map(|attempts| &mut attempts.hosts);
-                to_actor(call, actor, request, begun, hosts)
+                to_actor(call, parent, actor, request, begun, hosts)
                     .await
                     .map_err(Failure::Actor)
             }
-            (None, Ok(due)) => attempt(call, route, request, options, due)
+            (None, Ok(due)) => attempt(call, parent, route, request, options, due)
                 .await
                 .map_err(Failure::Network),
             (None, Err(stopped)) => Err(Failure::Network(
-                record_stopped(call, &method, &to, stopped).await,
+                record_stopped(call, parent, &method, &to, stopped).await,
             )),
         };
         let mut verdict = match &result {
@@ -221,7 +222,13 @@ fn verdict_of(result: &Result<Response, Failure>, is_idempotent: bool) -> Verdic
 }
 
 /// Records a request that a circuit breaker or a fault kept from the network, and returns its error.
-async fn record_stopped(call: &Invocation, method: &http::Method, to: &Uri, stopped: Stopped) -> HttpError {
+async fn record_stopped(
+    call: &Invocation,
+    parent: u64,
+    method: &http::Method,
+    to: &Uri,
+    stopped: Stopped,
+) -> HttpError {
     let error = || match stopped {
         Stopped::CutOff => {
             HttpError::DestinationUnavailable("the circuit breaker of the link is open".to_owned())
@@ -230,8 +237,9 @@ async fn record_stopped(call: &Invocation, method: &http::Method, to: &Uri, stop
         Stopped::Injected(InjectedFailure::Trap) => HttpError::ConnectionTerminated,
         Stopped::Injected(_) => HttpError::DestinationUnavailable(INJECTED.to_owned()),
     };
-    let running =
-        Running::start(call, Operation::HttpRequest).waiting_for(PartKind::Server, super::server(to).into());
+    let running = Running::start(call, Operation::HttpRequest)
+        .under(parent)
+        .waiting_for(PartKind::Server, super::server(to).into());
     describe(&running.span, call, method, to);
     let _ = running
         .run(async { Err::<(), _>(RequestFailure { to, error: error() }) })
@@ -242,13 +250,16 @@ async fn record_stopped(call: &Invocation, method: &http::Method, to: &Uri, stop
 /// Sends a request to an actor once, within its own span.
 async fn to_actor(
     call: &Invocation,
+    parent: u64,
     actor: &HttpActor,
     mut request: Request<WasiBody>,
     begun: Result<Option<Instant>, Stopped>,
     hosts: Option<&mut HostChoice<'_>>,
 ) -> Result<Response, CallError> {
     let (running, name) = (
-        Running::start(call, Operation::HttpRequest).waiting_for(PartKind::Actor, actor.name.as_str().into()),
+        Running::start(call, Operation::HttpRequest)
+            .under(parent)
+            .waiting_for(PartKind::Actor, actor.name.as_str().into()),
         service_name(actor.name.as_str()),
     );
     call.note_callee(&actor.name, &running.span);
