@@ -1,4 +1,4 @@
-//! What a rehearsal on one host can judge, and what happens if it cannot.
+//! The verdicts of a rehearsal on one host, and the pause if it can judge nothing.
 
 use crate::apps::link_options::Work;
 use crate::replay::{assert_all_same, raffle, recorded, shell};

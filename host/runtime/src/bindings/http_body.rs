@@ -45,6 +45,9 @@ const STREAMED_LEN_MAX: usize = 256 << 10;
 const INVOCATION_LEN_MAX: usize = 16 << 20;
 /// Bytes that an empty body can always accept despite the invocation's limit, so that other bodies cannot block it.
 const SHARE_LEN_MIN: usize = 64 << 10;
+/// Bytes of a request that are still accepted after its reader has left, as a socket's buffer would accept them. A server may
+/// answer before it reads, and many clients report a failed write instead of that answer.
+const UNWANTED_LEN_MAX: u64 = 64 << 10;
 /// Shorter writes are joined while they wait.
 const SHORT_LEN: usize = 16 << 10;
 
@@ -189,8 +192,11 @@ impl Pipe {
     /// Whether the body has ended, or the reader left before it received the whole body. If the reader did receive the
     /// announced length, the stream stays open, so that excess bytes are detected.
     fn is_closed(&self, state: &State) -> bool {
-        state.end.is_some()
-            || state.is_reader_gone && !(self.is_delivered(state) && state.written == state.read)
+        let stays_open = match self.side {
+            Side::Request => state.written < UNWANTED_LEN_MAX,
+            Side::Response => self.is_delivered(state) && state.written == state.read,
+        };
+        state.end.is_some() || state.is_reader_gone && !stays_open
     }
 
     /// Logs that a guest wrote more than it announced. The reader already has the announced length, so it cannot report
@@ -320,6 +326,10 @@ impl OutputStream for BodyStream {
         state.allowed = allowed;
         let written = state.written + bytes.len() as u64;
         let Some(announced) = pipe.announced.filter(|announced| written > *announced) else {
+            if state.is_reader_gone {
+                state.written = written;
+                return Ok(());
+            }
             // Counted before the bytes can be read, which subtracts them again.
             pipe.call.unread_bytes.fetch_add(bytes.len(), Relaxed);
             state.push(bytes);

@@ -133,7 +133,8 @@ async fn outgoing_request_belongs_to_the_span_in_which_the_guest_sent_it() {
     // The first actor calls an actor, and the second one a server that is not allowed.
     let weft = serve(&[("first", &actor), ("second", &actor)], &collector.endpoint());
     for _ in 0..20 {
-        weft.get("/chain/7").await;
+        // Both requests can end before the guest has written their empty bodies, which must not hide their outcomes.
+        assert_eq!(weft.get("/chain/7").await.text(), "rust Internal Server Error");
     }
     let parents = eventually("all requests have arrived with their parents", async || {
         let all = collector.spans();
