@@ -134,7 +134,7 @@ async fn outgoing_request_belongs_to_the_span_in_which_the_guest_sent_it() {
     let weft = serve(&[("first", &actor), ("second", &actor)], &collector.endpoint());
     for _ in 0..20 {
         // Both requests can end before the guest has written their empty bodies, which must not hide their outcomes.
-        assert_eq!(weft.get("/chain/7").await.text(), "rust Internal Server Error");
+        assert_eq!(weft.get("/chain/7").await.text(), "rust Internal Server Error\n");
     }
     let parents = eventually("all requests have arrived with their parents", async || {
         let all = collector.spans();
