@@ -40,7 +40,7 @@ struct Revisions<'a> {
     loaded: Loaded,
 }
 
-/// What the replay of one recording says about a release.
+/// The result of replaying one recording on a release.
 struct Judgment {
     verdict: Verdict,
     reason: String,

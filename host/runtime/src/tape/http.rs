@@ -91,7 +91,7 @@ impl Take for Response<()> {
 
 type Sent = Result<Response<WasiBody>, Error>;
 
-/// What the changed link of a replay says about one request.
+/// The rules that a changed link applies to one request of a replay.
 pub(crate) struct NewRules {
     pub(crate) options: LinkOptions,
     /// The error with which the link denies the request.
