@@ -153,10 +153,8 @@ impl Connector {
                     }
                     continue;
                 }
-                let opening = timeout(
-                    server.connect_wait(),
-                    self.open(number, *target, generation, &ended),
-                );
+                let login = self.clone().open(number, *target, generation, ended.clone());
+                let opening = timeout(server.connect_wait(), self.on_own_threads(login));
                 last = match ended.run_until_cancelled(opening).await {
                     Some(Ok(Ok(session))) => return Ok(session),
                     Some(Ok(Err(error))) => error,
@@ -240,11 +238,11 @@ impl Connector {
     }
 
     async fn open(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         number: usize,
         target: Target,
         generation: usize,
-        ended: &CancellationToken,
+        ended: CancellationToken,
     ) -> Result<Session, SqlError> {
         let server = &self.servers[number];
         // Each session has its own token, because every poll of a token takes its lock.
@@ -355,6 +353,23 @@ impl Connector {
             }
             Ok(())
         })
+    }
+
+    /// Computes `login` on the threads of this connector's runtime. Its sockets and tasks belong to the caller's runtime.
+    ///
+    /// Hashing a password takes milliseconds. The caller's thread may have a low priority, so that a login on a busy machine
+    /// would run out of time there, and the server would count as unreachable for all callers.
+    async fn on_own_threads<T: Send + 'static>(
+        &self,
+        login: impl Future<Output = Result<T, SqlError>> + Send + 'static,
+    ) -> Result<T, SqlError> {
+        let (caller, mut login) = (Handle::current(), Box::pin(login));
+        let task = AbortOnDropHandle::new(self.spawn(std::future::poll_fn(move |cx| {
+            let _entered = caller.enter();
+            login.as_mut().poll(cx)
+        })));
+        // Without a result, the runtime is shutting down.
+        task.await.unwrap_or(Err(SqlError::Closed))
     }
 
     /// Runs work that must outlast its caller and the caller's runtime.
@@ -528,5 +543,29 @@ impl Connections {
             return false;
         }
         session.idle() <= IDLE_TRUST || matches!(timeout(CHECK_WAIT, session.ask()).await, Ok(true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn login_takes_no_time_of_the_callers_thread_but_its_connection_belongs_to_the_caller() {
+        let own = Builder::new_multi_thread().thread_name("own").build().unwrap();
+        let caller = Builder::new_current_thread().build().unwrap();
+        let address = Address::of_provider("postgres://app@127.0.0.1/db").unwrap();
+        let connector =
+            own.block_on(async { Connector::new(&address, Vec::new(), false, TaskTracker::new()) });
+        let thread = || std::thread::current().name().map(str::to_owned);
+        let (of_login, of_connection) = caller
+            .block_on(connector.on_own_threads(async move {
+                let of_connection = Handle::current().spawn(async move { thread() }).await.unwrap();
+                Ok((thread(), of_connection))
+            }))
+            .unwrap();
+        assert_eq!((of_login.as_deref(), of_connection), (Some("own"), thread()));
     }
 }
