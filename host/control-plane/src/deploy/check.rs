@@ -342,11 +342,19 @@ pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -
                      or contains the `failure` of weft:calls/failures",
                 );
             }
-            if link.options.returns_failures && import.functions.iter().all(is_durable) {
-                note(
-                    &is_durable,
-                    "`onFailure` has no effect on these functions, because they run later, as jobs",
-                );
+            let only_for_waiting_callers = [
+                ("onFailure", link.options.returns_failures),
+                ("circuitBreaker", link.options.circuit_breaker.is_some()),
+            ];
+            for (option, is_set) in only_for_waiting_callers {
+                if is_set && import.functions.iter().all(is_durable) {
+                    note(
+                        &is_durable,
+                        &format!(
+                            "`{option}` has no effect on these functions, because they run later, as jobs"
+                        ),
+                    );
+                }
             }
             if link.options.queue.is_some() {
                 note(

@@ -242,6 +242,7 @@ fn option_that_can_never_take_effect_gets_a_note() {
         ),
         ("timeout: 29s, retries: 3", "", ""),
         ("timeout: 30s, retries: 3, queue: db", "", ""),
+        ("circuitBreaker: true, queue: db", "", ""),
     ] {
         let validated = weft(&[
             "validate",
@@ -260,6 +261,28 @@ fn option_that_can_never_take_effect_gets_a_note() {
             "{link}: {notes}"
         );
     }
+}
+
+#[test]
+fn options_for_waiting_callers_get_a_note_if_all_functions_run_as_jobs() {
+    let app = AppFile::new(
+        "
+apiVersion: weft/v1
+name: mail
+actors:
+  front:
+    component: front.wasm
+    links: { test:mail/outbox: { actor: other/back, queue: db, onFailure: error, circuitBreaker: true } }
+providers:
+  db: { capability: sql, backend: sqlite }
+",
+    );
+    let front = r#"(component (import "test:mail/outbox" (instance (export "send" (func)))))"#;
+    let file = app.path().with_file_name("front.wasm");
+    std::fs::write(file, wat::parse_str(front).unwrap()).unwrap();
+    let notes = String::from_utf8(weft(&["validate", &app.arg()]).stderr).unwrap();
+    assert_has(&notes, "`onFailure` has no effect on these functions");
+    assert_has(&notes, "`circuitBreaker` has no effect on these functions");
 }
 
 #[tokio::test]
