@@ -114,16 +114,19 @@ routes: [{{ actor: front }}]
 "
     ));
     lattice.deploy(&app).await;
+    // A host learns up to a second later that another host has begun to serve.
+    for host in &lattice.hosts {
+        weft_servers::eventually("the host knows that all hosts serve", async || {
+            let hosts = super::hosts_of(host).await;
+            hosts.iter().all(|seen| seen["applied_index"] != 0)
+        })
+        .await;
+    }
     // The first host chooses between two other hosts, and the bad host prefers itself.
     for (host, cut_off) in [
         (&lattice.hosts[0], "back on bad"),
         (&lattice.hosts[2], "back on this host"),
     ] {
-        // A host learns up to a second later that another host has begun to serve.
-        weft_servers::eventually("the good host is known", async || {
-            text(host, "/call/typed?how=env").await == "Ok(42)"
-        })
-        .await;
         let conditions = weft_servers::eventually("the bad host is cut off", async || {
             for _ in 0..20 {
                 assert_eq!(text(host, "/call/typed?how=env").await, "Ok(42)");
