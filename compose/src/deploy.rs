@@ -399,6 +399,7 @@ fn plan_revision(
         at: at.to_owned(),
         before: replaced,
         replaced_files,
+        copied: std::collections::BTreeSet::new(),
         previous: before
             .map(|app| app.record.revision)
             .filter(|previous| previous + 1 != revision),

@@ -8,7 +8,7 @@
 //! and created again can have an earlier revision again, so code that must detect changes compares the store's own
 //! revision of the key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +72,9 @@ pub struct AppRecord {
     /// The static files that recent deploys have replaced, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced_files: Vec<ReplacedFiles>,
+    /// The providers whose data was copied to another store during this revision. A default rollback keeps their stores.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub copied: BTreeSet<ProviderName>,
 }
 
 /// Static files that a route served before a deploy.

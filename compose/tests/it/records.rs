@@ -59,6 +59,7 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
 fn app() -> AppRecord {
     AppRecord {
         replaced_files: Vec::new(),
+        copied: std::collections::BTreeSet::new(),
         previous: None,
         rollout: None,
         v: VERSION,

@@ -514,10 +514,13 @@ impl Migrator {
                     .get(&app_key)
                     .await?
                     .ok_or(DriveError::NotYet("the provider's app has been deleted"))?;
-                decode::<AppRecord>(&app_key, &app.value)?;
+                let mut of_app = decode::<AppRecord>(&app_key, &app.value)?;
+                if (&put.from.backend, &put.from.config) != (&put.to.backend, &put.to.config) {
+                    of_app.copied.insert(name.clone());
+                }
                 write = write
                     .expect(&app_key, Expected::Modified(app.modified))
-                    .put(&app_key, app.value)
+                    .put(&app_key, encode(&of_app))
                     .expect(&provider_key, Expected::Modified(stored.modified))
                     .put(&provider_key, encode(&switched));
                 if let Some(host) = &put.to.host {

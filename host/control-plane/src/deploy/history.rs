@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use weft_compose::deploy::{Change, CurrentApp, retain};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
+use weft_compose::manifest::Provider;
 use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
 use weft_compose::{AppName, AppRecord, FaultKind, Manifest, parse};
 use weft_lattice::control::{CommitError, Entry};
@@ -95,11 +96,46 @@ impl Deployer {
         }
     }
 
+    /// The revision that a rollback deploys: `revision`, or by default the one before the current one with the stores that have
+    /// the app's data.
+    ///
+    /// # Errors
+    /// If it is not retained.
+    pub async fn rollback_target(
+        &self,
+        app: &AppName,
+        revision: Option<u64>,
+    ) -> Result<Retained, DeployError> {
+        let mut retained = self.retained(app, revision).await?;
+        if revision.is_some() {
+            return Ok(retained);
+        }
+        // The deploy that follows a copy may have failed, so that no retained revision names the new store.
+        let deployed = |current: &CurrentApp, _: &_| {
+            let copied = current.app.as_ref().map(|app| app.record.copied.clone());
+            Ok(current.manifest().zip(copied))
+        };
+        if let (Some((current, copied)), _) = self.planned(app, deployed).await? {
+            for name in copied {
+                if let Some(now) = current.providers.get(name.name())
+                    && let Some(earlier) = retained.manifest.providers.get_mut(name.name())
+                    && earlier.capability == now.capability
+                {
+                    *earlier = Provider {
+                        allow_from: std::mem::take(&mut earlier.allow_from),
+                        ..now.clone()
+                    };
+                }
+            }
+        }
+        Ok(retained)
+    }
+
     /// A replaced revision, by default the one before the current one.
     ///
     /// # Errors
     /// If it is not retained.
-    pub async fn retained(&self, app: &AppName, revision: Option<u64>) -> Result<Retained, DeployError> {
+    async fn retained(&self, app: &AppName, revision: Option<u64>) -> Result<Retained, DeployError> {
         let refused = |text: String| Err(DeployError::Refused(FaultKind::Found(text)));
         let missing = |revision: &str| DeployError::NoRevision {
             app: app.clone(),

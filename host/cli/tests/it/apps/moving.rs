@@ -95,6 +95,30 @@ fn path(app: &AppFile) -> String {
 }
 
 #[tokio::test]
+async fn rollback_keeps_the_new_store_whether_the_deploy_after_the_copy_succeeds_or_fails() {
+    for (memory, is_promoted) in [("128MiB", true), ("64KiB", false)] {
+        let server = Redis::start();
+        let (redb, redis) = (kv_app("redb"), redis_at(&server.url()));
+        let weft = Weft::app(&redb, &[]);
+        weft.cli(&["deploy", &redb.arg(), "--set", "actors.kv.config.a=b"])
+            .await;
+        let limit = format!("actors.kv.limits.memory={memory}");
+        let copied = weft
+            .try_cli(&["deploy", &redis.arg(), "--copy", "--set", &limit])
+            .await;
+        assert_eq!(copied.status.success(), is_promoted, "{copied:?}");
+        assert_eq!(provider(&weft)["backend"], "redis");
+        assert_eq!(weft.send("PUT", "/bucket/later", "kept").await.status, 200);
+        for _ in 0..2 {
+            weft.cli(&["rollback", "store"]).await;
+            assert_eq!(weft.get("/bucket/later").await.text(), "kept");
+        }
+        weft.cli(&["rollback", "store", "--to", "1"]).await;
+        assert_eq!(provider(&weft)["backend"], "redb");
+    }
+}
+
+#[tokio::test]
 async fn deploy_migrates_data_under_load_without_failed_calls_or_lost_keys() {
     let server = Redis::start();
     let (redb, redis) = (kv_app("redb"), redis_at(&server.url()));

@@ -90,7 +90,7 @@ pub(crate) async fn roll_back(
             super::rollouts::refuse_during_rollout(&admin, &app)?;
         }
         let deployer = &admin.services.deployer;
-        let retained = deployer.retained(&app, request.to).await;
+        let retained = deployer.rollback_target(&app, request.to).await;
         let retained = retained.map_err(|error| Problem::of_change(&error, ""))?;
         let artifacts = Artifacts {
             is_rollback: true,
