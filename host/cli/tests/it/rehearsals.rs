@@ -210,6 +210,47 @@ async fn only_a_complete_replay_of_the_changed_actor_is_evidence() {
 }
 
 #[tokio::test]
+async fn changed_callee_needs_evidence_of_its_own() {
+    let work = |back| {
+        Work {
+            back,
+            more: REHEARSED,
+            ..Work::with("")
+        }
+        .file()
+    };
+    let host = Weft::app(&work("env: { HOW: fine }"), &[]);
+    for path in ["/call/plain?how=env", "/kv/get?key=a"] {
+        assert_eq!(host.get(path).await.status, 200);
+    }
+    recorded(&host, 2).await;
+    let with_new_write = work("env: { HOW: flaky-9-a }");
+    assert_has(
+        &report(&host, &with_new_write).await,
+        "any successful call of the actor back",
+    );
+    let alike = work("env: { HOW: fine, MORE: unused }");
+    assert_has(&host.cli(&["plan", &alike.arg(), "--rehearse"]).await, "2 same");
+}
+
+#[tokio::test]
+async fn paused_deploy_fails_if_its_rehearsal_finds_a_broken_call() {
+    let app = raffle("fixed", REHEARSED);
+    let host = Weft::app(&app, &[]);
+    for path in ["/enter?names=Ada", "/draw"] {
+        assert_eq!(host.get(path).await.status, 200);
+    }
+    recorded(&host, 2).await;
+    let deploy = "weft deploy app.yaml --paused --set actors.api.component=gone.wasm";
+    for _ in 0..3 {
+        assert_has(
+            &shell(&app, Some(&host), 1, deploy),
+            "failed and was rolled back: the rehearsal found",
+        );
+    }
+}
+
+#[tokio::test]
 async fn shorter_timeout_of_a_job_is_named() {
     let work = |link| {
         Work {

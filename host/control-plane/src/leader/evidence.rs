@@ -2,8 +2,9 @@
 //!
 //! Each host counts in memory. A revision that crashes its hosts would otherwise erase the evidence against itself. The
 //! leader therefore remembers the last counts of each process, and stores them in the journal once a call has gone wrong.
+//! It also stores which hosts take part in a rehearsal, because a host that stops takes its recordings away.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use weft_api::RolloutHost;
@@ -17,6 +18,8 @@ use crate::events::BY_LATTICE;
 
 /// The number of processes that are remembered, which keeps the record far below the store's limit for a value.
 const PROCESSES_MAX: usize = 400;
+/// The number of hosts of a rehearsal that are remembered, for the same reason.
+const REHEARSING_MAX: usize = 100;
 
 /// The counts of one rollout.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,9 +28,12 @@ pub(super) struct Evidence {
     at: String,
     /// The calls of the new and of the current revision, by host and by the id of its counters.
     processes: BTreeMap<String, [Counts; 2]>,
-    /// The number of bad calls in the stored record.
+    /// The hosts that have taken part in the rehearsal.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    rehearsing: BTreeSet<String>,
+    /// The number of bad calls and of rehearsing hosts in the stored record.
     #[serde(skip)]
-    stored_bad: u64,
+    stored_count: u64,
 }
 
 impl Evidence {
@@ -79,7 +85,23 @@ impl Evidence {
         })
     }
 
-    /// Stores the counts if more calls have gone wrong since they were last stored.
+    /// Notes the present `hosts` of a rollout that awaits its rehearsal. Returns the hosts that took part before, and have left.
+    pub(super) fn left_during_rehearsal(
+        &mut self,
+        rollout: &RolloutRecord,
+        hosts: &[RolloutHost],
+    ) -> Vec<String> {
+        if !rollout.awaits_rehearsal() {
+            return Vec::new();
+        }
+        let present = BTreeSet::from_iter(hosts.iter().map(|host| host.host.clone()));
+        let room = REHEARSING_MAX.saturating_sub(self.rehearsing.len());
+        let new = Vec::from_iter(present.difference(&self.rehearsing).take(room).cloned());
+        self.rehearsing.extend(new);
+        self.rehearsing.difference(&present).cloned().collect()
+    }
+
+    /// Stores the record if more calls have gone wrong, or more hosts rehearse, since it was last stored.
     pub(super) async fn store(
         &mut self,
         control: &dyn ControlStore,
@@ -89,19 +111,19 @@ impl Evidence {
             .processes
             .values()
             .map(|[new, _]| new.errors.saturating_add(new.slow));
-        let bad = bad.fold(0, u64::saturating_add);
-        if bad > self.stored_bad {
+        let count = bad.fold(self.rehearsing.len() as u64, u64::saturating_add);
+        if count > self.stored_count {
             control
                 .commit(Transaction::by(BY_LATTICE).put(key(app), encode(self)))
                 .await?;
-            self.stored_bad = bad;
+            self.stored_count = count;
         }
         Ok(())
     }
 
     /// Deletes the stored counts of a rollout that has ended.
     pub(super) async fn delete(self, control: &dyn ControlStore, app: &AppName) -> Result<(), CommitError> {
-        if self.stored_bad > 0 {
+        if self.stored_count > 0 {
             control
                 .commit(Transaction::by(BY_LATTICE).delete(key(app)))
                 .await?;

@@ -75,14 +75,12 @@ impl Leader {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(new) => new.insert(Evidence::read(control, app, record).await),
                 };
+                let mut absent = evidence.left_during_rehearsal(record, &rollout.hosts);
+                absent.extend(self.mesh.iter().flat_map(|mesh| mesh.silent_hosts()));
                 let next = decide(
                     record,
                     &rollout.hosts,
-                    &self
-                        .mesh
-                        .as_ref()
-                        .map(|mesh| mesh.silent_hosts())
-                        .unwrap_or_default(),
+                    &absent,
                     evidence.add(&rollout.hosts),
                     since.elapsed(),
                 );
@@ -167,7 +165,7 @@ impl Leader {
             waiting: Some(reason.to_owned()),
             ..RolloutHost::default()
         };
-        let hosts = |app: &AppName, revision: u64| {
+        let hosts = |app: &AppName, record: &RolloutRecord| {
             let mut own = match progress.canaries.get(app) {
                 Some(status) => status.report(&self.host),
                 None => waiting(
@@ -175,6 +173,8 @@ impl Leader {
                     "the host's version of Weft can't read the manifest: update the host",
                 ),
             };
+            // The leader stores a failed rehearsal a moment before it ends the rollout.
+            own.failed = own.failed.or_else(|| record.rehearsal_failure.clone());
             if others.is_none() {
                 own.waiting = Some("the host does not see the other hosts".to_owned());
             } else if let Some(actor) = self.without_host(&progress.desired, app) {
@@ -187,7 +187,7 @@ impl Leader {
                 let same = answer
                     .rollouts
                     .iter()
-                    .find(|one| one.app == app.as_str() && one.revision == revision);
+                    .find(|one| one.app == app.as_str() && one.revision == record.revision);
                 let report = same.and_then(|same| same.hosts.first().cloned());
                 let mut report = report.unwrap_or_else(|| waiting(host.as_str(), LOADING));
                 // It may not know yet of an actor that is placed there.
@@ -210,7 +210,7 @@ impl Leader {
             by: record.by.clone(),
             at: record.at.clone(),
             hosts: if record.is_active() {
-                hosts(app, record.revision)
+                hosts(app, record)
             } else {
                 Vec::new()
             },
@@ -255,11 +255,14 @@ impl Leader {
 fn decide(
     record: &RolloutRecord,
     hosts: &[RolloutHost],
-    silent_hosts: &[String],
+    absent_hosts: &[String],
     [counts, baseline]: [Counts; 2],
     elapsed: Duration,
 ) -> Option<(Transition, String)> {
     let fail = |reason| Some((Transition::Undo(Phase::Failed), reason));
+    if let Some(reason) = &record.rehearsal_failure {
+        return fail(reason.clone());
+    }
     if let Some(reason) = hosts
         .iter()
         .find(|host| host.failed.is_some())
@@ -267,16 +270,13 @@ fn decide(
     {
         return fail(reason);
     }
-    if let Some(reason) = &record.rehearsal_failure {
-        return fail(reason.clone());
-    }
     if record.awaits_rehearsal() && hosts.iter().all(|host| host.obstacle().is_none()) {
         // The report is stored before the rollout continues or ends, so that it outlasts the rollout.
         let all = hosts
             .iter()
             .filter_map(|host| host.rehearsal.clone())
             .fold(Rehearsal::default(), Rehearsal::merged)
-            .without(silent_hosts);
+            .without(absent_hosts);
         let pause_reason = all.lack_of_evidence();
         let next = RolloutRecord {
             paused: record.paused || pause_reason.is_some(),

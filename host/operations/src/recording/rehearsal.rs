@@ -1,6 +1,6 @@
 //! Replays this host's recordings of successful calls on a revision that gets no calls yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use weft_api::{Rehearsal, RehearsalFinding};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::text::one_line;
-use weft_compose::{ActorRecord, AppName, LinkRecord, SecretSource};
+use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, SecretSource};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::reconcile::RecordingStore as _;
 use weft_control_plane::secret::opened::{name_of, secret_name, sources_of, sources_of_actor};
@@ -46,17 +46,21 @@ struct Judgment {
     reason: String,
     /// Whether each invocation ran to its end. The code may fail right after the call at which a replay stops.
     is_complete: bool,
-    /// Whether the release changes an actor of the call, or the way to it.
-    is_affected: bool,
+    /// The app's actors that ran in the replay.
+    replayed: BTreeSet<String>,
+    /// The actors of the call that the release changes, or to which it changes the way.
+    affected: BTreeSet<String>,
 }
 
 impl Judgment {
-    fn without_replay(reason: String) -> Self {
+    /// For a call of `actor`.
+    fn without_replay(actor: String, reason: String) -> Self {
         Self {
             verdict: Verdict::NotJudged,
             reason,
             is_complete: false,
-            is_affected: true,
+            replayed: BTreeSet::new(),
+            affected: BTreeSet::from([actor]),
         }
     }
 }
@@ -123,27 +127,26 @@ impl Recordings {
         };
         let mut rehearsal = Rehearsal::default();
         for (call, summary) in chosen {
-            let judged = timeout_at(until, self.judge(&summary.id, &mut revisions)).await;
+            let actor = || summary.actor.rsplit('/').next().unwrap_or_default().to_owned();
+            let judged = timeout_at(until, self.judge(&summary.id, actor(), &mut revisions)).await;
             let Judgment {
                 verdict,
                 reason,
                 is_complete,
-                is_affected,
+                replayed,
+                affected,
             } = judged.unwrap_or_else(|_| {
-                Judgment::without_replay(format!(
-                    "the rehearsal reached its limit of {} s",
-                    TIME_MAX.as_secs()
-                ))
+                Judgment::without_replay(
+                    actor(),
+                    format!("the rehearsal reached its limit of {} s", TIME_MAX.as_secs()),
+                )
             });
             self.count(app, verdict.as_str());
             let (reason, is_successful) = (one_line(&reason, REASON_LEN_MAX), !is_rejected(&summary));
             let has_evidence = is_successful && is_complete && verdict != Verdict::NotJudged;
-            let actor = || summary.actor.rsplit('/').next().unwrap_or_default().to_owned();
-            let judged_actors = has_evidence.then(actor).into_iter().collect();
-            let unjudged_actors = (is_successful && is_affected)
-                .then(|| (actor(), reason.clone()))
-                .into_iter()
-                .collect();
+            let judged_actors = replayed.into_iter().filter(|_| has_evidence).collect();
+            let unjudged_actors = affected.into_iter().filter(|_| is_successful);
+            let unjudged_actors = unjudged_actors.map(|actor| (actor, reason.clone())).collect();
             let finding = RehearsalFinding {
                 verdict: verdict.as_str().to_owned(),
                 call,
@@ -186,11 +189,12 @@ impl Recordings {
         rehearsal
     }
 
-    async fn judge(self: &Arc<Self>, id: &str, revisions: &mut Revisions<'_>) -> Judgment {
+    /// Replays the recording `id`, which begins at `actor`.
+    async fn judge(self: &Arc<Self>, id: &str, actor: String, revisions: &mut Revisions<'_>) -> Judgment {
         let _turn = self.rehearsing.lock().await;
         let recording = match self.read(id, true).await {
             Ok(recording) => recording,
-            Err(error) => return Judgment::without_replay(format!("{UNREADABLE}: {}", error.kind())),
+            Err(error) => return Judgment::without_replay(actor, format!("{UNREADABLE}: {}", error.kind())),
         };
         let Revisions {
             new,
@@ -208,9 +212,20 @@ impl Recordings {
             self.replayer.replay(recording, secrets, loaded).await.verdict
         };
         let rerouted = routes.unchecked_change(&recording);
-        let mut names = recording.actors.values().map(|setup| &setup.actor.name);
-        let is_affected = rerouted.is_some()
-            || names.any(|name| new.get(name).is_some_and(|new| current.get(name) != Some(new)));
+        let short = |name: &ActorName| name.name().to_owned();
+        let names = recording.actors.values().map(|setup| &setup.actor.name);
+        let changed = names.filter(|name| new.get(*name).is_some_and(|new| current.get(*name) != Some(new)));
+        let affected = changed
+            .map(short)
+            .chain(rerouted.as_ref().map(|_| actor))
+            .collect();
+        let ran = report
+            .invocations
+            .iter()
+            .filter(|invocation| invocation.replay.is_some());
+        let ran =
+            ran.filter_map(|invocation| Some(&recording.actors.get(&invocation.original.actor)?.actor.name));
+        let replayed = ran.filter(|name| new.contains_key(*name)).map(short).collect();
         let unchecked = match report.verdict {
             Verdict::Same => unchecked_change(&recording, current, new).or(rerouted),
             Verdict::Differs
@@ -237,7 +252,8 @@ impl Recordings {
             verdict,
             reason,
             is_complete,
-            is_affected,
+            replayed,
+            affected,
         }
     }
 }

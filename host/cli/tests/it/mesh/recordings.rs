@@ -1,6 +1,9 @@
 //! Recordings in a lattice: from a failure to a saved test, rehearsals, and permissions.
 
+use weft_servers::eventually;
+
 use super::Lattice;
+use crate::apps::link_options::Work;
 use crate::replay::{raffle, recorded, shell};
 use crate::support::assert_has;
 
@@ -154,6 +157,44 @@ async fn rehearsal_does_not_pass_for_requests_of_a_scanner_a_changed_route_or_a_
         "not rehearsed on h3",
     );
     assert_has(&run(1, &format!("weft replay {id}")), "does not answer: h3");
+}
+
+#[tokio::test]
+async fn rehearsal_does_not_pass_if_the_host_with_the_recordings_stops_meanwhile() {
+    let work = |back| {
+        Work {
+            back,
+            more: "record: 100%\nrollout: { rehearse: 200 }",
+            ..Work::with("")
+        }
+        .file()
+    };
+    let mut lattice = Lattice::of(2).await;
+    lattice.deploy(&work("env: { HOW: fine }")).await;
+    for _ in 0..20 {
+        assert_eq!(lattice.hosts[1].get("/call/plain?how=env").await.status, 200);
+    }
+    let second = lattice.hosts.pop().unwrap();
+    recorded(&second, 20).await;
+    let (first, endless) = (
+        &lattice.hosts[0],
+        work("env: { HOW: spin }, limits: { cpuTime: 3s }"),
+    );
+    let stop = async {
+        let mut seen = 0;
+        // The leader asks the hosts at least as often as this test does.
+        eventually("the second host rehearses for a while", async || {
+            let rollouts = first.try_cli(&["get", "rollouts"]).await.stdout;
+            seen += usize::from(String::from_utf8_lossy(&rollouts).contains("on h2, recorded calls"));
+            seen >= 10
+        })
+        .await;
+        second.stop();
+    };
+    let file = endless.arg();
+    let deploy = ["deploy", &file];
+    let (said, ()) = tokio::join!(first.cli_fails(1, &deploy), stop);
+    assert_has(&said, "the recordings of a host are unavailable");
 }
 
 #[tokio::test]
