@@ -179,7 +179,9 @@ impl Snapshot {
         consistency: Option<&Arc<Consistency>>,
         choice: Option<&mut HostChoice<'_>>,
     ) -> Result<Option<&Arc<RemoteActor>>, CallError> {
-        let beside_primary = self.beside_primary(callee, consistency);
+        let beside_primary = self
+            .beside_primary(callee, consistency)
+            .filter(|there| choice.as_ref().is_none_or(|choice| choice.may_work(there)));
         let usual = beside_primary.or_else(|| self.other_hosts_for(callee));
         let Some(choice) = choice else { return Ok(usual) };
         let (is_here, others) = match (beside_primary, callee) {

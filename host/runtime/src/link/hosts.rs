@@ -84,6 +84,16 @@ impl<'a> HostChoice<'a> {
         (!self.is_cut_off).then_some(self.runs_here)
     }
 
+    /// Whether one of the hosts of `remote` has not failed during this call, and has a closed circuit.
+    pub(crate) fn may_work(&self, remote: &RemoteActor) -> bool {
+        let breaker = self.breaker.filter(|breaker| !breaker.is_empty());
+        let is_open =
+            |host| breaker.is_some_and(|breaker| breaker.is_open(&self.circuit(Some(host)), Instant::now()));
+        let reach = remote.hosts.reach();
+        let mut names = reach.iter().flat_map(|reach| &*reach.names);
+        names.any(|(name, _)| !self.failed.contains(name) && !is_open(name))
+    }
+
     fn best_of(&self, all: &[&str], breaker: Option<&Breaker>, now: Instant) -> Vec<String> {
         let is_open =
             |host: &&str| breaker.is_some_and(|breaker| breaker.is_open(&self.circuit(Some(host)), now));

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use weft_servers::Postgres;
 
 use super::*;
+use crate::apps::link_options::Work;
 
 /// Each host has its own addresses of the servers, because a proxy delays only the bytes from the other region.
 pub(super) const PRIMARY: &str = "${env:WEFT_SECRET_PRIMARY}";
@@ -31,10 +32,11 @@ impl Replicated {
             [to_primary[1].port(), standby.port()],
         ];
         let urls = ports.map(|ports| ports.map(|port| primary.url_at(port)));
-        let [eu, us] = urls.each_ref().map(|[primary, standby]| {
+        let [eu, us] = [(&urls[0], "trap"), (&urls[1], "fine")].map(|([primary, standby], how)| {
             [
                 ("WEFT_SECRET_PRIMARY", &**primary),
                 ("WEFT_SECRET_STANDBY", &**standby),
+                ("WEFT_SECRET_HOW", how),
             ]
         });
         let (lattice, to_nats) = two_regions([&eu, &us]).await;
@@ -102,8 +104,10 @@ impl Replicated {
         self.to_primary.iter().for_each(Proxy::cut);
         let in_flight = join_all(self.lattice.hosts.iter().cycle().take(24).map(write));
         let recovery = async {
+            // Writes without a connection give up after 5 s, so this test can miss them on a busy machine.
+            let cut = Instant::now();
             eventually("writes stall", async || {
-                self.lattice.hosts[0].live_instances() >= 10
+                self.lattice.hosts[0].live_instances() >= 10 || cut.elapsed() > Duration::from_secs(5)
             })
             .await;
             self.standby.run("SELECT pg_promote()");
@@ -309,4 +313,38 @@ async fn host_that_never_saw_the_primary_writes_only_to_a_standby_of_the_same_da
             == 200
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_leaves_the_region_of_the_primary_if_its_hosts_fail() {
+    let world = Replicated::start().await;
+    let db = format!("postgres, region: eu, config: {{ url: '{PRIMARY}' }}, standbys: {{ us: '{STANDBY}' }}");
+    let work = Work {
+        back: "idempotent: [test:resilient/work.typed], placement: { near: db }, env: { HOW: '${env:WEFT_SECRET_HOW}' }",
+        db: &db,
+        ..Work::with("retries: 1, onFailure: error")
+    };
+    world.lattice.deploy(&work.file()).await;
+    for host in &world.lattice.hosts {
+        let call = async || {
+            host.send("POST", "/call/typed?how=env", "")
+                .await
+                .text()
+                .to_owned()
+        };
+        eventually(
+            "the actor runs in both regions, and the circuit in eu opens",
+            async || {
+                let answer = call().await;
+                when(
+                    (answer, host.api("/v1/conditions").to_string()),
+                    |(answer, conditions)| answer == "Ok(42)" && conditions.contains("has cut off"),
+                )
+            },
+        )
+        .await;
+        for _ in 0..5 {
+            assert_eq!(call().await, "Ok(42)");
+        }
+    }
 }
