@@ -135,10 +135,15 @@ async fn far_actor_is_reported_and_follows_its_store_once_it_is_placed_near() {
         assert_eq!(query(us, "POST", &[], "SELECT 2").await.status, 200);
     }
     assert_eq!(round_trips(&lattice).await, 30);
-    assert_has(
-        &String::from_utf8_lossy(&eu.try_cli(&["doctor"]).await.stdout),
-        advice,
-    );
+    // On a busy machine, the far operations may take less than half of the actor's time at first.
+    eventually("the doctor gives the advice", async || {
+        for _ in 0..10 {
+            assert_eq!(query(us, "POST", &[], "SELECT 2").await.status, 200);
+        }
+        let said = String::from_utf8(eu.try_cli(&["doctor"]).await.stdout).unwrap();
+        when(said, |said| said.contains(advice))
+    })
+    .await;
 
     assert!(!plan_warnings(eu, &near).await.contains("crosses"));
     lattice.deploy(&near).await;

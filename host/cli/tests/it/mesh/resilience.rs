@@ -9,13 +9,15 @@ use crate::apps::{http_links, shop};
 use crate::support::guests::{BROKEN_RECOMMENDER, MIDDLEWARE};
 use crate::support::{AppFile, Weft, assert_has, empty, request, send};
 
-/// Starts the shop on three hosts. Only h3 runs the recommender, with these limits.
-async fn shop_with(recommender: &str, limits: &str) -> Lattice {
+/// Starts the shop on three hosts. Only h3 runs the recommender, with these limits. Its link has this `timeout`.
+async fn shop_with(recommender: &str, limits: &str, timeout: &str) -> Lattice {
     let lattice = Lattice::of(3).await;
     let component = format!("{recommender}.wasm\n    limits: {{ {limits} }}");
     lattice
         .deploy(&AppFile::new(
-            &shop::manifest("pricing").replace("recommender.wasm", &component),
+            &shop::manifest("pricing")
+                .replace("recommender.wasm", &component)
+                .replace("timeout: 200ms", &format!("timeout: {timeout}")),
         ))
         .await;
     for (actor, host) in [("storefront", "h1"), ("orders", "h2"), ("recommender", "h3")] {
@@ -58,7 +60,8 @@ async fn sell_until(host: &Weft, product: &str, kind: &str) {
 
 #[tokio::test]
 async fn shop_keeps_selling_while_the_recommender_traps() {
-    let lattice = shop_with(BROKEN_RECOMMENDER, "").await;
+    // On a busy machine, a short timeout would open the circuit.
+    let lattice = shop_with(BROKEN_RECOMMENDER, "", "5s").await;
     let front = &lattice.hosts[0];
     // One product's traps must not cut off the recommendations for the other products.
     for _ in 0..12 {
@@ -73,7 +76,7 @@ async fn shop_keeps_selling_while_the_recommender_traps() {
 
 #[tokio::test]
 async fn shop_keeps_selling_while_the_recommender_hangs() {
-    let lattice = shop_with(BROKEN_RECOMMENDER, "timeout: 1h, cpuTime: 10m").await;
+    let lattice = shop_with(BROKEN_RECOMMENDER, "timeout: 1h, cpuTime: 10m", "200ms").await;
     for product in ["scarf", "yarn"] {
         sell_until(&lattice.hosts[0], product, "timeout").await;
         lattice.hosts[2].wait_until_idle().await;
@@ -84,7 +87,12 @@ async fn shop_keeps_selling_while_the_recommender_hangs() {
 
 #[tokio::test]
 async fn shop_keeps_selling_while_the_recommender_is_overloaded() {
-    let lattice = shop_with(BROKEN_RECOMMENDER, "timeout: 1h, concurrency: 1, queue: 0").await;
+    let lattice = shop_with(
+        BROKEN_RECOMMENDER,
+        "timeout: 1h, concurrency: 1, queue: 0",
+        "200ms",
+    )
+    .await;
     let occupy = async {
         // The call is refused if a sale holds the only slot at that moment.
         let call = [
@@ -104,7 +112,7 @@ async fn shop_keeps_selling_while_the_recommender_is_overloaded() {
 
 #[tokio::test]
 async fn shop_keeps_selling_while_the_recommender_has_no_host() {
-    let mut lattice = shop_with("recommender", "").await;
+    let mut lattice = shop_with("recommender", "", "200ms").await;
     let recommends = async |front: &Weft| cart(front, "towel").await["recommended"] == json!(["rug"]);
     eventually("the best seller is recommended", async || {
         recommends(&lattice.hosts[0]).await

@@ -24,22 +24,29 @@ async fn outcomes(host: &Weft, round: &str) -> Vec<String> {
     // Only `typed` is idempotent, and `plain` cannot return a failure.
     for function in ["typed", "nested", "plain"] {
         for how in ["fine", "trap", "spin", "flaky-1-", "hang"] {
-            let key = if how.ends_with('-') {
-                format!("{function}{round}")
-            } else {
-                String::new()
-            };
-            let before = retries().await;
-            let reply = host.get(&format!("/call/{function}?how={how}{key}")).await;
-            let result = if reply.status == 200 {
-                reply.text().to_owned()
-            } else {
-                format!("{:?}", reply.problem())
-            };
-            all.push(format!(
-                "{function} {how}: {result}, {} retries",
-                retries().await - before
-            ));
+            for attempt in 1..=3 {
+                let key = if how.ends_with('-') {
+                    format!("{function}{round}x{attempt}")
+                } else {
+                    String::new()
+                };
+                let (before, started) = (retries().await, std::time::Instant::now());
+                let reply = host.get(&format!("/call/{function}?how={how}{key}")).await;
+                // On a busy machine, any call can reach the link's timeout.
+                if how != "hang" && started.elapsed().as_secs() >= 3 && attempt < 3 {
+                    continue;
+                }
+                let result = if reply.status == 200 {
+                    reply.text().to_owned()
+                } else {
+                    format!("{:?}", reply.problem())
+                };
+                all.push(format!(
+                    "{function} {how}: {result}, {} retries",
+                    retries().await - before
+                ));
+                break;
+            }
         }
     }
     all

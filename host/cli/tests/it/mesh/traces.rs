@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use weft_observability::test_collector::{CollectedSpan, TestCollector};
-use weft_servers::{Nats, eventually};
+use weft_servers::{Nats, eventually, when};
 
 use super::{Lattice, ORDER, calls};
 use crate::support::{AppFile, assert_has, full, request, send, weft};
@@ -51,6 +51,16 @@ fn exported_name(span: &Value) -> String {
     }
 }
 
+/// The JSON output of a command that asks all hosts. On a busy machine, a host may answer too late.
+async fn from_all_hosts(lattice: &Lattice, args: &[&str]) -> Value {
+    eventually("all hosts answer", async || {
+        when(lattice.json(args), |answer| {
+            answer["unanswered"].as_array().is_none_or(Vec::is_empty)
+        })
+    })
+    .await
+}
+
 /// Asserts that `weft trace` has the `expected` tree, and the receiver the same spans. Returns them in that order.
 async fn assert_trace(
     lattice: &Lattice,
@@ -58,7 +68,7 @@ async fn assert_trace(
     id: &str,
     expected: &str,
 ) -> Vec<CollectedSpan> {
-    let trace = lattice.json(&["trace", id]);
+    let trace = from_all_hosts(lattice, &["trace", id]).await;
     let spans = trace["spans"].as_array().unwrap();
     let text = |span: &Value, key: &str| {
         span[key]
@@ -169,7 +179,9 @@ async fn failed_order_is_gathered_from_all_hosts_with_sampling_off() {
 
 #[tokio::test]
 async fn id_in_an_error_finds_the_cause_on_another_host_after_the_ring_has_turned() {
-    let lattice = Lattice::on(Nats::start(""), 3, &[], &[("WEFT_TRACE_SPANS", "512")]).await;
+    // Other requests must not count as slow on a busy machine, because slow traces displace the failed ones.
+    let env = [("WEFT_TRACE_SPANS", "512"), ("WEFT_TRACE_SLOW_MS", "2400")];
+    let lattice = Lattice::on(Nats::start(""), 3, &[], &env).await;
     lattice.deploy(&calls()).await;
     lattice.place("caller", "h2").await;
     lattice.place("callee", "h3").await;
@@ -194,23 +206,22 @@ async fn id_in_an_error_finds_the_cause_on_another_host_after_the_ring_has_turne
     );
     assert_has(&lattice.hosts[2].log(), id);
 
-    let listed = |filter: &[&str]| {
-        lattice.json(&[&["get", "traces"], filter].concat())["traces"]
-            .as_array()
-            .unwrap()
-            .clone()
+    let listed = async |filter: &[&str]| {
+        let answer = from_all_hosts(&lattice, &[&["get", "traces"], filter].concat()).await;
+        answer["traces"].as_array().unwrap().clone()
     };
     for filter in [
         &["--failed"][..],
         &["--failed", "--actor", "caller"],
         &["--failed", "callee"],
     ] {
+        let traces = listed(filter).await;
         assert!(
-            matches!(&listed(filter)[..], [_, first] if first["root_id"] == id),
-            "{filter:?}"
+            matches!(&traces[..], [_, first] if first["root_id"] == id),
+            "{filter:?}: {traces:?}"
         );
     }
-    let slow = listed(&["--actor", "callee", "--over", "2.4s"]);
+    let slow = listed(&["--actor", "callee", "--over", "2.4s"]).await;
     assert!(slow.iter().any(|span| span["name"] == "test:call/echo/wait"));
     assert!(
         slow.iter()

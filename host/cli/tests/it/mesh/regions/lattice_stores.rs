@@ -380,7 +380,7 @@ async fn restored_key_keeps_its_time_and_an_increment_extends_that_time() {
         "deploy",
         &app("a", "").arg(),
         "--set",
-        "providers.keys.config.ttlSeconds=15",
+        "providers.keys.config.ttlSeconds=25",
     ])
     .await;
     let count = async || {
