@@ -301,9 +301,7 @@ routes:
             for client in Client::of_apps(&round).repeat(if is_after_crash { 10 } else { 0 }) {
                 let listed = match self.backend.workload() {
                     Workload::Keys => {
-                        client.until_ok("GET", "/list", "").await
-                            + "\n"
-                            + &client.until_ok("GET", "/list?bucket=drained", "").await
+                        keys::list_all(client, "default").await + &keys::list_all(client, "drained").await
                     }
                     Workload::Objects => client.until_ok("GET", "/list?container=c", "").await,
                     Workload::Messages => String::new(),

@@ -148,6 +148,21 @@ pub(super) async fn list_while_deleting(round: &Round, host: usize) {
     }
 }
 
+/// The keys of all pages of a bucket, each on a line. A page may have a cursor although it has no keys.
+pub(super) async fn list_all(client: Client<'_>, bucket: &str) -> String {
+    let (mut keys, mut cursor) = (String::new(), Some("0".to_owned()));
+    while let Some(at) = cursor.take() {
+        let path = format!("/list?bucket={bucket}&cursor={at}");
+        for line in client.until_ok("GET", &path, "").await.lines() {
+            match line.strip_prefix("cursor: ") {
+                Some(next) => cursor = Some(next.to_owned()),
+                None => keys.extend([line, "\n"]),
+            }
+        }
+    }
+    keys
+}
+
 /// Deletes all keys, and then writes one that expires without being listed again.
 pub(super) async fn delete_all(client: Client<'_>) {
     loop {
