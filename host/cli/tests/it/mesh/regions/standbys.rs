@@ -104,10 +104,8 @@ impl Replicated {
         self.to_primary.iter().for_each(Proxy::cut);
         let in_flight = join_all(self.lattice.hosts.iter().cycle().take(24).map(write));
         let recovery = async {
-            // Writes without a connection give up after 5 s, so this test can miss them on a busy machine.
-            let cut = Instant::now();
             eventually("writes stall", async || {
-                self.lattice.hosts[0].live_instances() >= 10 || cut.elapsed() > Duration::from_secs(5)
+                self.lattice.hosts[0].live_instances() >= 10
             })
             .await;
             self.standby.run("SELECT pg_promote()");
