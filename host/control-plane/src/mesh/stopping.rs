@@ -41,10 +41,10 @@ impl Mesh {
             companions.retain(|actor, _| state.load().find(actor).is_some());
             let desired = applied();
             let is_informed = began.elapsed() > NOTICE_MAX.get();
-            if companions.is_empty()
-                || !self.can_replan()
-                || !self.awaits_replacement(&companions, &desired, is_informed)
-            {
+            // A host that has just joined cannot tell yet whether another host can take its actors.
+            let may_be_replaced = self.is_new() && !self.was_first()
+                || self.can_replan() && self.awaits_replacement(&companions, &desired, is_informed);
+            if companions.is_empty() || !may_be_replaced {
                 return;
             }
             sleep(POLL_INTERVAL).await;
