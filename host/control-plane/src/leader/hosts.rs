@@ -13,6 +13,7 @@ use weft_compose::encoding::{VERSION, encode};
 use weft_compose::placement::GoneRecord;
 use weft_compose::placement::planner::is_mass_failure;
 use weft_compose::{HostName, key};
+use weft_lattice::envelope::Standing;
 
 use crate::desired::Desired;
 use crate::mesh::{Details, Member, seconds_now};
@@ -76,9 +77,14 @@ impl HostTracker {
         });
     }
 
-    /// Whether so many hosts have gone at once that they may only be cut off.
+    /// Whether so many hosts have gone at once that they may only be cut off. Hosts that fall silent together are declared gone
+    /// up to a heartbeat apart, so suspect hosts count as soon as one host is gone.
     pub(super) fn is_mass_failure(&self) -> bool {
-        is_mass_failure(self.missed.len(), self.present.as_ref().map_or(0, BTreeMap::len))
+        let present = || self.present.iter().flat_map(BTreeMap::values);
+        let suspects = present()
+            .filter(|member| member.standing == Standing::Suspect)
+            .count();
+        !self.missed.is_empty() && is_mass_failure(self.missed.len() + suspects, present().count() - suspects)
     }
 
     /// Notes that the record of a host was written, so that it stays forgotten once it is deleted.
@@ -134,7 +140,47 @@ impl HostTracker {
 
 #[cfg(test)]
 mod tests {
+    use weft_lattice::rpc::Locality;
+    use weft_lattice::subject::Address;
+    use weft_runtime::group::RemoteHost;
+
     use super::*;
+
+    /// Observes hosts with the given standings. A host with `None` is gone.
+    fn observe(tracker: &mut HostTracker, standings: &[Option<Standing>]) {
+        let serving = standings.iter().zip(1..).filter_map(|(standing, number)| {
+            let host = RemoteHost {
+                name: format!("h{number}"),
+                address: Address::new(&format!("h{number}"), 1).unwrap(),
+                place: Locality {
+                    region: "default".to_owned(),
+                    zone: "default".to_owned(),
+                },
+                controller: false,
+                serves: true,
+            };
+            let mut member = Member::alive(host, Details::default());
+            member.standing = (*standing)?;
+            Some((member.host.name.parse().unwrap(), member))
+        });
+        tracker.observe(&serving.collect(), &Desired::default());
+    }
+
+    #[test]
+    fn hosts_that_fall_silent_together_count_together_although_one_is_gone_first() {
+        let (alive, suspect, gone) = (Some(Standing::Alive), Some(Standing::Suspect), None);
+        for (last, is_mass_failure) in [(gone, true), (suspect, true), (alive, false)] {
+            let mut tracker = HostTracker::default();
+            let mut after = |standings: [_; 3]| {
+                observe(&mut tracker, &standings);
+                tracker.is_mass_failure()
+            };
+            assert!(!after([alive, alive, alive]));
+            assert!(!after([alive, suspect, suspect]));
+            assert!(after([alive, gone, suspect]));
+            assert_eq!(after([alive, gone, last]), is_mass_failure, "{last:?}");
+        }
+    }
 
     #[test]
     fn a_host_is_forgotten_with_its_cordon_after_a_day() {
