@@ -31,12 +31,15 @@ impl Mesh {
     pub async fn hand_over_actors(&self, applied: impl Fn() -> Arc<Desired>, state: &ArcSwap<Snapshot>) {
         self.is_stopping.send_replace(true);
         let (began, desired) = (Instant::now(), applied());
-        let own = desired
-            .plans_in_effect()
-            .filter(|(_, plan)| plan.hosts.contains(&self.name));
-        let mut companions: Companions = own
-            .map(|(actor, plan)| (actor.clone(), &plan.hosts - &BTreeSet::from([self.name.clone()])))
-            .collect();
+        let companions = desired.plans_in_effect().map(|(actor, plan)| {
+            let mut others = plan.hosts.clone();
+            // An actor that is already moving away needs this host until its callers know the new hosts.
+            if !others.remove(&self.name) {
+                others.clear();
+            }
+            (actor.clone(), others)
+        });
+        let mut companions: Companions = companions.collect();
         loop {
             companions.retain(|actor, _| state.load().find(actor).is_some());
             let desired = applied();

@@ -24,8 +24,9 @@ const OLD_PLACEMENT_GRACE: Timer = Timer::from_secs(3);
 
 /// First pause before hosts are asked again; it doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(20);
-/// Longest pause. Fetching a component from far away takes seconds, and a host that can't run it is asked until it can.
-const RETRY_MAX: Duration = Duration::from_secs(2);
+/// Longest pause. Fetching a component from far away takes seconds, and a host that can't run it is asked until it can. With its
+/// jitter, the pause must stay well below [`OLD_PLACEMENT_GRACE`], or a caller misses the move.
+const RETRY_MAX: Timer = Timer::from_secs(1);
 
 /// Requests in one round. The rest is sent in the next.
 const ASKED_MAX: usize = 64;
@@ -57,7 +58,7 @@ impl PlacementTracker {
     pub(super) fn new() -> Self {
         Self {
             actors: BTreeMap::new(),
-            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX.get()),
             has_read_placements: false,
         }
     }
