@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weft_compose::record::ProviderRecord;
 use weft_compose::{ActorName, FaultKind, HostName, ProviderName};
-use weft_lattice::envelope::{Failure, FailureKind};
+use weft_lattice::envelope::{Failure, FailureKind, Standing};
 use weft_lattice::subject::Address;
 use weft_providers::RemoteUse;
 use weft_remote::{External, Provided, Remote};
@@ -163,7 +163,9 @@ impl SharedProviders<'_> {
             ProviderLocation::Host(host) => {
                 let (home, members) = (self.mesh.homes().home_of(host.as_ref()), self.mesh.members());
                 let home = home.as_ref().map_or("the controller", HostName::as_str);
-                match members.iter().find(|member| member.host.name == home) {
+                // A host that has restarted is listed twice until its previous run is gone.
+                let runs = members.iter().filter(|member| member.host.name == home);
+                match runs.min_by_key(|member| member.standing != Standing::Alive) {
                     Some(member) => remote.set_host(&member.host.address),
                     None => {
                         remote.set_unavailable(format!(
