@@ -85,6 +85,8 @@ pub struct OpenFile {
     /// The folder of objects, if the store has one. While it is open, no new folder gets its inode.
     objects: Option<File>,
     is_deleted: AtomicBool,
+    /// Held while the marker of a deletion is written or removed.
+    marking: Mutex<()>,
     is_closing: AtomicBool,
     /// When the parts and the disk were last looked at for a report, in seconds since 1970.
     looked_at: AtomicU64,
@@ -115,6 +117,7 @@ impl OpenFile {
             parts: parts.collect::<io::Result<_>>()?,
             objects,
             is_deleted: AtomicBool::new(false),
+            marking: Mutex::default(),
             is_closing: AtomicBool::new(false),
             looked_at: AtomicU64::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
@@ -131,8 +134,9 @@ impl OpenFile {
         if self.is_closing.load(SeqCst) {
             return self.is_deleted.load(Relaxed);
         }
-        if self.is_deleted.load(Relaxed) != is_deleted
-            && self.is_deleted.swap(is_deleted, Relaxed) != is_deleted
+        let has_changed = || self.is_deleted.load(Relaxed) != is_deleted;
+        if let Some(_marking) = has_changed().then(|| self.marking.lock())
+            && has_changed()
         {
             let (path, marker) = (self.path.display(), incomplete_marker(&self.path));
             if is_deleted {
@@ -143,6 +147,8 @@ impl OpenFile {
                 drop(std::fs::remove_file(marker));
                 tracing::info!(%path, "the file of the store is back in its place");
             }
+            // A deletion is reported only when its marker exists, so that the condition outlasts a crash.
+            self.is_deleted.store(is_deleted, Relaxed);
         }
         is_deleted
     }
