@@ -317,13 +317,13 @@ pub(crate) async fn rehearse(
         hosts.remove(&mesh.name);
         let asked = hosts.into_iter().map(|host| async move {
             // A host that hangs would otherwise be awaited for as long as a rehearsal may take.
-            let answer = match mesh
-                .peers()
-                .ask::<Recordings>(&host, "/v1/recordings?local=true&limit=1")
-                .await
-            {
-                Some(_) => mesh.peers().post(&host, "/v1/recordings/rehearse", request).await,
-                None => Err("the host does not answer".to_owned()),
+            let path = "/v1/recordings?local=true&limit=1";
+            let probe = || mesh.peers().ask::<Recordings>(&host, path);
+            // A busy host may miss the short time limit of one probe.
+            let answer = if probe().await.is_some() || probe().await.is_some() {
+                mesh.peers().post(&host, "/v1/recordings/rehearse", request).await
+            } else {
+                Err("the host does not answer".to_owned())
             };
             answer.unwrap_or_else(|reason| Rehearsal {
                 unanswered: vec![format!("{host}: {reason}")],
