@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
+use serde_json::json;
 use weft_servers::{Nats, eventually};
 
 use super::{Lattice, calls, component};
 use crate::support::guests::{ECHO, SCRIPTED};
-use crate::support::{AppFile, Weft, assert_all_ok, empty, http2, request, under_requests};
+use crate::support::{
+    AppFile, Weft, assert_all_ok, assert_has, command, empty, http2, request, under_requests,
+};
 
 /// A request whose actor sends a head, and then stays quiet.
 const QUIET: &str = "/?steps=head:200:0,write:1,sleep:100000";
@@ -149,6 +152,58 @@ async fn only_host_of_an_actor_stops_without_losing_a_request() {
     last.signal("-TERM");
     assert!(last.wait().success());
     assert!(!last.log().contains("have not taken"), "{}", last.log());
+}
+
+#[tokio::test]
+async fn host_that_stops_just_after_it_joined_waits_for_its_successor() {
+    let mut lattice = lattice(&["default", "default"]).await;
+    // The cordon keeps the actor off h2 while h3 restarts.
+    lattice.cli(&["cordon", "h2"]);
+    lattice.deploy(&app("site", ECHO, 1, "", "/headers")).await;
+    let data = lattice.hosts.pop().unwrap().stop();
+    let stopping = Weft::host(&lattice.nats.url(), "h3", &["--label", "at=back"], data);
+    let front = &lattice.hosts[0];
+    eventually("h3 serves again", async || {
+        front.get("/headers").await.status == 200
+    })
+    .await;
+    front.cli(&["uncordon", "h2"]).await;
+    eventually("h3 knows that h2 takes actors", async || {
+        stopping.api("/v1/hosts?name=h2")["hosts"][0]["cordoned"] == false
+    })
+    .await;
+    let stopped = tokio::task::spawn_blocking(|| stopping.stop());
+    let (stopped, replies) = under_requests(&lattice.hosts[..1], "/headers", stopped).await;
+    stopped.unwrap();
+    assert_all_ok(&replies);
+}
+
+#[tokio::test]
+async fn host_that_stops_while_its_actor_moves_away_waits_for_the_new_host() {
+    let mut lattice = lattice(&[]).await;
+    // The move never ends, because the actor needs more memory than the profile of h2 allows.
+    for (name, option) in [("h2", "--profile=dense"), ("h3", "--drain-timeout=3s")] {
+        lattice
+            .hosts
+            .push(host(&lattice.nats, name, &["--label", "at=back", option]));
+    }
+    lattice.wait_for_members(3).await;
+    lattice.cli(&["cordon", "h2"]);
+    lattice
+        .deploy(&app("site", ECHO, 1, "memory: 1GiB", "/headers"))
+        .await;
+    lattice.cli(&["uncordon", "h2"]);
+    let mut drain = tokio::process::Command::from(command());
+    drain.args(["drain", "h3", "--nats", &lattice.nats.url()]);
+    let _drain = drain.kill_on_drop(true).spawn().unwrap();
+    let mut stopping = lattice.hosts.pop().unwrap();
+    eventually("h3 knows the new plan", async || {
+        stopping.api("/v1/actors")["actors"][0]["placed_on"] == json!(["h2"])
+    })
+    .await;
+    stopping.signal("-TERM");
+    stopping.wait();
+    assert_has(&stopping.log(), "other hosts have not taken this host's actors");
 }
 
 #[tokio::test]
