@@ -152,8 +152,10 @@ async fn backup_of_another_store_needs_force_only_if_it_replaces_data() {
     first.stop();
 
     let start = || Weft::app(&saved(RARELY, "", &bucket(&server)), &[]);
-    let (empty, used) = (start(), start());
+    let empty = start();
+    // A host makes its first backup at once, so the second host starts after the choice.
     let backup = names(&empty, false).pop_last().unwrap();
+    let used = start();
     let restore = ["provider", "restore", "values", "--backup", &backup];
     empty.cli(&restore).await;
     assert_eq!(empty.get("/b/k").await.text(), "of the first");

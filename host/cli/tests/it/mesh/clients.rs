@@ -860,10 +860,16 @@ async fn slow_log_reader_gets_the_number_of_missed_lines() {
     };
     let follow = request_of_tool("/v1/logs?follow=true&tail=0", true);
     let talk = async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        host.get("/team/log?n=1&len=10").await;
+        // A line that is logged before the host follows the log is not sent.
+        loop {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            host.get("/team/log?n=1&len=10").await;
+        }
     };
-    let (mut part, ()) = tokio::join!(own(&follow), talk);
+    let mut part = tokio::select! {
+        part = own(&follow) => part,
+        never = talk => never,
+    };
     let mut came = 0;
     let begin = std::time::Instant::now();
     loop {

@@ -57,9 +57,15 @@ async fn wait_for_advice(host: &Weft, advice: &str) {
 }
 
 pub(super) async fn leader_of(host: &Weft) -> String {
-    let (controllers, _) = controllers_of(host).await;
-    let leader = controllers.into_iter().find(|(_, role)| role == "leader");
-    leader.unwrap().0
+    // A controller that has just voted does not know the winner yet.
+    eventually("a leader is known", async || {
+        let (controllers, _) = controllers_of(host).await;
+        let leader = controllers.iter().find(|(_, role)| role == "leader");
+        leader
+            .map(|(name, _)| name.clone())
+            .ok_or_else(|| format!("{controllers:?}"))
+    })
+    .await
 }
 
 /// A lattice of three controllers and another host.

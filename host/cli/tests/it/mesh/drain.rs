@@ -143,6 +143,8 @@ async fn changes_over_nats_succeed_while_controllers_restart_and_all_hosts_then_
             &["--controller"],
             host.data.clone(),
         ));
+        // A deploy waits only for the hosts that its controller knows.
+        lattice.wait_for_members(4).await;
         lattice.settle().await;
     }
 }

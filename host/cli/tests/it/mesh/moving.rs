@@ -303,17 +303,26 @@ async fn suspended_host_sends_paused_writes_to_the_new_store_when_it_resumes() {
         let mut lines = log.lines();
         lines.any(|line| line.contains("data move reached its next step") && line.contains(text))
     };
+    // A step may be shorter than the pauses of `eventually`.
+    let reaches = async |step: &str| {
+        let logged = async {
+            while !said(step) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(WAIT_MAX, logged).await.expect(step);
+    };
     // A frozen server would also miss the pings of the late host, which would then have no connection when it resumes.
     let block_writes = || assert_eq!(two.cli(&["client", "pause", "60000", "write"]).trim(), "OK");
     let allow_writes = || assert_eq!(two.cli(&["client", "unpause"]).trim(), "OK");
     let change = async {
-        eventually("it copies", async || said("copying")).await;
+        reaches("copying").await;
         // The late host has no keys to drain. The first host has enough to be interrupted, and few enough to finish in time.
         block_writes();
         fill(first, "noted", 14).await;
         allow_writes();
-        eventually("writes are held", async || said("holding")).await;
-        eventually("it drains", async || said("draining")).await;
+        reaches("holding").await;
+        reaches("draining").await;
         block_writes();
         let mut is_ahead = false;
         for _ in 0..40 {

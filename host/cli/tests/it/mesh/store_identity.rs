@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use weft_servers::{Proxy, eventually, when};
 
@@ -288,6 +288,18 @@ async fn snapshot_from_before_the_last_start_is_not_served() {
     copy(&stores, snapshot.path());
     let host = again(data);
     write(&host, 2).await;
+    eventually("the new epochs are recorded", async || {
+        let listed = host.api("/v1/controller/records");
+        let records = listed["records"].as_array().unwrap().iter();
+        let stores = records.filter(|record| record["key"].as_str().unwrap().starts_with("store/"));
+        let stores =
+            stores.map(|record| serde_json::from_str::<Value>(record["value"].as_str().unwrap()).unwrap());
+        let epochs: Vec<_> = stores.map(|store| store["identity"]["epoch"].as_u64()).collect();
+        when(epochs, |epochs| {
+            epochs.len() == PROVIDERS.len() && epochs.iter().all(|epoch| *epoch > Some(1_000))
+        })
+    })
+    .await;
 
     let data = host.stop();
     std::fs::remove_dir_all(&stores).unwrap();

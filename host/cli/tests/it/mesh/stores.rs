@@ -224,8 +224,9 @@ async fn deployed_apps_can_be_listed_while_the_controller_is_down() {
 async fn another_host_can_become_controller_from_its_copy_of_the_records() {
     let mut lattice = Lattice::of(2).await;
     lattice.deploy(&one("hello", HELLO)).await;
-    let second = lattice.hosts.remove(1).stop();
+    // The controller stops first, or it would record the departure of h2, whose copy may then lack that change.
     let first = lattice.hosts.remove(0).stop();
+    let second = lattice.hosts.remove(0).stop();
     let url = lattice.nats.url();
     lattice.hosts = vec![
         Weft::host(&url, "h2", &["--controller"], second),
@@ -240,8 +241,8 @@ async fn another_host_can_become_controller_from_its_copy_of_the_records() {
     lattice.deploy(&one("second", HELLO)).await;
 
     // Make h1 the controller again. The changes made meanwhile are kept, and neither host reverts to older records.
-    let first = lattice.hosts.remove(1).stop();
     let second = lattice.hosts.remove(0).stop();
+    let first = lattice.hosts.remove(0).stop();
     lattice.hosts = vec![
         Weft::host(&url, "h1", &["--controller"], first),
         Weft::host(&url, "h2", &[], second),

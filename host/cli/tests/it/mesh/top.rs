@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use serde_json::json;
-use weft_servers::eventually;
+use weft_servers::{eventually, when};
 
 use super::{Lattice, calls_with};
 use crate::support::{Weft, assert_has};
@@ -60,10 +60,15 @@ async fn keys_of_top_work_while_its_host_hangs() {
 #[tokio::test]
 async fn doctor_checks_all_hosts_and_says_what_to_do() {
     let lattice = Lattice::of_with(2, "max_payload: 512KB", &[]).await;
-    let report = lattice.json(&["doctor"]);
+    let report = eventually("both hosts answer", async || {
+        when(lattice.json(&["doctor"]), |report| {
+            report["lattice"]["hosts"][1].is_object()
+        })
+    })
+    .await;
     assert!(report["system"].is_object() && report["engine"].is_object());
     assert_eq!(report["lattice"]["hosts"][1]["clock_skew_ms"], 0);
-    let text = lattice.hosts[1].cli(&["doctor"]).await;
+    let text = lattice.hosts[1].cli_until(&["doctor"], "nats of h1, h2").await;
     assert_has(
         &text,
         "nats of h1, h2: the NATS server limits messages to 524288 bytes\n    set its `max_payload`",
