@@ -719,7 +719,8 @@ pub(crate) async fn put_until(weft: &Weft, path: &str, is_over: impl Fn() -> boo
             if is_over() {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            // The pause grows, or a slow machine would get an object that it cannot read back in time.
+            tokio::time::sleep(Duration::from_millis(u64::clamp(n * 2, 50, 1_000))).await;
         }
         drop(sender);
         sent
