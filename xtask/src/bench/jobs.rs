@@ -124,6 +124,8 @@ impl<'a> Bench<'a> {
     fn start(project: &Project, subjects: &'a Subjects) -> anyhow::Result<Self> {
         let baseline =
             setup::js::locked_packages("Graphile Worker", project.root().join("xtask/bench/jobs"))?;
+        // All hosts of a run share the folder, because a new lattice would have to wait for the queue of the last one.
+        cache::remove(&subjects.scratch.join("jobs-data"))?;
         Ok(Self {
             subjects,
             baseline,
@@ -137,7 +139,6 @@ impl<'a> Bench<'a> {
         command.args(["-c", r#"exec "$@" >"$0" 2>&1"#]).arg(&log);
         match side {
             Side::Weft | Side::WeftWithoutQueue => {
-                cache::remove(&self.subjects.scratch.join("jobs-data"))?;
                 let up = self
                     .subjects
                     .up(&self.write_manifest(side)?, address, "jobs-data");
