@@ -20,7 +20,7 @@ async function build(target) {
   const { bundle } = await import("./tools/bundle.js");
   const { engineFor } = await import("./tools/engine.js");
   const { initialize } = await import("./tools/top-level.js");
-  const { checkTypes, spareImports, withImplied } = await import("./tools/world.js");
+  const { checkTypes, spareImports, unusedImports } = await import("./tools/world.js");
   const { withMemory, withUnusedImports } = await import("./tools/wasm.js");
 
   mkdirSync(`build/.cache/${actor}`, { recursive: true });
@@ -29,7 +29,8 @@ async function build(target) {
     const script = await bundle(target);
     const spare = isPortable ? [] : spareImports(script.imports);
     const engine = await engineFor(target, script, spare);
-    const component = withUnusedImports(withMemory(engine.component, initialize(engine, script)), withImplied(spare));
+    const unused = unusedImports(spare, script.imports);
+    const component = withUnusedImports(withMemory(engine.component, initialize(engine, script)), unused);
     if (!(await typeCheck)) throw new BuildError(`${actor} has type errors`);
     const file = `build/${[actor, ...conditions].join("-")}.wasm`;
     writeFileSync(`${file}.tmp`, component);

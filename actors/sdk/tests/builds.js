@@ -1,7 +1,7 @@
 // Runs in a new project. Tests what the build does with top-level code, and with the project's package manager.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { test } from "node:test";
 
@@ -133,3 +133,17 @@ for (const [manager, tool, range, lock] of [
     assert.doesNotMatch(run(`cd ${root}/shop; weft build --force`), /installing/);
   });
 }
+
+// This test comes last, because its world makes the build prepare another engine.
+test("an actor needs no link for an interface that only another actor imports", () => {
+  withCode("const answer = 'no links';");
+  run("weft build");
+  // The SDK's interfaces import these, because they use their types.
+  const folder = ".weft-sdk/js/wit/deps";
+  const texts = readdirSync(folder).map((file) => readFileSync(`${folder}/${file}`, "utf8"));
+  const used = new Set(texts.flatMap((text) => text.match(/(?<=use )(?!wasi:(io|clocks)\/)\S+@\S+(?=\.\{)/g) ?? []));
+  assert.ok(used.has("wasi:keyvalue/store@0.2.0-draft") && used.has("weft:sql/database@0.1.0"), [...used].join());
+  const imports = [...used].map((name) => `import ${name};`).join(" ");
+  write({ "wit/other.wit": `world other-actor { ${imports} }` });
+  assert.ok(run(ASK).includes('"no links"'));
+});

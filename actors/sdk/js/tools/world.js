@@ -42,10 +42,14 @@ const OF_RUNTIME = [
 /** The interfaces that only an actor with `@opentelemetry/api` imports. */
 const OF_TELEMETRY = ["wasi:otel/metrics@0.2.0-rc.2", "wasi:otel/tracing@0.2.0-rc.2"];
 
-/** @type {Record<string, string>} */
+/**
+ * The interfaces that need a link, and that a world imports because another interface uses their types.
+ * @type {Record<string, string[]>}
+ */
 const IMPLIED = {
-  "wasi:blobstore/blobstore@0.2.0-draft": "wasi:blobstore/container@0.2.0-draft",
-  "weft:sql-batch/json-rows@0.1.0": "weft:sql-batch/batches@0.1.0",
+  "wasi:blobstore/blobstore@0.2.0-draft": ["wasi:blobstore/container@0.2.0-draft"],
+  "weft:keyvalue/expiry@0.1.0": ["wasi:keyvalue/store@0.2.0-draft"],
+  "weft:sql-batch/json-rows@0.1.0": ["weft:sql-batch/batches@0.1.0", "weft:sql/database@0.1.0"],
 };
 
 /** @type {(folder: string) => [string, string][]} */
@@ -146,10 +150,14 @@ export function spareImports(imports) {
 }
 
 /**
- * Adds the interfaces that a world imports only because `spare` use their types.
- * @type {(spare: string[]) => string[]}
+ * Returns `spare`, and the interfaces that a world imports only because `spare` use their types.
+ * @param {string[]} spare
+ * @param {string[]} imports The interfaces that the bundle imports.
  */
-export const withImplied = (spare) => spare.flatMap((name) => [name, ...(IMPLIED[name] ? [IMPLIED[name]] : [])]);
+export function unusedImports(spare, imports) {
+  const implied = spare.flatMap((name) => IMPLIED[name] ?? []).filter((name) => !imports.includes(name));
+  return [...new Set([...spare, ...implied])];
+}
 
 /**
  * Replaces the contents of `folder`, and returns its absolute path.
