@@ -8,6 +8,7 @@
 mod add;
 mod answers;
 mod build;
+mod build_lock;
 mod cargo;
 mod compile;
 mod dev;

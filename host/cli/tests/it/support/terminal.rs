@@ -72,7 +72,8 @@ impl Terminal {
         Self::open(folder, commands).end()
     }
 
-    fn end(mut self) -> Result<String, String> {
+    /// Waits until the commands have ended, and returns as [`Self::run`] does.
+    pub(crate) fn end(mut self) -> Result<String, String> {
         if self.shell.wait().unwrap().success() {
             Ok(self.output())
         } else {

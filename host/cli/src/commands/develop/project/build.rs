@@ -15,6 +15,7 @@ use weft_compose::Manifest;
 use weft_compose::manifest::ComponentRef;
 use weft_engine::digest::Digest;
 
+use super::build_lock::BuildLock;
 use super::language::Language;
 use super::process::{Process, catch_signals};
 use super::provider::PROGRAMS;
@@ -44,8 +45,15 @@ pub(crate) struct Build {
 pub(super) fn run(build: &Build, output: Output) -> Result<(), Failure> {
     let project = build.project.find()?;
     catch_signals()?;
+    let lock = BuildLock::acquire(&project)?;
     let (manifest, _) = build.overrides.apply(&project.manifest)?;
-    build_all(&project, &manifest, &mut Scanner::new(&project), build.force)?;
+    build_all(
+        &project,
+        &lock,
+        &manifest,
+        &mut Scanner::new(&project),
+        build.force,
+    )?;
     validate::files(&[project.manifest], &build.overrides, output)
 }
 
@@ -122,6 +130,7 @@ pub(super) fn inputs_of_compilers(project: &Project, manifest: &Manifest, has_fa
 /// the build.
 pub(super) fn build_all(
     project: &Project,
+    lock: &BuildLock,
     manifest: &Manifest,
     scanner: &mut Scanner<'_>,
     force: bool,
@@ -160,7 +169,7 @@ pub(super) fn build_all(
             continue;
         }
         if ran.insert(inputs_digest(project, target, &before)) {
-            run_command(project, target)?;
+            run_command(project, lock, target)?;
         }
         let after = scan(project, target, scanner)?;
         let stamp = stamp(scanner, &after).ok_or_else(|| {
@@ -216,7 +225,7 @@ fn inputs_digest(project: &Project, target: &Target<'_>, files: &Files) -> Diges
     Digest::of(text.as_bytes())
 }
 
-fn run_command(project: &Project, target: &Target<'_>) -> Result<(), Failure> {
+fn run_command(project: &Project, lock: &BuildLock, target: &Target<'_>) -> Result<(), Failure> {
     let Target {
         name: actor, command, ..
     } = target;
@@ -228,6 +237,7 @@ fn run_command(project: &Project, target: &Target<'_>) -> Result<(), Failure> {
     shell.args(["-ec", &script]).current_dir(&folder);
     shell.envs(std::env::current_exe().map(|program| ("WEFT_PROGRAM", program)));
     shell.envs(target.settings.iter().map(|settings| ("WEFT_SETTINGS", settings)));
+    lock.share_with(&mut shell);
     let status = Process::start(
         shell
             .stdin(Stdio::null())

@@ -21,6 +21,7 @@ use weft_control_plane::config::{Deployment, SchemaFiles};
 use weft_control_plane::data::DataDir;
 
 use super::build::{build_all, inputs_of_compilers};
+use super::build_lock::BuildLock;
 use super::fakes::Fakes;
 use super::host::{ENV_FILE, LocalHost, WORKER_ENV_FILE};
 use super::process::{catch_signals, is_stopping};
@@ -184,6 +185,7 @@ impl Watcher<'_> {
     /// Builds and deploys. Returns the time from the end of the build until it was served.
     fn update(&mut self) -> Result<Duration, Failure> {
         let (project, overrides) = (self.project, &self.dev.overrides);
+        let lock = BuildLock::acquire(project)?;
         // Each file is scanned before it is read, so that no save is missed.
         self.roots = [
             &[
@@ -234,11 +236,12 @@ impl Watcher<'_> {
         let first = self.scan()?;
         self.seen.extend(first);
 
-        let is_current = build_all(project, &manifest, &mut self.scanner, false);
+        let is_current = build_all(project, &lock, &manifest, &mut self.scanner, false);
         self.watch(inputs_of_compilers(project, &manifest, is_current.is_err()))?;
         self.is_stale = !is_current?;
         let built = Instant::now();
         let mut deployment = fakes.deployment(project, manifest, &text)?;
+        drop(lock);
         self.hold_migrations(&mut deployment);
         let advice = self.missing_fakes(&deployment.manifest)?;
         let changed = self

@@ -14,6 +14,7 @@ use weft_api::{Changed, PutFault};
 use weft_compose::injection::DURATION_MAX;
 
 use super::build::build_all;
+use super::build_lock::BuildLock;
 use super::fakes::FakeArgs;
 use super::host::{LocalHost, read_env};
 use super::process::{Process, catch_signals};
@@ -68,11 +69,12 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     }
     let faults = faults(test)?;
     catch_signals()?;
+    let lock = BuildLock::acquire(&project)?;
     let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
     let fakes = test.fakes.of(&manifest);
     fakes.isolate(&mut manifest)?;
-    build_all(&project, &manifest, &mut Scanner::new(&project), false)?;
-    let replayed = if recordings.is_empty() || replay(test, &project, &recordings, output)? {
+    build_all(&project, &lock, &manifest, &mut Scanner::new(&project), false)?;
+    let replayed = if recordings.is_empty() || replay(test, &project, &lock, &recordings, output)? {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -83,6 +85,7 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     // The tests need the crate even if fakes have replaced all actors in Rust.
     sdk::update_rust(&project)?;
     let deployment = fakes.deployment(&project, manifest.clone(), &text)?;
+    drop(lock);
 
     let data = tempfile::Builder::new()
         .prefix("weft-test-")
@@ -136,9 +139,16 @@ fn exit_code(status: ExitStatus) -> ExitCode {
 }
 
 /// Replays saved recordings on the real actors. They need no fakes, because they contain the results of all calls.
-fn replay(test: &Test, project: &Project, recordings: &[PathBuf], output: Output) -> Result<bool, Failure> {
+fn replay(
+    test: &Test,
+    project: &Project,
+    lock: &BuildLock,
+    recordings: &[PathBuf],
+    output: Output,
+) -> Result<bool, Failure> {
     build_all(
         project,
+        lock,
         &test.overrides.apply(&project.manifest)?.0,
         &mut Scanner::new(project),
         false,
