@@ -156,7 +156,8 @@ fn new_project_with_a_provider_answers_in_each_language() {
     for language in ["rust", "python"] {
         let project = Folder::empty();
         project.run(&format!("weft new post --provider --lang {language}"));
-        project.write("post/wit/awkward.wit", AWKWARD);
+        let awkward = AWKWARD.replace("app:actors", "app:post@1.0.0");
+        project.write("post/wit/awkward.wit", &awkward);
         project.write("post/check", "curl -s $WEFT_URL");
         project.run("sed -i 's/export greeter;/& import class;/' post/wit/greeter.wit");
         let output = project.run("cd post; weft test sh check");
