@@ -2,6 +2,7 @@
 //! compiles a project in TypeScript, `languages.rs` compiles projects in Go and C, and `cargo xtask soak --only templates`
 //! compiles a project in each language.
 
+mod build_lock;
 mod callees;
 mod dev;
 mod files;
@@ -100,61 +101,4 @@ fn only_what_has_changed_is_built_and_then_checked() {
         &project.fails("weft build"),
         "line 7: no such name\nweft: the build of web failed",
     );
-}
-
-#[test]
-fn commands_wait_for_a_running_build_and_use_its_result() {
-    let project = Folder::of(guests::HELLO);
-    // A second build fails, because the folder exists.
-    project.write(
-        "src/step",
-        "mkdir once; echo compiling; until test -e go; do sleep 0.05; done",
-    );
-    let mut first = project.open("weft build");
-    first.wait_for("compiling");
-    let [build, test, mut dev, interrupted] = ["weft build", "weft test -- true", "weft dev", "weft build"]
-        .map(|command| {
-            let mut terminal = project.open(command);
-            terminal.wait_for("waiting for another command that is building this project");
-            terminal
-        });
-    assert_has(&interrupted.interrupt().unwrap_err(), "interrupted");
-    project.write("go", "");
-    for terminal in [first, build, test] {
-        terminal.end().unwrap();
-    }
-    dev.served();
-}
-
-#[test]
-fn a_waiting_build_reads_the_manifest_after_its_wait() {
-    let (project, outer) = (Folder::of(guests::HELLO), Folder::of(guests::HELLO));
-    project.write(
-        "src/step",
-        "echo compiling; until test -e go; do sleep 0.05; done",
-    );
-    let mut first = project.open("weft build");
-    first.wait_for("compiling");
-    // The lock of another project does not count for this one.
-    let nested = format!("weft build --file '{}/app.yaml'", project.0.path().display());
-    outer.write("src/step", &nested);
-    let mut second = outer.open("weft build");
-    second.wait_for("waiting for another command");
-    project.write("app.yaml", &APP.replace("cp $GUESTS", "touch edited; cp $GUESTS"));
-    project.write("go", "");
-    for terminal in [first, second] {
-        terminal.end().unwrap();
-    }
-    project.run("test -e edited");
-}
-
-#[test]
-fn a_build_command_can_build_another_manifest_of_its_folder() {
-    let project = Folder::of(guests::HELLO);
-    let inner = APP
-        .replace("web.wasm", "inner.wasm")
-        .replace(". ./src/step; ", "");
-    project.write("inner.yaml", &inner);
-    project.write("src/step", "weft build --file inner.yaml");
-    project.run("weft build; test -e inner.wasm");
 }

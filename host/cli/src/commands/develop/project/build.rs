@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::time::{Instant, SystemTime};
 
 use serde_json::json;
@@ -231,20 +230,13 @@ fn run_command(project: &Project, lock: &BuildLock, target: &Target<'_>) -> Resu
     } = target;
     print_stderr(&format!("building {actor}"));
     let (folder, started) = (project.path("."), Instant::now());
-    let mut shell = Command::new("/bin/sh");
     // Builds run this program, which need not be on the `PATH`.
     let script = format!(r#"weft() {{ "${{WEFT_PROGRAM:?}}" "$@"; }}; {command}"#);
-    shell.args(["-ec", &script]).current_dir(&folder);
+    let mut shell = lock.shell(&script).map_err(Failure::io("open", &folder))?;
+    shell.current_dir(&folder);
     shell.envs(std::env::current_exe().map(|program| ("WEFT_PROGRAM", program)));
     shell.envs(target.settings.iter().map(|settings| ("WEFT_SETTINGS", settings)));
-    lock.share_with(&mut shell);
-    let status = Process::start(
-        shell
-            .stdin(Stdio::null())
-            .stdout(std::io::stderr())
-            .process_group(0),
-    )?
-    .wait()?;
+    let status = Process::start(shell.stdout(std::io::stderr()).process_group(0))?.wait()?;
     let language = Language::of_command(command);
     if status.success() {
         print_stderr(&format!(

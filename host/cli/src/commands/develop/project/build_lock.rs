@@ -1,11 +1,14 @@
 //! Lets one command at a time build a project, because builds share their output files and caches.
 //!
-//! The lock is on the project's folder, so it needs no file, and it ends with its process. A command takes it before it reads the
+//! The lock is on the project's folder, so it needs no file, and it ends with its processes. A command takes it before it reads the
 //! manifest, which may change during the wait. It keeps the lock until it has read the components, which the next build replaces.
 
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, Metadata, TryLockError};
+use std::io;
+use std::iter::successors;
 use std::os::unix::fs::MetadataExt as _;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::Project;
@@ -18,11 +21,16 @@ const LOCKED_FOLDERS: &str = "WEFT_LOCKED_FOLDERS";
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const WAIT_MAX: Duration = Duration::from_mins(60);
 
+/// Runs the script `$1`, and keeps its own standard input, which is the locked folder, until the script ends. The script does not
+/// inherit the folder, because a server that it starts, such as a compiler's cache, would keep the lock. The trap lets the script
+/// clean up after SIGTERM.
+const KEEPER: &str = r#"trap : TERM; /bin/sh -ec "$1" </dev/null; exit"#;
+
 /// The right to build a project.
 #[derive(Default)]
 pub(super) struct BuildLock {
-    /// The open folder, unless a parent process has the lock, or the folder can't be locked.
-    _folder: Option<File>,
+    /// The open folder, unless it is unreadable or a parent process has the lock.
+    folder: Option<File>,
     /// The value of [`LOCKED_FOLDERS`], which has the device and the inode of each folder.
     folders: String,
 }
@@ -36,21 +44,54 @@ impl BuildLock {
         let Ok((about, folder)) = opened else {
             return Ok(Self::default());
         };
-        let id = format!("{}:{}", about.dev(), about.ino());
-        let is_inherited = inherited.split(' ').any(|locked| locked == id);
+        let id = id_of(&about);
+        let is_inherited = inherited.split(' ').any(|locked| locked == id)
+            || folder.try_lock().is_err() && is_locked_by_ancestor(&id);
         if !is_inherited {
             lock(&folder)?;
         }
         Ok(Self {
-            _folder: (!is_inherited).then_some(folder),
+            folder: (!is_inherited).then_some(folder),
             folders: format!("{inherited} {id}"),
         })
     }
 
-    /// Lets `command` build the project too.
-    pub(super) fn share_with(&self, command: &mut Command) {
-        command.env(LOCKED_FOLDERS, &self.folders);
+    /// Returns a command that runs `script` in a shell. The script may build the project too. If this process is killed, the lock
+    /// lasts until the script ends.
+    pub(super) fn shell(&self, script: &str) -> io::Result<Command> {
+        let folder = self.folder.as_ref().map(File::try_clone).transpose()?;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", KEEPER, "/bin/sh", script]);
+        shell.env(LOCKED_FOLDERS, &self.folders);
+        shell.stdin(folder.map_or_else(Stdio::null, Stdio::from));
+        Ok(shell)
     }
+}
+
+fn id_of(file: &Metadata) -> String {
+    format!("{}:{}", file.dev(), file.ino())
+}
+
+/// Whether this process or one of its ancestors has locked the folder `id`, as in `flock . weft build`, or in a build command that
+/// clears its environment. A wait for that lock would never end. Only Linux has these files in `/proc`.
+fn is_locked_by_ancestor(id: &str) -> bool {
+    let parent = |process: &PathBuf| {
+        let status = fs::read(process.join("status")).ok()?;
+        let status = String::from_utf8_lossy(&status);
+        let pid = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+        Some(Path::new("/proc").join(pid.trim()))
+    };
+    successors(Some(PathBuf::from("/proc/self")), parent).any(|process| {
+        let mut files = fs::read_dir(process.join("fdinfo"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        files.any(|file| {
+            fs::read_to_string(file.path()).is_ok_and(|info| info.contains(" FLOCK "))
+                && fs::metadata(process.join("fd").join(file.file_name()))
+                    .is_ok_and(|about| id_of(&about) == id)
+        })
+    })
 }
 
 fn lock(folder: &File) -> Result<(), Failure> {

@@ -1,0 +1,118 @@
+//! Commands that build the same project at the same time.
+
+use super::{APP, Folder};
+use crate::support::{assert_has, guests};
+
+#[test]
+fn commands_wait_for_a_running_build_and_use_its_result() {
+    let project = Folder::of(guests::HELLO);
+    // A second build fails, because the folder exists.
+    project.write(
+        "src/step",
+        "mkdir once; echo compiling; until test -e go; do sleep 0.05; done",
+    );
+    let mut first = project.open("weft build");
+    first.wait_for("compiling");
+    let [build, test, mut dev, interrupted] = ["weft build", "weft test -- true", "weft dev", "weft build"]
+        .map(|command| {
+            let mut terminal = project.open(command);
+            terminal.wait_for("waiting for another command that is building this project");
+            terminal
+        });
+    assert_has(&interrupted.interrupt().unwrap_err(), "interrupted");
+    project.write("go", "");
+    for terminal in [first, build, test] {
+        terminal.end().unwrap();
+    }
+    dev.served();
+}
+
+#[test]
+fn a_waiting_build_reads_the_manifest_after_its_wait() {
+    let (project, outer) = (Folder::of(guests::HELLO), Folder::of(guests::HELLO));
+    project.write(
+        "src/step",
+        "echo compiling; until test -e go; do sleep 0.05; done",
+    );
+    let mut first = project.open("weft build");
+    first.wait_for("compiling");
+    // The lock of another project does not count for this one.
+    let nested = format!("weft build --file '{}/app.yaml'", project.0.path().display());
+    outer.write("src/step", &nested);
+    let mut second = outer.open("weft build");
+    second.wait_for("waiting for another command");
+    project.write("app.yaml", &APP.replace("cp $GUESTS", "touch edited; cp $GUESTS"));
+    project.write("go", "");
+    for terminal in [first, second] {
+        terminal.end().unwrap();
+    }
+    project.run("test -e edited");
+}
+
+#[test]
+fn a_build_command_can_build_another_manifest_of_its_folder() {
+    let project = Folder::of(guests::HELLO);
+    let inner = APP
+        .replace("web.wasm", "inner.wasm")
+        .replace(". ./src/step; ", "");
+    project.write("inner.yaml", &inner);
+    project.write("src/step", "weft build --file inner.yaml");
+    project.run("weft build; test -e inner.wasm");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_build_never_waits_for_a_process_that_started_it() {
+    let project = Folder::of(guests::HELLO);
+    let inner = APP
+        .replace("web.wasm", "inner.wasm")
+        .replace(". ./src/step; ", "");
+    project.write("inner.yaml", &inner);
+    project.write(
+        "src/step",
+        r#"env -i PATH="$PATH" GUESTS="$GUESTS" weft build --force --file inner.yaml"#,
+    );
+    for command in [
+        "timeout 120 weft build",
+        "timeout 120 flock . weft build --force",
+        "timeout 120 flock --close --shared . weft build --force",
+        "exec 9<.; flock 9; timeout 120 weft build --force",
+    ] {
+        project.run(&format!("{command}; rm inner.wasm"));
+    }
+}
+
+#[test]
+fn the_build_of_a_killed_command_keeps_the_lock_until_it_ends() {
+    let project = Folder::of(guests::HELLO);
+    // The server stands for a compiler's cache, which outlives the build and must not keep the lock.
+    project.write(
+        "src/step",
+        "mkdir busy
+        (while test -e app.yaml; do sleep 0.05; done) &
+        echo compiling; while test -e app.yaml -a ! -e go; do sleep 0.05; done
+        rmdir busy",
+    );
+    let mut first = project.open("weft build");
+    first.wait_for("compiling");
+    drop(first);
+    let mut second = project.open("weft build");
+    second.wait_for("waiting for another command");
+    project.write("go", "");
+    second.wait_for("built web");
+    second.end().unwrap();
+}
+
+#[test]
+fn an_interrupted_build_has_time_to_clean_up() {
+    let project = Folder::of(guests::HELLO);
+    project.write(
+        "src/step",
+        "trap 'sleep 0.2; touch clean; exit 1' TERM
+        echo compiling; while test -e app.yaml; do sleep 0.05 || true; done",
+    );
+    let mut terminal = project.open("weft build");
+    terminal.wait_for("compiling");
+    assert_has(&terminal.interrupt().unwrap_err(), "interrupted");
+    project.run("test -e clean");
+}
