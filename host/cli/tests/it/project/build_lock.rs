@@ -83,24 +83,38 @@ fn a_build_never_waits_for_a_process_that_started_it() {
 }
 
 #[test]
-fn the_build_of_a_killed_command_keeps_the_lock_until_it_ends() {
+fn the_build_of_a_killed_command_never_overlaps_the_next_build() {
     let project = Folder::of(guests::HELLO);
-    // The server stands for a compiler's cache, which outlives the build and must not keep the lock.
     project.write(
         "src/step",
-        "mkdir busy
-        (while test -e app.yaml; do sleep 0.05; done) &
-        echo compiling; while test -e app.yaml -a ! -e go; do sleep 0.05; done
-        rmdir busy",
+        "if mkdir once; then
+            (trap '' TERM; echo compiling; while test -e app.yaml; do touch busy; sleep 0.01; done)
+        fi
+        rm -f busy; sleep 0.5; test ! -e busy",
     );
     let mut first = project.open("weft build");
     first.wait_for("compiling");
-    drop(first);
     let mut second = project.open("weft build");
     second.wait_for("waiting for another command");
-    project.write("go", "");
-    second.wait_for("built web");
+    drop(first);
     second.end().unwrap();
+}
+
+#[test]
+fn a_build_leads_its_process_group_and_its_servers_outlive_it_without_the_lock() {
+    let project = Folder::of(guests::HELLO);
+    // The server stands for a compiler's cache.
+    project.write(
+        "src/step",
+        "kill -s 0 -- -$$
+        (while test -e app.yaml; do touch alive; sleep 0.05; done) &",
+    );
+    project
+        .run("weft build; rm -f alive; for _ in $(seq 600); do test -e alive || sleep 0.1; done; rm alive");
+    project.write("src/step", "");
+    let mut next = project.open("weft build");
+    assert_has(&next.wait_for("building"), "building web");
+    next.end().unwrap();
 }
 
 #[test]

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Instant, SystemTime};
 
 use serde_json::json;
@@ -16,7 +16,7 @@ use weft_engine::digest::Digest;
 
 use super::build_lock::BuildLock;
 use super::language::Language;
-use super::process::{Process, catch_signals};
+use super::process::catch_signals;
 use super::provider::PROGRAMS;
 use super::sources::{Files, Scanner};
 use super::{Project, ProjectArgs, cargo, inputs, sdk};
@@ -230,13 +230,13 @@ fn run_command(project: &Project, lock: &BuildLock, target: &Target<'_>) -> Resu
     } = target;
     print_stderr(&format!("building {actor}"));
     let (folder, started) = (project.path("."), Instant::now());
+    let mut shell = Command::new("/bin/sh");
     // Builds run this program, which need not be on the `PATH`.
     let script = format!(r#"weft() {{ "${{WEFT_PROGRAM:?}}" "$@"; }}; {command}"#);
-    let mut shell = lock.shell(&script).map_err(Failure::io("open", &folder))?;
-    shell.current_dir(&folder);
+    shell.args(["-ec", &script]).current_dir(&folder);
     shell.envs(std::env::current_exe().map(|program| ("WEFT_PROGRAM", program)));
     shell.envs(target.settings.iter().map(|settings| ("WEFT_SETTINGS", settings)));
-    let status = Process::start(shell.stdout(std::io::stderr()).process_group(0))?.wait()?;
+    let status = lock.run(shell.stdin(Stdio::null()).stdout(std::io::stderr()))?;
     let language = Language::of_command(command);
     if status.success() {
         print_stderr(&format!(

@@ -1,18 +1,18 @@
 //! Lets one command at a time build a project, because builds share their output files and caches.
 //!
-//! The lock is on the project's folder, so it needs no file, and it ends with its processes. A command takes it before it reads the
+//! The lock is on the project's folder, so it needs no file, and it ends with its process. A command takes it before it reads the
 //! manifest, which may change during the wait. It keeps the lock until it has read the components, which the next build replaces.
 
 use std::fs::{self, File, Metadata, TryLockError};
-use std::io;
 use std::iter::successors;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::Project;
-use super::process::is_stopping;
+use super::process::{Process, is_stopping};
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 
@@ -21,10 +21,9 @@ const LOCKED_FOLDERS: &str = "WEFT_LOCKED_FOLDERS";
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const WAIT_MAX: Duration = Duration::from_mins(60);
 
-/// Runs the script `$1`, and keeps its own standard input, which is the locked folder, until the script ends. The script does not
-/// inherit the folder, because a server that it starts, such as a compiler's cache, would keep the lock. The trap lets the script
-/// clean up after SIGTERM.
-const KEEPER: &str = r#"trap : TERM; /bin/sh -ec "$1" </dev/null; exit"#;
+/// Kills the process group `$1` when its input ends, which means that this process has died. Its output is the locked folder, so
+/// the lock lasts until then. The build itself gets no such file, because a server that it starts would keep the lock.
+const WATCHER: &str = r#"read -r _; kill -s KILL -- "-$1""#;
 
 /// The right to build a project.
 #[derive(Default)]
@@ -56,15 +55,24 @@ impl BuildLock {
         })
     }
 
-    /// Returns a command that runs `script` in a shell. The script may build the project too. If this process is killed, the lock
-    /// lasts until the script ends.
-    pub(super) fn shell(&self, script: &str) -> io::Result<Command> {
-        let folder = self.folder.as_ref().map(File::try_clone).transpose()?;
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", KEEPER, "/bin/sh", script]);
-        shell.env(LOCKED_FOLDERS, &self.folders);
-        shell.stdin(folder.map_or_else(Stdio::null, Stdio::from));
-        Ok(shell)
+    /// Runs a build command, which may build the project too. If this process is killed, the build ends before the lock does.
+    pub(super) fn run(&self, command: &mut Command) -> Result<ExitStatus, Failure> {
+        let folder = self.folder.as_ref().map(File::try_clone).transpose();
+        let folder = folder.map_err(|error| Failure::new(Exit::Environment, &error))?;
+        let mut build = Process::start(command.env(LOCKED_FOLDERS, &self.folders).process_group(0))?;
+        let watcher = Process::start(
+            Command::new("/bin/sh")
+                .args(["-c", WATCHER, "sh", &build.0.id().to_string()])
+                .stdin(Stdio::piped())
+                .stdout(folder.map_or_else(Stdio::null, Stdio::from))
+                .stderr(Stdio::null())
+                .process_group(0),
+        )?;
+        let status = build.wait();
+        // An interrupted build has time to clean up, and the watcher must cover that time.
+        drop(build);
+        drop(watcher);
+        status
     }
 }
 
