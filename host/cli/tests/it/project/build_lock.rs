@@ -118,15 +118,34 @@ fn a_build_leads_its_process_group_and_its_servers_outlive_it_without_the_lock()
 }
 
 #[test]
-fn an_interrupted_build_has_time_to_clean_up() {
+fn an_interrupted_build_and_its_children_have_time_to_clean_up() {
+    for step in [". ./src/work", "sh src/work", "weft build --file inner.yaml"] {
+        let project = Folder::of(guests::HELLO);
+        project.write("inner.yaml", &APP.replace("src/step", "src/work"));
+        project.write("src/step", step);
+        project.write(
+            "src/work",
+            "trap 'sleep 0.2; touch clean; exit 1' TERM
+            echo compiling; while test -e app.yaml; do sleep 0.05 || true; done",
+        );
+        let mut terminal = project.open("weft build");
+        terminal.wait_for("compiling");
+        assert_has(&terminal.interrupt().unwrap_err(), "interrupted");
+        project.run("test -e clean");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_watcher_of_a_build_gets_no_variables_that_could_end_its_wait() {
     let project = Folder::of(guests::HELLO);
     project.write(
         "src/step",
-        "trap 'sleep 0.2; touch clean; exit 1' TERM
-        echo compiling; while test -e app.yaml; do sleep 0.05 || true; done",
+        r#"for _ in $(seq 600); do
+            line=$(grep -lszx "read -r _.*" $(sed 's|[0-9][0-9]*|/proc/&/cmdline|g' /proc/$PPID/task/*/children) </dev/null) && break
+            sleep 0.1
+        done
+        cat "${line%cmdline}environ" >variables"#,
     );
-    let mut terminal = project.open("weft build");
-    terminal.wait_for("compiling");
-    assert_has(&terminal.interrupt().unwrap_err(), "interrupted");
-    project.run("test -e clean");
+    project.run("TMOUT=1 weft build; test -e variables; test ! -s variables");
 }

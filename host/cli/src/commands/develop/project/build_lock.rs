@@ -60,8 +60,10 @@ impl BuildLock {
         let folder = self.folder.as_ref().map(File::try_clone).transpose();
         let folder = folder.map_err(|error| Failure::new(Exit::Environment, &error))?;
         let mut build = Process::start(command.env(LOCKED_FOLDERS, &self.folders).process_group(0))?;
-        let watcher = Process::start(
+        let mut watcher = Process::start(
             Command::new("/bin/sh")
+                // With `TMOUT`, bash would end the `read` early.
+                .env_clear()
                 .args(["-c", WATCHER, "sh", &build.0.id().to_string()])
                 .stdin(Stdio::piped())
                 .stdout(folder.map_or_else(Stdio::null, Stdio::from))
@@ -71,7 +73,8 @@ impl BuildLock {
         let status = build.wait();
         // An interrupted build has time to clean up, and the watcher must cover that time.
         drop(build);
-        drop(watcher);
+        // The watcher may have inherited a blocked SIGTERM. This call fails only if the watcher has already exited.
+        let _ = watcher.0.kill();
         status
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::signal::unix::{SignalKind, signal};
 use weft_control_plane::shutdown::Signals;
 
@@ -84,7 +84,8 @@ impl Drop for Process {
         // These calls fail only if the process has already exited.
         let (pid, began) = (Pid::from_child(&self.0), Instant::now());
         let _ = kill_process_group(pid, Signal::TERM).or_else(|_| kill_process(pid, Signal::TERM));
-        while self.ended().is_none() && began.elapsed() < GRACE {
+        // A shell ends at once, while the commands that it started may still be cleaning up.
+        while (self.ended().is_none() || test_kill_process_group(pid).is_ok()) && began.elapsed() < GRACE {
             sleep(POLL_INTERVAL);
         }
         let _ = kill_process_group(pid, Signal::KILL);
