@@ -61,8 +61,9 @@ const POLL: Duration = Duration::from_millis(5);
 
 /// Returns a TCP port that no other test gets while this process runs, even while the port's server restarts.
 pub fn free_port() -> u16 {
-    /// This range is below the ephemeral ports, which the system assigns to outgoing connections and for port 0.
-    const PORTS: Range<u16> = 10_000..30_000;
+    /// This range is below the ephemeral ports, which the system assigns to outgoing connections and for port 0. It is
+    /// above the ports to which browsers and `fetch` in Node.js refuse to connect, of which 10080 is the highest.
+    const PORTS: Range<u16> = 10_100..30_000;
     /// A TCP port is reserved by binding the UDP port with the same number.
     static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     let first = std::process::id() as usize * 16 % PORTS.len();
