@@ -311,6 +311,12 @@ impl Mesh {
         self.roster.controller.lock().clone()
     }
 
+    /// Like [`Self::controller`], but a host that has just joined first waits for the controllers to report.
+    pub async fn wait_for_controller(&self) -> Option<Arc<HostGroup>> {
+        self.wait_while_joining(|| self.controller().is_some()).await;
+        self.controller()
+    }
+
     /// Addresses the controller without knowing which host that is. `None` while this host is not connected.
     fn ask_controller(&self) -> Option<(Client, Targets)> {
         let joined = self.joined.load_full()?;
@@ -431,9 +437,7 @@ impl Mesh {
             };
             placed.clone().all(is_reachable) && homes.iter().all(has_home)
         };
-        while self.is_new() && !self.was_first() && !is_complete() {
-            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
-        }
+        self.wait_while_joining(is_complete).await;
     }
 
     /// Says why this host's records may be out of date, if it knows of a reason.
@@ -459,6 +463,15 @@ impl Mesh {
         while !self.knows_others() {
             tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
         }
+    }
+
+    /// Waits until `is_known`, but only while running hosts may still be unknown, and returns whether it holds. A host that has
+    /// just joined learns of the others in several steps, so one known host does not mean that all are known.
+    async fn wait_while_joining(&self, is_known: impl Fn() -> bool) -> bool {
+        while !is_known() && self.is_new() && !self.was_first() {
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+        }
+        is_known()
     }
 
     fn knows_others(&self) -> bool {

@@ -43,14 +43,25 @@ impl Fetch for FetchFromHosts {
                 .joined
                 .load_full()
                 .ok_or("this host has not joined the lattice yet")?;
-            // A host that has just joined has its records before it knows the other hosts.
+            // A host that has just joined has its records before it knows all other hosts.
             mesh.wait_for_hosts().await;
-            let sources = mesh.artifacts().sources();
-            joined
-                .artifacts()
-                .fetch(ArtifactDigest(digest.to_bytes()), &sources)
-                .await?;
-            Ok(())
+            loop {
+                let (was_new, asked) = (mesh.is_new(), mesh.artifacts().sources());
+                let fetched = joined
+                    .artifacts()
+                    .fetch(ArtifactDigest(digest.to_bytes()), &asked)
+                    .await;
+                let Err(error) = fetched else { return Ok(()) };
+                let knows_more = || {
+                    mesh.artifacts()
+                        .sources()
+                        .iter()
+                        .any(|host| !asked.contains(host))
+                };
+                if !was_new || !mesh.wait_while_joining(knows_more).await {
+                    return Err(error.into());
+                }
+            }
         }
         .boxed()
     }
@@ -108,6 +119,7 @@ impl ArtifactCopies<'_> {
     /// # Errors
     /// Returns the reasons as a message if no other host accepted the copy.
     pub async fn replicate(self, digest: Digest) -> Result<Option<String>, String> {
+        self.mesh.wait_for_hosts().await;
         let mut others = self.sources();
         others.truncate(REPLICA_CANDIDATES_MAX);
         let taken = self.copy(ArtifactDigest(digest.to_bytes()), &others).await?;

@@ -130,7 +130,7 @@ impl<'a> Controllers<'a> {
             .store()
             .filter(|store| store.status().borrow().fault.is_none())
         else {
-            return self.mesh.controller();
+            return self.mesh.wait_for_controller().await;
         };
         let impaired = async {
             while !self.gives_way() {

@@ -7,7 +7,7 @@ use weft_servers::{free_port, wait_for};
 
 use super::Lattice;
 use crate::support::guests::FAULT;
-use crate::support::{AppFile, Weft, guest};
+use crate::support::{AppFile, REAL_TIMERS, Weft, assert_has, guest};
 
 fn app() -> AppFile {
     AppFile::new(&format!(
@@ -60,6 +60,24 @@ async fn starting_host_answers_no_request_over_tls_before_it_has_the_routes() {
         );
         assert_eq!(client.await.unwrap(), "200", "{run}");
         data = host.stop();
+    }
+}
+
+/// A new host often hears of other hosts before it hears of the controller.
+#[tokio::test(flavor = "multi_thread")]
+async fn host_that_has_just_joined_finds_the_controller() {
+    let mut lattice = Lattice::with_real_timers(1, "").await;
+    let app = app();
+    lattice.deploy(&app).await;
+    let (deploy, events, controllers) = (["deploy", &app.arg()], ["events"], ["get", "controllers"]);
+    for name in ["h2", "h3", "h4", "h5"] {
+        let data = Arc::new(tempfile::tempdir().unwrap());
+        let host = Weft::host_with(&lattice.nats.url(), name, &[], REAL_TIMERS, data);
+        let (_, events, controllers) =
+            tokio::join!(host.cli(&deploy), host.cli(&events), host.cli(&controllers));
+        assert_has(&events, "site");
+        assert_has(&controllers, "h1");
+        lattice.hosts.push(host);
     }
 }
 

@@ -109,7 +109,7 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
             .leader_name()
             .and_then(|name| name.parse().ok())
             .map(|name| mesh.host(&name)),
-        None => mesh.controller(),
+        None => mesh.wait_for_controller().await,
     };
     let is_passed_on = request.headers().contains_key(FORWARDED);
     if let Some(reach) = leader.filter(|_| !is_passed_on).and_then(|leader| leader.reach()) {
@@ -137,7 +137,7 @@ async fn controllers(mesh: &Mesh, request: Request, next: Next) -> Response {
 async fn read_from_controller(mesh: &Mesh, request: Request, next: Next) -> Response {
     let is_passed_on = request.headers().contains_key(FORWARDED);
     let controller = match mesh.controllers().status() {
-        None if !is_passed_on => mesh.controller(),
+        None if !is_passed_on => mesh.wait_for_controller().await,
         _ => None,
     };
     let Some(reach) = controller.and_then(|controller| controller.reach()) else {
