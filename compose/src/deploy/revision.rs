@@ -102,8 +102,17 @@ impl NewRevision<'_> {
         } else if self.is_paused && !change.is_empty() {
             return Err(RevisionError::NothingToPause);
         } else {
+            let rehearses = manifest
+                .rollout
+                .as_ref()
+                .is_some_and(|rollout| rollout.rehearse.is_some());
             if change.is_empty() {
                 change = self.author_change(current);
+            } else if self.needs_rollout && rehearses {
+                change.warnings.push(
+                    "this change is not rehearsed, because rollouts cover only changed actors, links, servers and files"
+                        .to_owned(),
+                );
             }
             rollout::end(
                 current,

@@ -1,5 +1,7 @@
 //! The verdicts of a rehearsal on one host, and the pause if it can judge nothing.
 
+use weft_servers::{Redis, free_port};
+
 use crate::apps::link_options::Work;
 use crate::replay::{assert_all_same, raffle, recorded, shell};
 use crate::support::guests::{FETCH, HELLO, PUSHER};
@@ -293,4 +295,90 @@ async fn replay_goes_on_after_a_rollback_that_the_original_did_not_make() {
         &shell(&app, Some(&host), 0, &commands),
         "it does not make the write `sql.commit`",
     );
+}
+
+#[tokio::test]
+async fn unchanged_actor_needs_no_evidence() {
+    let app = raffle("fixed", REHEARSED);
+    let other =
+        "  other: { component: fixed.wasm, links: { wasi:keyvalue: { provider: keys } } }\nproviders:";
+    let text = std::fs::read_to_string(app.path()).unwrap();
+    let text = text.replace("providers:", other).replace(
+        "routes: [",
+        "routes: [{ actor: other, path: /other, stripPrefix: true }, ",
+    );
+    app.write(&text);
+    let host = Weft::app(&app, &[]);
+    assert_eq!(host.get("/other/enter?names=Bo").await.status, 200);
+    recorded(&host, 1).await;
+    // After this deploy, the recording of `other` does not fit its code.
+    let text = text.replace("other: { component: fixed", "other: { component: moved");
+    app.write(&text);
+    host.cli(&["deploy", &app.arg(), "--immediate"]).await;
+    assert_eq!(host.get("/enter?names=Ada").await.status, 200);
+    recorded(&host, 2).await;
+    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+    for command in ["plan --rehearse", "deploy"] {
+        assert_has(
+            &run(
+                1,
+                &format!("weft {command} app.yaml --set actors.other.config.a=b"),
+            ),
+            "any successful call of the actor other",
+        );
+        assert_has(
+            &run(0, &format!("weft {command} app.yaml --set actors.api.config.a=b")),
+            "1 same, 1 differs",
+        );
+    }
+}
+
+#[tokio::test]
+async fn call_that_used_a_replaced_backend_is_not_judged() {
+    let servers = [Redis::start(), Redis::start()];
+    let [first, second] = servers
+        .each_ref()
+        .map(|server| format!("redis, config: {{ url: '{}' }}", server.url()));
+    let work = |keys, db| {
+        Work {
+            keys,
+            db,
+            more: REHEARSED,
+            ..Work::with("")
+        }
+        .file()
+    };
+    let host = Weft::app(&work(&first, "sqlite"), &[]);
+    assert_eq!(host.get("/kv/get?key=a").await.status, 200);
+    recorded(&host, 1).await;
+    let unjudged = "any successful call: the provider keys gets another backend or server";
+    let tuned = first.replace("url:", "timeoutMs: 9000, url:");
+    let postgres = format!(
+        "postgres, config: {{ url: 'postgres://127.0.0.1:{}/work' }}",
+        free_port()
+    );
+    for (keys, db, expected) in [
+        (&*second, "sqlite", unjudged),
+        ("memory", "sqlite", unjudged),
+        (&tuned, "sqlite", "1 same"),
+        (&first, &postgres, "1 same"),
+    ] {
+        assert_has(&report(&host, &work(keys, db)).await, expected);
+    }
+    assert_has(
+        &shell(&work(&second, "sqlite"), Some(&host), 1, "weft deploy app.yaml"),
+        unjudged,
+    );
+}
+
+#[tokio::test]
+async fn change_without_a_rollout_warns_that_it_is_not_rehearsed() {
+    let app = raffle("fixed", REHEARSED);
+    let host = Weft::app(&app, &[]);
+    let text = std::fs::read_to_string(app.path()).unwrap();
+    app.write(&text.replace("{ actor: api }", "{ actor: api, path: /v2 }"));
+    for (command, warns) in [("plan --rehearse", true), ("deploy", true), ("deploy", false)] {
+        let output = shell(&app, Some(&host), 0, &format!("weft {command} app.yaml"));
+        assert_eq!(output.contains("this change is not rehearsed"), warns, "{output}");
+    }
 }

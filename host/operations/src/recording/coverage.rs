@@ -1,14 +1,43 @@
 //! Finds the changes of a release that concern a recording, but whose effect a replay cannot show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use weft_compose::capability::is_server;
 use weft_compose::platform::{Need, need};
-use weft_compose::{ActorName, ActorRecord, Capability, LinkRecord, LinkTarget, RouteRecord};
+use weft_compose::{
+    ActorName, ActorRecord, Capability, LinkRecord, LinkTarget, Manifest, ProviderName, ProviderRecord,
+    RouteRecord,
+};
 use weft_runtime::tape::format::{Call, FUNCTION, HTTP, Invocation, Recording};
 
 /// The actors of one revision, with their links.
 pub(super) type Actors = BTreeMap<ActorName, (ActorRecord, Vec<LinkRecord>)>;
+
+/// Whether the actor `name` or one of its links differs in `new`. The numbers of revisions do not count, because every release has
+/// new ones.
+pub(super) fn is_changed(name: &ActorName, current: &Actors, new: &Actors) -> bool {
+    new.get(name).is_some_and(|(actor, links)| {
+        current.get(name).is_none_or(|(before, old_links)| {
+            let renumbered = ActorRecord {
+                revision: before.revision,
+                ..actor.clone()
+            };
+            *before != renumbered || !have_same_rules(old_links, links)
+        })
+    })
+}
+
+/// Whether both lists link the same imports to the same targets, with the same options.
+pub(super) fn have_same_rules(links: &[LinkRecord], others: &[LinkRecord]) -> bool {
+    links.len() == others.len() && links.iter().all(|link| has_rule(others, link))
+}
+
+fn has_rule(links: &[LinkRecord], link: &LinkRecord) -> bool {
+    links.iter().any(|own| {
+        own.interface == link.interface && own.target == link.target && own.options == link.options
+    })
+}
 
 /// Describes a change from `current` to `new` that the replay of `recording` does not check.
 pub(super) fn unchecked_change(recording: &Recording, current: &Actors, new: &Actors) -> Option<String> {
@@ -44,7 +73,11 @@ fn ends_job_earlier(call: &Call, took: Duration, current: &Actors, new: &Actors)
             && link.options.timeout().is_some_and(|timeout| timeout < took)
     };
     new.iter().any(|(name, (_, links))| {
-        let is_new = |link| current.get(name).is_none_or(|(_, before)| !before.contains(link));
+        let is_new = |link| {
+            current
+                .get(name)
+                .is_none_or(|(_, before)| !has_rule(before, link))
+        };
         links.iter().any(|link| is_too_short(link) && is_new(link))
     })
 }
@@ -98,6 +131,43 @@ fn has_host_name(call: &Call) -> bool {
         .and_then(|uri| uri.parse::<http::Uri>().ok());
     let host = uri.as_ref().and_then(http::Uri::host).unwrap_or_default();
     host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_err()
+}
+
+/// The providers to which a release gives another backend or another server.
+pub(super) struct BackendChanges(BTreeSet<ProviderName>);
+
+impl BackendChanges {
+    pub(super) fn new<'r>(
+        current: impl Fn(&ProviderName) -> Option<&'r ProviderRecord>,
+        new: &Manifest,
+    ) -> Self {
+        let is_replaced = |new: &ProviderRecord| {
+            current(&new.name).is_some_and(|before| {
+                before.backend != new.backend || is_server(&new.backend) && !new.has_backend_of(before)
+            })
+        };
+        let records = new.providers.values().map(|provider| provider.record());
+        Self(records.filter(is_replaced).map(|record| record.name).collect())
+    }
+
+    /// The actors that have used such a provider in `recording`, each with that provider.
+    pub(super) fn users<'a>(
+        &self,
+        recording: &'a Recording,
+        new: &'a Actors,
+    ) -> BTreeMap<&'a ActorName, &'a ProviderName> {
+        let used = |invocation: &'a Invocation| {
+            let actor = &recording.actors.get(&invocation.actor)?.actor.name;
+            let is_used = |link| invocation.calls.iter().any(|call| may_use(call, link));
+            new.get(actor)?.1.iter().find_map(|link| match &link.target {
+                LinkTarget::Provider { name, .. } if self.0.contains(name) && is_used(link) => {
+                    Some((actor, name))
+                }
+                _ => None,
+            })
+        };
+        recording.invocations.iter().filter_map(used).collect()
+    }
 }
 
 /// The routes of an app before and after a release, without the options that cannot keep a request from its actor.

@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use weft_api::{Rehearsal, RehearsalFinding};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::text::one_line;
-use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, SecretSource};
+use weft_compose::{ActorName, ActorRecord, AppName, SecretSource};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::reconcile::RecordingStore as _;
 use weft_control_plane::secret::opened::{name_of, secret_name, sources_of, sources_of_actor};
@@ -18,7 +18,7 @@ use weft_observability::trace::step::fail;
 use weft_runtime::tape::format::Recording;
 
 use super::Recordings;
-use super::coverage::{Actors, RouteChanges, unchecked_change};
+use super::coverage::{Actors, BackendChanges, RouteChanges, have_same_rules, is_changed, unchecked_change};
 use super::replay::{Loaded, Secrets};
 use super::sample::{Sample, is_rejected};
 use super::verdict::Verdict;
@@ -36,6 +36,7 @@ struct Revisions<'a> {
     new: &'a Actors,
     current: Actors,
     routes: RouteChanges,
+    backends: BackendChanges,
     secrets: Secrets,
     loaded: Loaded,
 }
@@ -107,6 +108,10 @@ impl Recordings {
         let sources = secret_sources(canary, &desired);
         let routes = desired.triggers.values().filter_map(|trigger| trigger.as_route());
         let routes = RouteChanges::new(routes.filter(|route| route.app == *app), canary.manifest.routes());
+        let backends = BackendChanges::new(
+            |name| desired.providers.get(name).map(Arc::as_ref),
+            &canary.manifest,
+        );
         let vault = self.vault.clone();
         let secrets = tokio::task::spawn_blocking(move || {
             let read = |(owner, source)| match name_of(&owner, &source) {
@@ -122,6 +127,7 @@ impl Recordings {
             new: &canary.actors,
             current,
             routes,
+            backends,
             secrets: secrets.await.unwrap_or_default(),
             loaded: Loaded::default(),
         };
@@ -200,6 +206,7 @@ impl Recordings {
             new,
             current,
             routes,
+            backends,
             secrets,
             loaded,
         } = revisions;
@@ -214,7 +221,14 @@ impl Recordings {
         let rerouted = routes.unchecked_change(&recording);
         let short = |name: &ActorName| name.name().to_owned();
         let names = recording.actors.values().map(|setup| &setup.actor.name);
-        let changed = names.filter(|name| new.get(*name).is_some_and(|new| current.get(*name) != Some(new)));
+        let backend_users = backends.users(&recording, new);
+        let other_backend = backend_users.values().next().map(|provider| {
+            format!(
+                "the provider {} gets another backend or server, and the recording has the answers of the former one",
+                provider.name()
+            )
+        });
+        let changed = names.filter(|name| is_changed(name, current, new) || backend_users.contains_key(name));
         let affected = changed
             .map(short)
             .chain(rerouted.as_ref().map(|_| actor))
@@ -227,7 +241,9 @@ impl Recordings {
             ran.filter_map(|invocation| Some(&recording.actors.get(&invocation.original.actor)?.actor.name));
         let replayed = ran.filter(|name| new.contains_key(*name)).map(short).collect();
         let unchecked = match report.verdict {
-            Verdict::Same => unchecked_change(&recording, current, new).or(rerouted),
+            Verdict::Same => unchecked_change(&recording, current, new)
+                .or(other_backend)
+                .or(rerouted),
             Verdict::Differs
                 if is_initialized_again(&recording, new) && verdict_before().await != Verdict::Same =>
             {
@@ -290,15 +306,7 @@ fn with_actors(mut recording: Recording, actors: &Actors) -> Recording {
         let Some((actor, links)) = actors.get(&setup.actor.name) else {
             return false;
         };
-        let rules = |links: &[LinkRecord]| {
-            BTreeMap::from_iter(links.iter().map(|link| {
-                (
-                    link.interface.clone(),
-                    (link.target.clone(), link.options.clone()),
-                )
-            }))
-        };
-        setup.has_new_links = rules(&setup.links) != rules(links);
+        setup.has_new_links = !have_same_rules(&setup.links, links);
         setup.actor.clone_from(actor);
         setup.links.clone_from(links);
         true
