@@ -110,7 +110,7 @@ impl NewRevision<'_> {
                 change = self.author_change(current);
             } else if self.needs_rollout && rehearses {
                 change.warnings.push(
-                    "this change is not rehearsed, because rollouts cover only changed actors, links, servers and files"
+                    "a deploy applies this change without a rehearsal, because the change starts no rollout"
                         .to_owned(),
                 );
             }

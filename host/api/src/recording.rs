@@ -250,7 +250,8 @@ impl Rehearsal {
             _ if self.failure().is_some() => return None,
             Some((actor, reason)) if self.has_evidence => (format!(" of the actor {actor}"), reason.as_str()),
             Some((_, own)) => (String::new(), reason.unwrap_or(own).as_str()),
-            None if self.has_evidence || self.not_judged == 0 => return None,
+            // A replay that stops at a write differs, and is no evidence either.
+            None if self.has_evidence || self.not_judged == 0 && self.differs == 0 => return None,
             None => (
                 String::new(),
                 reason.map_or("the report names the reasons", String::as_str),

@@ -298,7 +298,7 @@ async fn replay_goes_on_after_a_rollback_that_the_original_did_not_make() {
 }
 
 #[tokio::test]
-async fn unchanged_actor_needs_no_evidence() {
+async fn unchanged_actor_needs_no_evidence_if_another_call_is_judged() {
     let app = raffle("fixed", REHEARSED);
     let other =
         "  other: { component: fixed.wasm, links: { wasi:keyvalue: { provider: keys } } }\nproviders:";
@@ -315,9 +315,13 @@ async fn unchanged_actor_needs_no_evidence() {
     let text = text.replace("other: { component: fixed", "other: { component: moved");
     app.write(&text);
     host.cli(&["deploy", &app.arg(), "--immediate"]).await;
+    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+    assert_has(
+        &run(1, "weft plan --rehearse app.yaml --set actors.api.config.a=b"),
+        "could not judge any successful call:",
+    );
     assert_eq!(host.get("/enter?names=Ada").await.status, 200);
     recorded(&host, 2).await;
-    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
     for command in ["plan --rehearse", "deploy"] {
         assert_has(
             &run(
@@ -372,6 +376,33 @@ async fn call_that_used_a_replaced_backend_is_not_judged() {
 }
 
 #[tokio::test]
+async fn call_that_stored_a_job_in_a_replaced_backend_is_not_judged() {
+    let app = Work {
+        more: REHEARSED,
+        ..Work::with("queue: jobs")
+    }
+    .file();
+    let text = std::fs::read_to_string(app.path()).unwrap();
+    let with_queue = |backend: &str| {
+        let jobs = format!("providers:\n  jobs: {{ capability: sql, backend: {backend} }}");
+        app.write(&text.replace("providers:", &jobs));
+    };
+    with_queue("sqlite");
+    let host = Weft::app(&app, &[]);
+    let path = "/enqueue?name=a&end=batch&before=create%20table%20ran(a,b)";
+    assert_eq!(host.get(path).await.status, 200);
+    recorded(&host, 2).await;
+    with_queue(&format!(
+        "postgres, config: {{ url: 'postgres://127.0.0.1:{}/jobs' }}",
+        free_port()
+    ));
+    assert_has(
+        &report(&host, &app).await,
+        "the provider jobs gets another backend or server",
+    );
+}
+
+#[tokio::test]
 async fn change_without_a_rollout_warns_that_it_is_not_rehearsed() {
     let app = raffle("fixed", REHEARSED);
     let host = Weft::app(&app, &[]);
@@ -379,6 +410,6 @@ async fn change_without_a_rollout_warns_that_it_is_not_rehearsed() {
     app.write(&text.replace("{ actor: api }", "{ actor: api, path: /v2 }"));
     for (command, warns) in [("plan --rehearse", true), ("deploy", true), ("deploy", false)] {
         let output = shell(&app, Some(&host), 0, &format!("weft {command} app.yaml"));
-        assert_eq!(output.contains("this change is not rehearsed"), warns, "{output}");
+        assert_eq!(output.contains("without a rehearsal"), warns, "{output}");
     }
 }

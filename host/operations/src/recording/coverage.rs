@@ -150,7 +150,7 @@ impl BackendChanges {
         Self(records.filter(is_replaced).map(|record| record.name).collect())
     }
 
-    /// The actors that have used such a provider in `recording`, each with that provider.
+    /// The actors that have used such a provider in `recording`, directly or as a queue, each with that provider.
     pub(super) fn users<'a>(
         &self,
         recording: &'a Recording,
@@ -159,11 +159,14 @@ impl BackendChanges {
         let used = |invocation: &'a Invocation| {
             let actor = &recording.actors.get(&invocation.actor)?.actor.name;
             let is_used = |link| invocation.calls.iter().any(|call| may_use(call, link));
-            new.get(actor)?.1.iter().find_map(|link| match &link.target {
-                LinkTarget::Provider { name, .. } if self.0.contains(name) && is_used(link) => {
-                    Some((actor, name))
-                }
-                _ => None,
+            new.get(actor)?.1.iter().find_map(|link| {
+                let target = match &link.target {
+                    LinkTarget::Provider { name, .. } => Some(name),
+                    _ => None,
+                };
+                let mut providers = target.into_iter().chain(&link.options.queue);
+                let replaced = providers.find(|provider| self.0.contains(*provider))?;
+                is_used(link).then_some((actor, replaced))
             })
         };
         recording.invocations.iter().filter_map(used).collect()
