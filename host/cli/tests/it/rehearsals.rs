@@ -271,7 +271,7 @@ async fn shorter_timeout_of_a_job_is_named() {
     recorded(&host, 2).await;
     assert_has(
         &report(&host, &work("queue: db, timeout: 100ms")).await,
-        "the new `timeout` of its queue's link",
+        "any successful call of the actor back: the original took longer than the new `timeout` of its queue's link",
     );
 }
 

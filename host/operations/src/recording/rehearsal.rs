@@ -218,7 +218,8 @@ impl Recordings {
             let recording = with_actors(recording.clone(), current);
             self.replayer.replay(recording, secrets, loaded).await.verdict
         };
-        let rerouted = routes.unchecked_change(&recording);
+        let unchecked =
+            unchecked_change(&recording, current, new).or_else(|| routes.unchecked_change(&recording));
         let short = |name: &ActorName| name.name().to_owned();
         let names = recording.actors.values().map(|setup| &setup.actor.name);
         let backend_users = backends.users(&recording, new);
@@ -231,7 +232,8 @@ impl Recordings {
         let changed = names.filter(|name| is_changed(name, current, new) || backend_users.contains_key(name));
         let affected = changed
             .map(short)
-            .chain(rerouted.as_ref().map(|_| actor))
+            // A route, or the link that delivers a job, also affects an actor that is unchanged.
+            .chain(unchecked.as_ref().map(|_| actor))
             .collect();
         let ran = report
             .invocations
@@ -241,9 +243,7 @@ impl Recordings {
             ran.filter_map(|invocation| Some(&recording.actors.get(&invocation.original.actor)?.actor.name));
         let replayed = ran.filter(|name| new.contains_key(*name)).map(short).collect();
         let unchecked = match report.verdict {
-            Verdict::Same => unchecked_change(&recording, current, new)
-                .or(other_backend)
-                .or(rerouted),
+            Verdict::Same => unchecked.or(other_backend),
             Verdict::Differs
                 if is_initialized_again(&recording, new) && verdict_before().await != Verdict::Same =>
             {
