@@ -16,11 +16,13 @@ pub enum Release {
     V0_3,
     /// Weft 0.4.
     V0_4,
+    /// Weft 0.5.
+    V0_5,
 }
 
 impl Release {
     /// The release that this build is, or will become.
-    pub const CURRENT: Self = Self::V0_4;
+    pub const CURRENT: Self = Self::V0_5;
 
     /// The release of a version such as `0.3.1`, unless this build does not know it.
     #[must_use]
@@ -30,6 +32,7 @@ impl Release {
             "2" => Some(Self::V0_2),
             "3" => Some(Self::V0_3),
             "4" => Some(Self::V0_4),
+            "5" => Some(Self::V0_5),
             _ => None,
         }
     }
@@ -42,6 +45,7 @@ impl Release {
             Self::V0_2 => 5,
             Self::V0_3 => 13,
             Self::V0_4 => 14,
+            Self::V0_5 => 15,
         }
     }
 }

@@ -56,7 +56,7 @@ impl LatticeMonitor<'_> {
         let others = members.iter().filter(|member| {
             member.standing == Standing::Alive
                 && member.host.name != own
-                && member.details.level >= Release::CURRENT.level()
+                && member.details.level >= Release::V0_4.level()
         });
         let keeper = others.max_by_key(|Member { host, .. }| {
             let lot = BuildHasherDefault::<DefaultHasher>::new().hash_one((own, &host.name));
