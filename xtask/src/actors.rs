@@ -25,7 +25,7 @@ const BUILD_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// The first bytes of a component; a core module differs in the version.
 const COMPONENT_MAGIC: &[u8] = b"\0asm\x0d\0\x01\0";
 /// The actors of the example shop, and the pricing rule that it can switch to.
-pub(crate) const SHOP: [&str; 7] = [
+pub const SHOP: [&str; 7] = [
     "catalog",
     "images",
     "orders",
@@ -51,7 +51,7 @@ struct Guest {
 }
 
 /// Builds the named guests, or all if `names` is empty, and prints how many were built.
-pub(crate) fn run(project: &Project, names: &[impl AsRef<str>]) -> anyhow::Result<()> {
+pub fn run(project: &Project, names: &[impl AsRef<str>]) -> anyhow::Result<()> {
     let cache = Cache::open()?;
     let known = known(project)?;
     let shared = shared_folders(project, &known)?;
@@ -79,7 +79,7 @@ pub(crate) fn run(project: &Project, names: &[impl AsRef<str>]) -> anyhow::Resul
 }
 
 /// Removes the settings of an outer cargo build from the environment of another one. Network settings stay.
-pub(crate) fn clear_cargo_env(command: &mut Command) {
+pub fn clear_cargo_env(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(is_build_setting) {
             command.env_remove(name);

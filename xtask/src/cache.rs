@@ -14,7 +14,7 @@ use anyhow::{Context as _, bail};
 const LOCK_LIMIT: Duration = Duration::from_secs(60 * 60);
 const LOCK_POLL: Duration = Duration::from_millis(200);
 
-pub(crate) struct Cache {
+pub struct Cache {
     root: PathBuf,
     // The lock is released when the cache is dropped or the process exits.
     _lock: File,
@@ -22,7 +22,7 @@ pub(crate) struct Cache {
 
 impl Cache {
     /// Opens the folder, and waits until no other run has the lock.
-    pub(crate) fn open() -> anyhow::Result<Self> {
+    pub fn open() -> anyhow::Result<Self> {
         let root = root(|name| std::env::var_os(name).filter(|value| !value.is_empty()))?;
         fs::create_dir_all(&root).with_context(|| {
             format!(
@@ -34,12 +34,12 @@ impl Cache {
         Ok(Self { root, _lock: lock })
     }
 
-    pub(crate) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+    pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {
         self.root.join(name)
     }
 
     /// Returns the entry `name`. If it does not exist, `make` fills a new folder for it.
-    pub(crate) fn entry(
+    pub fn entry(
         &self,
         name: &str,
         make: impl FnOnce(&Path) -> anyhow::Result<()>,
@@ -58,7 +58,7 @@ impl Cache {
 }
 
 /// Removes a folder with its content, if it exists.
-pub(crate) fn remove(folder: &Path) -> anyhow::Result<()> {
+pub fn remove(folder: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("failed to remove {}", folder.display()))

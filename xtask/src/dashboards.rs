@@ -338,7 +338,7 @@ fn path(project: &Project, dashboard: &Dashboard) -> PathBuf {
 }
 
 /// Writes the files of all dashboards.
-pub(crate) fn run(project: &Project) -> anyhow::Result<()> {
+pub fn run(project: &Project) -> anyhow::Result<()> {
     for dashboard in panels::dashboards() {
         let path = path(project, &dashboard);
         fs::write(&path, format!("{:#}\n", dashboard.json()))

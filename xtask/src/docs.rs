@@ -29,7 +29,7 @@ const LIMIT: Duration = Duration::from_secs(5 * 60);
 const FRONT_PAGE: &str = "<!doctype html>\n<title>The Weft manual</title>\n\
                           <meta http-equiv=\"refresh\" content=\"0; url=docs/README.html\">\n";
 
-pub(crate) fn run(project: &Project) -> anyhow::Result<()> {
+pub fn run(project: &Project) -> anyhow::Result<()> {
     let mdbook = setup::tool::MDBOOK.ensure(&Cache::open()?)?;
     let book = project.root().join("target/docs");
     cache::remove(&book)?;

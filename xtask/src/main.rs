@@ -1,30 +1,12 @@
 //! The project's development commands, run as `cargo xtask COMMAND`.
-//!
-//! `setup` installs tools that the machine lacks into a cache folder and changes nothing in the system. The other
-//! commands call the parts of it that they need, so each works on a fresh machine. Start reading at `setup.rs` for the
-//! tools, at `actors.rs` for the guests.
 
-mod actors;
-mod bench;
-#[cfg(test)]
-mod borders;
-mod cache;
-mod dashboards;
-mod docs;
-mod faults;
-mod hosts;
-mod lint;
-mod package;
-mod project;
-mod setup;
-mod sh;
-mod soak;
-mod test;
-mod up;
-
+use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use clap::{Parser, Subcommand};
+use xtask::project::Project;
+use xtask::{actors, dashboards, docs, package, setup, test, up};
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", about = "Development commands for Weft")]
@@ -75,17 +57,26 @@ enum Command {
         args: Vec<String>,
     },
     /// Run the tests of the lattice for longer, then cause failures of real hosts and see what is lost
-    Faults(faults::Args),
+    Faults(LabArgs),
     /// Measure weft against its baselines
-    Bench(bench::Args),
+    Bench(LabArgs),
     /// Put load on a host for minutes, and check that it releases all resources
-    Soak(soak::Args),
+    Soak(LabArgs),
     /// Write the Grafana dashboards in observability/dashboards from their panels
     Dashboards,
     /// Build the manual as a searchable site, in target/docs/site
     Docs,
     /// Make a tar.gz, a .deb, a Python wheel and an npm package, with checksums, in target/package
     Package(package::Args),
+}
+
+/// The arguments of a command of `xtask/lab`, which parses them and prints their help.
+#[derive(clap::Args)]
+#[command(disable_help_flag = true)]
+struct LabArgs {
+    /// `--help` lists the options
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -99,7 +90,7 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    let project = project::Project::find()?;
+    let project = Project::find()?;
     match command {
         Command::Setup { what } => setup::run(&project, &what)?,
         Command::Actors { names } => actors::run(&project, &names)?,
@@ -107,12 +98,27 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Check { macos: false } => return test::check(&project),
         Command::Check { macos: true } => return test::check_macos(&project),
         Command::Test { args } => return test::run(&project, &args),
-        Command::Faults(args) => return faults::run(&project, &args),
-        Command::Bench(args) => bench::run(&project, &args)?,
+        Command::Faults(args) => return Err(start_lab(&project, "faults", &args)),
+        Command::Bench(args) => return Err(start_lab(&project, "bench", &args)),
         Command::Dashboards => dashboards::run(&project)?,
         Command::Docs => docs::run(&project)?,
         Command::Package(args) => package::run(&project, &args)?,
-        Command::Soak(args) => return soak::run(&project, &args),
+        Command::Soak(args) => return Err(start_lab(&project, "soak", &args)),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Replaces this process by a command of `xtask/lab`, which cargo compiles first. Returns only if that fails.
+fn start_lab(project: &Project, command: &str, lab: &LabArgs) -> anyhow::Error {
+    let mut cargo = project.cargo();
+    cargo.args([
+        "run",
+        "--profile",
+        "xtask",
+        "--package",
+        "weft-lab",
+        "--",
+        command,
+    ]);
+    anyhow!(cargo.args(&lab.args).exec()).context("failed to start cargo")
 }

@@ -20,9 +20,9 @@ use crate::setup::venv;
 use crate::sh;
 
 /// The architectures that Weft runs on, under the names that `uname -m` prints.
-pub(crate) const ARCHITECTURES: [&str; 3] = ["x86_64", "aarch64", "riscv64"];
+pub const ARCHITECTURES: [&str; 3] = ["x86_64", "aarch64", "riscv64"];
 /// The unoptimized profile, which builds in less than half of the time.
-pub(crate) const DEV: &str = "dev";
+pub const DEV: &str = "dev";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The time limit of every step except the release builds.
 const LIMIT: Duration = Duration::from_secs(20 * 60);
@@ -42,7 +42,7 @@ const FILES: [(&str, &str); 4] = [
 ];
 
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// The architectures
     #[arg(value_parser = ARCHITECTURES, default_values = ["x86_64", "aarch64"])]
     architectures: Vec<String>,
@@ -52,7 +52,7 @@ pub(crate) struct Args {
     profile: String,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
+pub fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     // Missing tools are reported before anything is built.
     for architecture in args
         .architectures
@@ -96,7 +96,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
 }
 
 /// Checks that the C compiler for another architecture is installed, and adds its Rust target.
-pub(crate) fn prepare_cross_compiler(project: &Project, architecture: &str) -> anyhow::Result<()> {
+pub fn prepare_cross_compiler(project: &Project, architecture: &str) -> anyhow::Result<()> {
     let gcc = gcc(architecture);
     let package = architecture.replace('_', "-");
     ensure!(
@@ -108,7 +108,7 @@ pub(crate) fn prepare_cross_compiler(project: &Project, architecture: &str) -> a
 }
 
 /// Builds only the package `weft`, so that the binary has the features that `cargo install` gives it.
-pub(crate) fn build(project: &Project, profile: &str, architecture: &str) -> anyhow::Result<PathBuf> {
+pub fn build(project: &Project, profile: &str, architecture: &str) -> anyhow::Result<PathBuf> {
     let mut cargo = project.cargo();
     cargo.args(["build", "--profile", profile, "--locked", "--package", "weft"]);
     let mut folder = project.target_dir()?;
@@ -166,7 +166,7 @@ fn prints_version(installer: &str, weft: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn is_native(architecture: &str) -> bool {
+pub fn is_native(architecture: &str) -> bool {
     architecture == std::env::consts::ARCH
 }
 

@@ -11,13 +11,13 @@ use crate::sh;
 /// Reading a manifest needs no network, so a longer run is a hang.
 const METADATA_LIMIT: Duration = Duration::from_secs(60);
 /// An optimized build from scratch takes about half an hour on two cores, because all crates are optimized together.
-pub(crate) const RELEASE_LIMIT: Duration = Duration::from_secs(90 * 60);
+pub const RELEASE_LIMIT: Duration = Duration::from_secs(90 * 60);
 /// Adding a target downloads its standard library.
 const RUSTUP_LIMIT: Duration = Duration::from_secs(20 * 60);
 
 /// The optimized profiles of Cargo.toml.
 #[derive(Clone, Copy, clap::ValueEnum)]
-pub(crate) enum Profile {
+pub enum Profile {
     /// The profile of `cargo install`
     Release,
     /// The profile of packages and published figures, with fat link-time optimization
@@ -25,7 +25,7 @@ pub(crate) enum Profile {
 }
 
 impl Profile {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Release => "release",
             Self::Dist => "dist",
@@ -33,60 +33,61 @@ impl Profile {
     }
 }
 
-pub(crate) struct Project {
+pub struct Project {
     root: PathBuf,
 }
 
 impl Project {
-    /// Finds the project from xtask's folder, which `cargo run` sets at run time. The compile-time path is only a
+    /// Finds the project from the running package's folder, which `cargo run` sets at run time. The compile-time path is only a
     /// fallback for running xtask directly, because it may point to another checkout if checkouts share a target
     /// folder.
-    pub(crate) fn find() -> anyhow::Result<Self> {
+    pub fn find() -> anyhow::Result<Self> {
         let xtask = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let xtask = xtask.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")));
         let root = xtask
-            .parent()
-            .context("failed to find the project: xtask has no parent folder")?;
+            .ancestors()
+            .find(|folder| folder.join("xtask/Cargo.toml").is_file())
+            .with_context(|| format!("failed to find the project above {}", xtask.display()))?;
         Ok(Self {
             root: root.to_owned(),
         })
     }
 
-    pub(crate) fn root(&self) -> &Path {
+    pub fn root(&self) -> &Path {
         &self.root
     }
 
     /// The workspace of the guests.
-    pub(crate) fn actors(&self) -> PathBuf {
+    pub fn actors(&self) -> PathBuf {
         self.root.join("actors")
     }
 
-    pub(crate) fn wit(&self) -> PathBuf {
+    pub fn wit(&self) -> PathBuf {
         self.root.join("wit")
     }
 
     /// The example app that `cargo xtask up` serves.
-    pub(crate) fn shop(&self) -> PathBuf {
+    pub fn shop(&self) -> PathBuf {
         self.root.join("actors/examples/shop")
     }
 
     /// The folder of the built guests. Tests look for them here, so it does not follow `CARGO_TARGET_DIR`.
-    pub(crate) fn guests(&self) -> PathBuf {
+    pub fn guests(&self) -> PathBuf {
         self.root.join("target/guests")
     }
 
     /// The target folder for building guests.
-    pub(crate) fn guest_build(&self) -> PathBuf {
+    pub fn guest_build(&self) -> PathBuf {
         self.root.join("target/guest-build")
     }
 
     /// The target folder for the guests' own tests, which run on this machine.
-    pub(crate) fn guest_tests(&self) -> PathBuf {
+    pub fn guest_tests(&self) -> PathBuf {
         self.root.join("target/guest-tests")
     }
 
     /// Cargo for the host's workspace, with the environment as it is except for what `cargo run` adds.
-    pub(crate) fn cargo(&self) -> Command {
+    pub fn cargo(&self) -> Command {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo.current_dir(&self.root);
         // `cargo run` sets these variables for xtask's own package. Build scripts that read them (ring's) would run
@@ -102,7 +103,7 @@ impl Project {
     }
 
     /// Builds programs of the host's workspace for production, and returns their folder.
-    pub(crate) fn release(&self, profile: Profile, programs: &[&str]) -> anyhow::Result<PathBuf> {
+    pub fn release(&self, profile: Profile, programs: &[&str]) -> anyhow::Result<PathBuf> {
         let mut cargo = self.cargo();
         // All commands select the same packages, so that they share a build.
         cargo.args(["build", "--profile", profile.name(), "--workspace"]);
@@ -113,7 +114,7 @@ impl Project {
     }
 
     /// Installs the standard library of another target.
-    pub(crate) fn add_target(&self, target: &str) -> anyhow::Result<()> {
+    pub fn add_target(&self, target: &str) -> anyhow::Result<()> {
         let mut rustup = Command::new("rustup");
         rustup.args(["target", "add", target]).current_dir(&self.root);
         sh::run(
@@ -124,7 +125,7 @@ impl Project {
     }
 
     /// The target folder of the host's workspace, whether cargo's default or a configured one.
-    pub(crate) fn target_dir(&self) -> anyhow::Result<PathBuf> {
+    pub fn target_dir(&self) -> anyhow::Result<PathBuf> {
         let metadata = self.metadata(&self.root)?;
         let folder = metadata["target_directory"]
             .as_str()
@@ -133,7 +134,7 @@ impl Project {
     }
 
     /// The metadata of a workspace, without its dependencies.
-    pub(crate) fn metadata(&self, workspace: &Path) -> anyhow::Result<serde_json::Value> {
+    pub fn metadata(&self, workspace: &Path) -> anyhow::Result<serde_json::Value> {
         let mut cargo = self.cargo();
         cargo.args(["metadata", "--no-deps", "--format-version=1", "--manifest-path"]);
         let text = sh::read(METADATA_LIMIT, cargo.arg(workspace.join("Cargo.toml")))?;

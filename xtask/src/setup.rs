@@ -2,16 +2,16 @@
 //!
 //! Each module has an `ensure` function, which returns the tool and installs it first if it is missing.
 
-pub(crate) mod bench;
-pub(crate) mod compilers;
-pub(crate) mod console;
+pub mod bench;
+pub mod compilers;
+pub mod console;
 mod debian;
-pub(crate) mod js;
-pub(crate) mod nats;
+pub mod js;
+pub mod nats;
 mod servers;
-pub(crate) mod tool;
-pub(crate) mod venv;
-pub(crate) mod wasm;
+pub mod tool;
+pub mod venv;
+pub mod wasm;
 mod wheel;
 
 use self::servers::Server;
@@ -19,7 +19,7 @@ use crate::cache::Cache;
 use crate::project::Project;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(crate) enum What {
+pub enum What {
     /// Rust's standard library for wasm32-wasip2
     Wasm,
     /// componentize-js, from npm
@@ -66,7 +66,7 @@ pub(crate) enum What {
     Guests,
 }
 
-pub(crate) fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What>) -> anyhow::Result<()> {
+pub fn run<'a>(project: &Project, what: impl IntoIterator<Item = &'a What>) -> anyhow::Result<()> {
     let cache = Cache::open()?;
     for what in what {
         match what {
@@ -168,7 +168,7 @@ fn server(cache: &Cache, server: Server) -> anyhow::Result<()> {
 }
 
 /// Installs the servers that tests and benchmarks both start.
-pub(crate) fn servers(cache: &Cache) -> anyhow::Result<()> {
+pub fn servers(cache: &Cache) -> anyhow::Result<()> {
     for each in [Server::Redis, Server::Postgres, Server::Registry, Server::S3] {
         server(cache, each)?;
     }
@@ -176,6 +176,6 @@ pub(crate) fn servers(cache: &Cache) -> anyhow::Result<()> {
 }
 
 /// Returns the path of `redis-server`, which it installs if necessary.
-pub(crate) fn redis(cache: &Cache) -> anyhow::Result<std::path::PathBuf> {
+pub fn redis(cache: &Cache) -> anyhow::Result<std::path::PathBuf> {
     servers::ensure(cache, Server::Redis)
 }

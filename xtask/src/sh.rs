@@ -28,7 +28,7 @@ const POLL_MAX: Duration = Duration::from_millis(100);
 
 /// Runs one step, and prints how long it took. The `limit` counts from the program's last output, because a build on a busy
 /// machine may take long, but keeps printing.
-pub(crate) fn run(what: &str, limit: Duration, command: &mut Command) -> anyhow::Result<()> {
+pub fn run(what: &str, limit: Duration, command: &mut Command) -> anyhow::Result<()> {
     let log = Log::create()?;
     let (mut printed, mut printed_at) = (0, Duration::ZERO);
     let is_over = |elapsed: Duration| {
@@ -45,7 +45,7 @@ pub(crate) fn run(what: &str, limit: Duration, command: &mut Command) -> anyhow:
 }
 
 /// Runs one step that may fail because there is an alternative; its error is a short one.
-pub(crate) fn attempt(what: &str, limit: Duration, command: &mut Command) -> anyhow::Result<()> {
+pub fn attempt(what: &str, limit: Duration, command: &mut Command) -> anyhow::Result<()> {
     let log = Log::create()?;
     match step(what, |elapsed| elapsed > limit, command, &log)? {
         Ok(()) => Ok(()),
@@ -84,18 +84,18 @@ fn step(
 }
 
 /// Runs a program quietly and returns what it printed to stdout.
-pub(crate) fn read(limit: Duration, command: &mut Command) -> anyhow::Result<String> {
+pub fn read(limit: Duration, command: &mut Command) -> anyhow::Result<String> {
     Ok(read_both(limit, command)?.stdout)
 }
 
 /// The output of a program that has succeeded.
-pub(crate) struct Printed {
-    pub(crate) stdout: String,
-    pub(crate) stderr: String,
+pub struct Printed {
+    pub stdout: String,
+    pub stderr: String,
 }
 
 /// Like [`read`], but also returns the program's warnings.
-pub(crate) fn read_both(limit: Duration, command: &mut Command) -> anyhow::Result<Printed> {
+pub fn read_both(limit: Duration, command: &mut Command) -> anyhow::Result<Printed> {
     let (stdout, stderr) = (Log::create()?, Log::create()?);
     let child = spawn(command, stdout.stdio()?, stderr.stdio()?)?;
     match wait(child, |elapsed| elapsed > limit, || ())? {
@@ -109,7 +109,7 @@ pub(crate) fn read_both(limit: Duration, command: &mut Command) -> anyhow::Resul
 }
 
 /// Runs a program that uses the terminal.
-pub(crate) fn foreground(limit: Duration, command: &mut Command) -> anyhow::Result<ExitStatus> {
+pub fn foreground(limit: Duration, command: &mut Command) -> anyhow::Result<ExitStatus> {
     let child = command
         .spawn()
         .with_context(|| format!("failed to start {}", name(command)))?;
@@ -120,13 +120,13 @@ pub(crate) fn foreground(limit: Duration, command: &mut Command) -> anyhow::Resu
 }
 
 /// Converts a child's exit status to xtask's exit code. A child that was ended by a signal counts as a failure.
-pub(crate) fn exit_code(status: ExitStatus) -> ExitCode {
+pub fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
 /// The path of the program that a command of this name runs.
-pub(crate) fn which(name: &str) -> Option<PathBuf> {
+pub fn which(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)
         .map(|folder| folder.join(name))
@@ -182,7 +182,7 @@ fn seconds(time: Duration) -> String {
 }
 
 /// The last lines of `text`.
-pub(crate) fn tail(text: &str) -> String {
+pub fn tail(text: &str) -> String {
     let lines: Vec<_> = text.trim_end().lines().collect();
     let start = lines.len().saturating_sub(TAIL_LINES);
     lines[start..].join("\n")

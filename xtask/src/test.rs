@@ -23,7 +23,7 @@ const MACOS: &str = "aarch64-apple-darwin";
 
 /// Builds the guests and runs the tests. Returns the exit code of the test runner. With `args`, which select among the
 /// project's tests, the guests' own tests are skipped.
-pub(crate) fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode> {
+pub fn run(project: &Project, args: &[String]) -> anyhow::Result<ExitCode> {
     run_with(project, args, &[])
 }
 
@@ -104,13 +104,13 @@ fn compile_with_clippy(cargo: &mut Command) {
 
 /// Runs the lattice's tests and the controllers' simulations, with `seeds` seeds for each simulation, in their long form.
 /// Returns the exit code of the test runner.
-pub(crate) fn faults(project: &Project, seeds: u64, args: &[String]) -> anyhow::Result<ExitCode> {
+pub fn faults(project: &Project, seeds: u64, args: &[String]) -> anyhow::Result<ExitCode> {
     setup::nats::ensure(&Cache::open()?)?;
     lattice_tests(project, seeds, "", args)
 }
 
 /// Runs the long tests of what the console, the commands, the alerts and an OTLP receiver show.
-pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn signals(project: &Project) -> anyhow::Result<ExitCode> {
     setup::run(project, &[What::Collector])?;
     // cargo and nextest both accept these arguments.
     let args = [
@@ -124,12 +124,12 @@ pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the long tests of durable calls.
-pub(crate) fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "mesh::jobs::"].map(str::to_owned))
 }
 
 /// Runs the long tests of two regions, which print their figures. They also append them to the file `figures`.
-pub(crate) fn regions(project: &Project, figures: Option<&std::path::Path>) -> anyhow::Result<ExitCode> {
+pub fn regions(project: &Project, figures: Option<&std::path::Path>) -> anyhow::Result<ExitCode> {
     let env = figures.map(|file| ("WEFT_FIGURES", file.display().to_string()));
     run_with(
         project,
@@ -139,12 +139,7 @@ pub(crate) fn regions(project: &Project, figures: Option<&std::path::Path>) -> a
 }
 
 /// Runs the long form of the model of backends with `count` seeds from `first` on. `names` select backends by the start of their tests' names.
-pub(crate) fn backends(
-    project: &Project,
-    first: u64,
-    count: u64,
-    names: &[String],
-) -> anyhow::Result<ExitCode> {
+pub fn backends(project: &Project, first: u64, count: u64, names: &[String]) -> anyhow::Result<ExitCode> {
     let mut args = Vec::from(["--", "--ignored"].map(str::to_owned));
     let all = [String::new()];
     args.extend(
@@ -160,7 +155,7 @@ pub(crate) fn backends(
 }
 
 /// Runs the tests of secured lattices that take minutes or need cosign.
-pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn access(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &["--", "--ignored", "mesh::secured::", "mesh::signatures::"].map(str::to_owned),
@@ -168,7 +163,7 @@ pub(crate) fn access(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the long tests of the SDKs for JavaScript and Python, and the suite that all SDKs pass.
-pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &[
@@ -184,7 +179,7 @@ pub(crate) fn sdk(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Compares 10,000 exchanges on one host and on two, and makes sparse calls for 15 minutes.
-pub(crate) fn mesh(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn mesh(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &[
@@ -198,7 +193,7 @@ pub(crate) fn mesh(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Lets an app exhaust each shared budget, and prints the latency of a second app.
-pub(crate) fn neighbours(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn neighbours(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &["--", "--ignored", "--nocapture", "neighbours::"].map(str::to_owned),
@@ -206,7 +201,7 @@ pub(crate) fn neighbours(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the long tests of the SDKs for C++ and Zig, and of the templates for providers.
-pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn languages(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &["--", "--ignored", "project::languages::", "project::providers::"].map(str::to_owned),
@@ -214,7 +209,7 @@ pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Takes the example of two teams through each change of their interface.
-pub(crate) fn teams(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn teams(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &["--", "--ignored", "--nocapture", "interfaces::example"].map(str::to_owned),
@@ -222,7 +217,7 @@ pub(crate) fn teams(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Builds the example Conduit, and tests it on both databases, in a browser and in replays.
-pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
     run(
         project,
         &["--", "--ignored", "web::conduit", "replay::conduit"].map(str::to_owned),
@@ -230,12 +225,12 @@ pub(crate) fn conduit(project: &Project) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs all pairs of a route's options in a browser.
-pub(crate) fn pairs(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn pairs(project: &Project) -> anyhow::Result<ExitCode> {
     run(project, &["--", "--ignored", "web::all_pairs"].map(str::to_owned))
 }
 
 /// Runs only the simulations, which need no server.
-pub(crate) fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitCode> {
+pub fn simulations(project: &Project, seeds: u64) -> anyhow::Result<ExitCode> {
     lattice_tests(project, seeds, "simulation::", &[])
 }
 
@@ -288,7 +283,7 @@ fn separate_clippy(project: &Project, manifest: &str) -> Command {
 }
 
 /// Runs all checks, even after a failure, and fails if any of them did.
-pub(crate) fn check(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn check(project: &Project) -> anyhow::Result<ExitCode> {
     let guests = ["--manifest-path", "actors/Cargo.toml"];
     let mut checks = vec![
         check_of(project, &["fmt", "--all", "--check"], &[]),
@@ -376,7 +371,7 @@ fn doctests(project: &Project) -> Command {
 }
 
 /// Checks that `weft` compiles for macOS. Zig compiles the C code of the dependencies, because it brings the headers.
-pub(crate) fn check_macos(project: &Project) -> anyhow::Result<ExitCode> {
+pub fn check_macos(project: &Project) -> anyhow::Result<ExitCode> {
     project.add_target(MACOS)?;
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::ZIG, project)?;
     let mut cargo = Command::new(python.with_file_name("cargo-zigbuild"));
@@ -423,7 +418,7 @@ fn go_format(project: &Project) -> anyhow::Result<Command> {
 
 /// The linter, the formatter and the type checker for the Python SDK, and for the other programs in Python.
 fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
-    const SCRIPTS: &str = "../../../xtask/src/soak/scripts";
+    const SCRIPTS: &str = "../../../xtask/lab/src/soak/scripts";
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
     let ruff = |verb: &str| {
         format!(

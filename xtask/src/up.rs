@@ -25,7 +25,7 @@ const ADDRESS: &str = "127.0.0.1:8080";
 
 /// Replaces this process by the host, and returns only if that fails. With `release` the build is
 /// optimized.
-pub(crate) fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<ExitCode> {
+pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<ExitCode> {
     let hosts = hosts_of(args)?;
     let serves_shop = !args.iter().any(|arg| is_file_to_serve(arg));
     if serves_shop {

@@ -1,4 +1,4 @@
-//! Clients of all kinds at once, for the apps in `xtask/src/soak/soak.yaml` and `attackers.yaml`, and for the shop.
+//! Clients of all kinds at once, for the apps in `xtask/lab/src/soak/soak.yaml` and `attackers.yaml`, and for the shop.
 //!
 //! This module defines the kinds and the response that each expects. A user's visit fails unless it is served
 //! correctly; attackers and clients that disconnect accept any outcome.

@@ -20,11 +20,11 @@ const WAC: &str = "0.12.0";
 const COMPILE_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// The `wasmtime` command.
-pub(crate) fn wasmtime(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn wasmtime(cache: &Cache) -> anyhow::Result<PathBuf> {
     wasmtime_of(cache, WASMTIME)
 }
 
-pub(crate) fn newest_wasmtime(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn newest_wasmtime(cache: &Cache) -> anyhow::Result<PathBuf> {
     wasmtime_of(cache, NEWEST_WASMTIME)
 }
 
@@ -36,7 +36,7 @@ fn wasmtime_of(cache: &Cache, version: &str) -> anyhow::Result<PathBuf> {
     Ok(folder.join("wasmtime"))
 }
 
-pub(crate) fn wac(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn wac(cache: &Cache) -> anyhow::Result<PathBuf> {
     let folder = cache.entry(&format!("tools/wac-{WAC}"), |folder| {
         let (mut cargo, build) = (Command::new("cargo"), cache.path("tools/wac-build"));
         crate::actors::clear_cargo_env(&mut cargo);
@@ -54,7 +54,7 @@ pub(crate) fn wac(cache: &Cache) -> anyhow::Result<PathBuf> {
 }
 
 /// The root folder of valgrind's package.
-pub(crate) fn valgrind(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn valgrind(cache: &Cache) -> anyhow::Result<PathBuf> {
     if sh::which("valgrind.bin").is_some() {
         return Ok("/".into());
     }
@@ -64,7 +64,7 @@ pub(crate) fn valgrind(cache: &Cache) -> anyhow::Result<PathBuf> {
     folder.context("valgrind is missing. Install it (Debian: apt-get install valgrind)")
 }
 
-pub(crate) fn runc(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn runc(cache: &Cache) -> anyhow::Result<PathBuf> {
     if let Some(program) = sh::which("runc") {
         return Ok(program);
     }
@@ -76,7 +76,7 @@ pub(crate) fn runc(cache: &Cache) -> anyhow::Result<PathBuf> {
         .join("usr/sbin/runc"))
 }
 
-pub(crate) fn wrk(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn wrk(cache: &Cache) -> anyhow::Result<PathBuf> {
     if let Some(program) = sh::which("wrk") {
         return Ok(program);
     }
@@ -93,7 +93,7 @@ pub(crate) fn wrk(cache: &Cache) -> anyhow::Result<PathBuf> {
 }
 
 /// The folder of nginx and Pushpin. Its script `run` starts the program that its first argument names.
-pub(crate) fn web_servers(cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn web_servers(cache: &Cache) -> anyhow::Result<PathBuf> {
     let folder = cache.entry("web-servers", |folder| {
         if sh::which("nginx").is_none() || sh::which("pushpin").is_none() {
         debian::unpack_missing("nginx and Pushpin", &["nginx", "pushpin", "condure"], &cache.path("apt-web"), folder)?;

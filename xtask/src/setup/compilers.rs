@@ -19,7 +19,7 @@ const GO_MINOR_MIN: u32 = 25;
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns a folder for PATH with the programs `go`, `gofmt` and `zig`. Tests find it in `target/guests`.
-pub(crate) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<PathBuf> {
+pub fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<PathBuf> {
     let go =
         go(cache).with_context(|| format!("Go is missing. Put Go 1.{GO_MINOR_MIN} or newer into PATH"))?;
     let python = venv::ensure(cache, &venv::ZIG_FOR_ACTORS, project)?;

@@ -10,7 +10,7 @@ use crate::project::Project;
 use crate::sh;
 
 /// Installs the packages of the lock file, and returns the console's folder.
-pub(crate) fn packages(project: &Project) -> anyhow::Result<PathBuf> {
+pub fn packages(project: &Project) -> anyhow::Result<PathBuf> {
     js::locked_packages(
         "the console's tools",
         project.root().join("observability/console"),

@@ -21,13 +21,13 @@ const LEAVE_OUT: &str = "or leave out the guests in JavaScript by naming those t
 /// The files that define an installation.
 const FILES: [&str; 4] = ["package.json", "package-lock.json", ".npmrc", "build.mjs"];
 
-pub(crate) struct JsTools {
+pub struct JsTools {
     /// Its arguments are the source, the folder with the WIT, the world and the output file.
-    pub(crate) build_script: PathBuf,
+    pub build_script: PathBuf,
 }
 
 /// The name of the cache entry for the current lock file.
-pub(crate) fn version(project: &Project) -> anyhow::Result<String> {
+pub fn version(project: &Project) -> anyhow::Result<String> {
     let mut stamp = Stamp::new();
     for file in FILES {
         stamp.file(&project.actors().join("examples/hello-js").join(file))?;
@@ -35,7 +35,7 @@ pub(crate) fn version(project: &Project) -> anyhow::Result<String> {
     Ok(format!("js-{stamp}"))
 }
 
-pub(crate) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<JsTools> {
+pub fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<JsTools> {
     // Node.js is also needed to build guests, so this is checked even if the packages are installed.
     check_node().context(LEAVE_OUT)?;
     let source = project.actors().join("examples/hello-js");
@@ -52,7 +52,7 @@ pub(crate) fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<JsTools
 }
 
 /// Installs the packages of the lock file in `folder` unless they are current, and returns the folder.
-pub(crate) fn locked_packages(what: &str, folder: PathBuf) -> anyhow::Result<PathBuf> {
+pub fn locked_packages(what: &str, folder: PathBuf) -> anyhow::Result<PathBuf> {
     check_node()?;
     let (mut stamp, installed) = (Stamp::new(), folder.join("node_modules/.stamp"));
     stamp.file(&folder.join("package-lock.json"))?;
@@ -73,7 +73,7 @@ pub(super) fn install(what: &str, folder: &Path, args: &[&str]) -> anyhow::Resul
     sh::run(&format!("Installing {what} from npm"), INSTALL_LIMIT, &mut npm)
 }
 
-pub(crate) fn check_node() -> anyhow::Result<()> {
+pub fn check_node() -> anyhow::Result<()> {
     for program in ["node", "npm"] {
         ensure!(sh::which(program).is_some(), "{program} is not installed. {NODE}");
     }

@@ -10,25 +10,25 @@ use crate::sh;
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// A program whose package and crate have its name.
-pub(crate) struct Tool {
+pub struct Tool {
     name: &'static str,
     version: &'static str,
 }
 
 /// Builds the site of the manual.
-pub(crate) const MDBOOK: Tool = Tool {
+pub const MDBOOK: Tool = Tool {
     name: "mdbook",
     version: "0.5.2",
 };
 /// Checks the licences and the sources of dependencies.
-pub(crate) const CARGO_DENY: Tool = Tool {
+pub const CARGO_DENY: Tool = Tool {
     name: "cargo-deny",
     version: "0.19.0",
 };
 
 impl Tool {
     /// The path of the program. It comes from conda-forge if the machine has micromamba, and is compiled otherwise.
-    pub(crate) fn ensure(&self, cache: &Cache) -> anyhow::Result<PathBuf> {
+    pub fn ensure(&self, cache: &Cache) -> anyhow::Result<PathBuf> {
         let Self { name, version } = self;
         let folder = cache.entry(&format!("tools/{name}-{version}"), |folder| {
             let root = folder.join("root");

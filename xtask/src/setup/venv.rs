@@ -17,7 +17,7 @@ const REMEDY: &str =
     "Install Python 3.10 or later with its venv module (Debian: apt-get install python3 python3-venv)";
 
 /// A set of packages.
-pub(crate) struct Environment {
+pub struct Environment {
     /// The start of its folder's name in the cache.
     name: &'static str,
     /// The packages, for progress messages.
@@ -29,70 +29,70 @@ pub(crate) struct Environment {
 }
 
 /// Builds components from Python.
-pub(crate) const COMPONENTIZE: Environment = Environment {
+pub const COMPONENTIZE: Environment = Environment {
     name: "python",
     what: "componentize-py",
     requirements: "actors/examples/hello-python/requirements.txt",
     modules: "componentize_py",
 };
 /// Runs the example of an external provider.
-pub(crate) const PROVIDER: Environment = Environment {
+pub const PROVIDER: Environment = Environment {
     name: "provider-python",
     what: "nats-py, cbor2 and aiosmtpd",
     requirements: "capabilities/provider/examples/requirements.txt",
     modules: "aiosmtpd, cbor2, nats",
 };
 /// The second client with which WebSockets are tested.
-pub(crate) const WEBSOCKETS: Environment = Environment {
+pub const WEBSOCKETS: Environment = Environment {
     name: "websockets-python",
     what: "websockets",
     requirements: "host/cli/tests/clients/requirements.txt",
     modules: "websockets",
 };
 /// Checks the Python SDK.
-pub(crate) const SDK_CHECKS: Environment = Environment {
+pub const SDK_CHECKS: Environment = Environment {
     name: "sdk-checks",
     what: "ruff and mypy",
     requirements: "actors/sdk/requirements.txt",
     modules: "mypy, ruff",
 };
 /// Checks new files in shell, C and C++.
-pub(crate) const LINTERS: Environment = Environment {
+pub const LINTERS: Environment = Environment {
     name: "linters",
     what: "ShellCheck, clang-format and clang-tidy",
     requirements: "xtask/src/lint/requirements.txt",
     modules: "clang_format, clang_tidy",
 };
 /// The baseline for Python actors.
-pub(crate) const FASTAPI: Environment = Environment {
+pub const FASTAPI: Environment = Environment {
     name: "fastapi",
     what: "FastAPI and uvicorn",
     requirements: "xtask/bench/interpreters/requirements.txt",
     modules: "fastapi, uvicorn",
 };
 /// Writes the wheel, and tries it.
-pub(crate) const PACKAGING: Environment = Environment {
+pub const PACKAGING: Environment = Environment {
     name: "packaging",
     what: "wheel, pipx and uv",
     requirements: "host/packaging/python/requirements.txt",
     modules: "pipx, uv, wheel",
 };
 /// Compiles C code for macOS.
-pub(crate) const ZIG: Environment = Environment {
+pub const ZIG: Environment = Environment {
     name: "zig",
     what: "Zig and cargo-zigbuild",
     requirements: "host/packaging/macos/requirements.txt",
     modules: "ziglang",
 };
 /// Compiles actors in C, C++ and Zig.
-pub(crate) const ZIG_FOR_ACTORS: Environment = Environment {
+pub const ZIG_FOR_ACTORS: Environment = Environment {
     name: "zig-actors",
     what: "Zig",
     requirements: "actors/sdk/c/requirements.txt",
     modules: "ziglang",
 };
 /// Tests the example `search`.
-pub(crate) const SEARCH: Environment = Environment {
+pub const SEARCH: Environment = Environment {
     name: "search",
     what: "onnxruntime, tokenizers and pytest",
     requirements: "actors/examples/search/requirements.txt",
@@ -100,7 +100,7 @@ pub(crate) const SEARCH: Environment = Environment {
 };
 
 /// The name of the environment's folder in the cache, which changes with its requirements.
-pub(crate) fn version(environment: &Environment, project: &Project) -> anyhow::Result<String> {
+pub fn version(environment: &Environment, project: &Project) -> anyhow::Result<String> {
     let mut stamp = Stamp::new();
     stamp.file(&project.root().join(environment.requirements))?;
     Ok(format!("{}-{stamp}", environment.name))
@@ -108,7 +108,7 @@ pub(crate) fn version(environment: &Environment, project: &Project) -> anyhow::R
 
 /// The path of the environment's Python. The scripts that pip has written beside it do not work, because they contain the
 /// path that the folder had during the installation.
-pub(crate) fn ensure(cache: &Cache, environment: &Environment, project: &Project) -> anyhow::Result<PathBuf> {
+pub fn ensure(cache: &Cache, environment: &Environment, project: &Project) -> anyhow::Result<PathBuf> {
     let name = version(environment, project)?;
     let python = cache.path(&name).join("bin/python");
     let mut import = Command::new(&python);

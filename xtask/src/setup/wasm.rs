@@ -23,9 +23,9 @@ const RUSTUP_LIMIT: Duration = Duration::from_secs(60);
 const REMEDY: &str = "Rust's wasm32-wasip2 target is missing. Install it by `rustup target add wasm32-wasip2`, or, \
                       with Debian's own Rust, by `apt-get install libstd-rust-dev-wasm32` (Debian 14 or later)";
 
-pub(crate) struct WasmTools {
+pub struct WasmTools {
     /// Changes whenever guests have to be built again.
-    pub(crate) version: String,
+    pub version: String,
     variables: Vec<(&'static str, PathBuf)>,
     /// The folders that go first in `PATH`.
     programs: Vec<PathBuf>,
@@ -33,7 +33,7 @@ pub(crate) struct WasmTools {
 
 impl WasmTools {
     /// Cargo for building guests, without the settings of the host's build.
-    pub(crate) fn cargo(&self) -> anyhow::Result<Command> {
+    pub fn cargo(&self) -> anyhow::Result<Command> {
         let mut cargo = Command::new("cargo");
         crate::actors::clear_cargo_env(&mut cargo);
         cargo.envs(self.variables.iter().map(|(name, value)| (name, value)));
@@ -50,7 +50,7 @@ impl WasmTools {
     }
 
     /// The lines that give a shell the environment of [`WasmTools::cargo`].
-    pub(crate) fn shell_lines(&self) -> String {
+    pub fn shell_lines(&self) -> String {
         let quoted = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
         let variables = self.variables.iter();
         let variables = variables.map(|(name, value)| format!("export {name}={}\n", quoted(value)));
@@ -61,7 +61,7 @@ impl WasmTools {
 }
 
 /// Returns the tools if they are installed.
-pub(crate) fn find(cache: &Cache) -> anyhow::Result<Option<WasmTools>> {
+pub fn find(cache: &Cache) -> anyhow::Result<Option<WasmTools>> {
     let sysroot = sysroot()?;
     if sysroot.join("lib/rustlib").join(TARGET).is_dir() {
         let version = rustc_version(Command::new("rustc"))?;
@@ -78,7 +78,7 @@ pub(crate) fn find(cache: &Cache) -> anyhow::Result<Option<WasmTools>> {
     Ok(None)
 }
 
-pub(crate) fn ensure(cache: &Cache) -> anyhow::Result<WasmTools> {
+pub fn ensure(cache: &Cache) -> anyhow::Result<WasmTools> {
     if let Some(tools) = find(cache)? {
         return Ok(tools);
     }
