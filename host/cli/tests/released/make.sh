@@ -9,6 +9,11 @@
 # - `backups` contains a backup of each provider of `single`, and `lattice.tar` is an export of its control store.
 # - `lattice-init` is the output of `weft lattice init`. Its certificates expire after two years, and its authority after 20 years.
 #
+# If the folder contains `replicated.yaml`, the script also makes these fixtures, which need Weft 0.4 or later:
+# - `identities` contains the id and the epoch of each store of `single` and `h1`.
+# - `replicated` contains a backup of each provider of `replicated.yaml`, whose data was on the lattice's NATS server.
+# - `recorded` contains the sealed recordings (format 2) of a single host, and its root key. They replay on `components`.
+#
 #   COMMIT=73a01f6 WEFT=.../weft NATS_SERVER=.../nats-server GUESTS=.../target/guests ./make.sh
 #
 # WEFT is built from that commit. The components in GUESTS must contain no paths of the machine; those of an earlier release will
@@ -29,10 +34,13 @@ start() {
   until [ -s "$work/$name.json" ]; do sleep 0.1; done
   http=$(sed 's/.*"http":"\([^"]*\)".*/\1/' "$work/$name.json")
 }
-fill() {
+fill_values_and_objects() {
   curl -sSf -X PUT --data-binary 'a value' "$http/values/bucket/key"
   curl -sSf -X POST "$http/objects/container?container=c"
   curl -sSf -X PUT --data-binary 'an object' "$http/objects/object?container=c&name=o"
+}
+fill() {
+  fill_values_and_objects
   for sql in 'CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)' "INSERT INTO t VALUES (1, 'a row')"; do
     curl -sSf --data-binary "{\"sql\":\"$sql\",\"params\":[]}" "$http/tables/execute"
   done
@@ -60,13 +68,32 @@ keep() {
   mv "$work/$1"/artifacts/*.wasm components
   cp -r "$work/$1" "$1"
 }
+# identities NAME: records the identities of a host's stores, which only the headers of their backups show
+identities() {
+  [ -e replicated.yaml ] || return 0
+  mkdir -p identities
+  local provider separator='{'
+  for provider in values tables objects; do
+    "$WEFT" provider backup "kept/$provider" --to "$work/$1-$provider.tar" --data "$work/$1" >&2
+    printf '%s\n"%s": ' "$separator" "$provider"
+    tar -xOf "$work/$1-$provider.tar" weft-backup.json | grep -o '{"id":[0-9]*,"epoch":[0-9]*}' | tr -d '\n'
+    separator=,
+  done >"identities/$1.json"
+  printf '\n}\n' >>"identities/$1.json"
+}
+# page PATH...: a document of the release, from the first of these paths that the release contains
+page() {
+  for path; do git show "$COMMIT:$path" 2>/dev/null && return; done
+  echo "$COMMIT contains none of these files: $*" >&2
+  return 1
+}
 # rows PATTERN: the rows of the tables and the blocks with bytes of a document
 rows() { awk -v row="$1" '/^```hex/{b=1} b; /^```$/{b=0} !b && /^\|/ && $0 ~ row'; }
 
 git show "$COMMIT:docs/openapi.json" >openapi.json
 git show "$COMMIT:compose/manifest.schema.json" >manifest.schema.json
-git show "$COMMIT:docs/wire.md" | rows '`[0-9a-f][0-9a-f][ `]' >wire.md
-{ git show "$COMMIT:docs/metrics.md" 2>/dev/null || git show "$COMMIT:observability/README.md"; } |
+page docs/reference/wire.md docs/wire.md | rows '`[0-9a-f][0-9a-f][ `]' >wire.md
+page docs/reference/metrics.md docs/metrics.md observability/README.md |
   rows '^\| `(weft|http)\.' | cut -d'|' -f1-6 | sed 's/$/|/' >metrics.md
 "$WEFT" completions bash | grep -E '^ +(weft.*\)|opts=)' >commands.bash
 
@@ -85,6 +112,7 @@ if [ -e work.yaml ]; then
   done
   "$WEFT" controller export lattice.tar --data "$work/single"
 fi
+identities single
 keep single $pid
 
 if [ -e work.yaml ]; then
@@ -130,6 +158,7 @@ until curl -sf "$http/mix" >/dev/null; do sleep 0.1; done
 fill
 # A follower writes its copy of the records within a second.
 sleep 3
+identities h1
 keep h2 $pid
 keep h1 $first_pid
 
@@ -145,3 +174,30 @@ until curl -sf "$http/mix" >/dev/null; do sleep 0.1; done
 fill
 sleep 3
 for at in 0 1 2; do keep "v$((at + 1))" "${pids[at]}"; done
+
+[ -e replicated.yaml ] || exit 0
+url=nats://127.0.0.1:42221
+"$NATS_SERVER" -a 127.0.0.1 -p 42221 --jetstream --store_dir "$work/jetstream" >"$work/jetstream.log" 2>&1 &
+sleep 1
+start replicated host --nats "$url" --name h1 --controller
+cp replicated.yaml "$work"
+"$WEFT" deploy "$work/replicated.yaml" --nats "$url"
+fill_values_and_objects
+rm -rf replicated
+mkdir replicated
+for provider in values objects; do
+  "$WEFT" provider backup "replicated/$provider" --to "replicated/$provider.tar" --data "$work/replicated"
+done
+
+start recorded up
+echo 'record: 100%' >>"$work/app.yaml"
+"$WEFT" deploy "$work/app.yaml" --data "$work/recorded"
+# These eight requests cover reads, writes and a call between actors.
+fill
+curl -sSf "$http/values/bucket/key" "$http/objects/object?container=c&name=o" "$http/mix"
+until [ "$("$WEFT" get recordings --data "$work/recorded" --output json | grep -c '"id"')" = 8 ]; do sleep 0.2; done
+stop recorded $pid
+mkdir recorded
+cp -r "$work/recorded"/{recordings,root.key} recorded
+# Each recording names the absolute path of its key, outside the sealed part. A replay also finds the key beside the folder.
+sed -i "s|$work/recorded/||" recorded/recordings/*
