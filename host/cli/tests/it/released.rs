@@ -3,6 +3,7 @@
 //! script that made it.
 
 pub(crate) mod data;
+mod formats;
 mod operations;
 mod programs;
 mod schema;
@@ -19,6 +20,14 @@ pub(crate) fn releases() -> Vec<PathBuf> {
         .collect();
     assert!(!folders.is_empty());
     folders
+}
+
+/// The folders of the releases that have the file or folder `name`.
+fn releases_with(name: &str) -> Vec<PathBuf> {
+    let mut found = releases();
+    found.retain(|release| release.join(name).exists());
+    assert!(!found.is_empty(), "no release has {name}");
+    found
 }
 
 /// Reads a file of a release.

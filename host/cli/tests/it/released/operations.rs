@@ -2,24 +2,15 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use weft_servers::{Nats, eventually, free_port, when};
 
 use super::data::{assert_stored_data, folder};
-use super::releases;
+use super::releases_with;
 use crate::apps::jobs::{enqueue, ran, until_counts};
 use crate::apps::link_options::text;
 use crate::support::{Weft, assert_has, command, weft};
-
-/// The folders of the releases that have the file or folder `name`.
-fn releases_with(name: &str) -> Vec<PathBuf> {
-    let mut found = releases();
-    found.retain(|release| release.join(name).exists());
-    assert!(!found.is_empty(), "no release has {name}");
-    found
-}
 
 #[tokio::test]
 async fn released_jobs_run_and_released_keys_keep_their_expiry() {
@@ -85,7 +76,12 @@ async fn released_folder_of_a_secured_lattice_is_renewed_and_starts() {
         }
         // The port of the fixture may be in use, and its certificates expire.
         let port = free_port();
-        for file in ["authority/lattice.json", "hosts/h1/host.yaml"].map(path) {
+        let jetstream = Some(path("authority/jetstream.json")).filter(|file| file.exists());
+        for file in ["authority/lattice.json", "hosts/h1/host.yaml"]
+            .map(path)
+            .into_iter()
+            .chain(jetstream)
+        {
             let text = std::fs::read_to_string(&file).unwrap();
             let text = text.replace(": 24222", &format!(": {port}"));
             std::fs::write(file, text.replace(":24222", &format!(":{port}"))).unwrap();
