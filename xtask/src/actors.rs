@@ -37,6 +37,24 @@ pub const SHOP: [&str; 7] = [
 /// The version of WASI that the engine in componentize-js was built for. It exports its handler for no other version.
 const WASI_OF_JS: &str = "0.2.10";
 
+/// The guests in Rust that only named suites and benchmarks run.
+const NOT_IN_DEFAULT_SUITE: &[&str] = &[
+    "bench",
+    "bench-compute",
+    "bench-objects",
+    "bench-quote",
+    "bench-types",
+    "bench-types-next",
+];
+
+/// The guests that a suite of tests uses.
+#[derive(Clone, Copy)]
+pub enum Guests {
+    OfDefaultSuite,
+    InRust,
+    All,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Language {
     Rust,
@@ -48,6 +66,25 @@ struct Guest {
     name: String,
     folder: PathBuf,
     language: Language,
+}
+
+/// Builds a suite's guests, and returns their names.
+pub(crate) fn build(project: &Project, guests: Guests) -> anyhow::Result<Vec<String>> {
+    let is_used = |guest: &Guest| match guests {
+        Guests::OfDefaultSuite => {
+            guest.language == Language::Rust && !NOT_IN_DEFAULT_SUITE.contains(&&*guest.name)
+        }
+        Guests::InRust => guest.language == Language::Rust,
+        Guests::All => true,
+    };
+    let names: Vec<_> = known(project)?
+        .into_iter()
+        .filter(is_used)
+        .map(|guest| guest.name)
+        .collect();
+
+    run(project, &names)?;
+    Ok(names)
 }
 
 /// Builds the named guests, or all if `names` is empty, and prints how many were built.

@@ -23,7 +23,13 @@ pub struct Cache {
 impl Cache {
     /// Opens the folder, and waits until no other run has the lock.
     pub fn open() -> anyhow::Result<Self> {
-        let root = root(|name| std::env::var_os(name).filter(|value| !value.is_empty()))?;
+        Self::open_at(root(|name| {
+            std::env::var_os(name).filter(|value| !value.is_empty())
+        })?)
+    }
+
+    /// Like [`Cache::open`], for another folder than the user's cache.
+    pub(crate) fn open_at(root: PathBuf) -> anyhow::Result<Self> {
         fs::create_dir_all(&root).with_context(|| {
             format!(
                 "failed to make the cache folder {}; set WEFT_CACHE_DIR",

@@ -30,7 +30,7 @@ const FRONT_PAGE: &str = "<!doctype html>\n<title>The Weft manual</title>\n\
                           <meta http-equiv=\"refresh\" content=\"0; url=docs/README.html\">\n";
 
 pub fn run(project: &Project) -> anyhow::Result<()> {
-    let mdbook = setup::tool::MDBOOK.ensure(&Cache::open()?)?;
+    let mdbook = setup::published::MDBOOK.ensure(&Cache::open()?)?;
     let book = project.root().join("target/docs");
     cache::remove(&book)?;
     collect(project.root(), &book)?;

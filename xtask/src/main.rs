@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::{Parser, Subcommand};
 use xtask::project::Project;
-use xtask::{actors, dashboards, docs, package, setup, test, up};
+use xtask::suite::Suite;
+use xtask::{actors, check, dashboards, docs, package, setup, test, up};
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", about = "Development commands for Weft")]
@@ -22,8 +23,9 @@ enum Command {
     /// The folder is $WEFT_CACHE_DIR, else $XDG_CACHE_HOME/weft, else ~/.cache/weft. Installed tools are not fetched
     /// again, and an interrupted run can be repeated.
     Setup {
-        #[arg(value_enum, default_value = "guests")]
-        what: Vec<setup::What>,
+        /// The tools; those of the default suite of tests if none is named
+        #[arg(value_enum)]
+        tools: Vec<setup::Tool>,
     },
     /// Build the guests, into target/guests/NAME.wasm
     ///
@@ -50,12 +52,10 @@ enum Command {
         #[arg(long)]
         macos: bool,
     },
-    /// Build the guests and run all tests
-    Test {
-        /// Arguments for the test runner, which is cargo-nextest if it is installed, and otherwise `cargo test`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
+    /// Run the default suite of tests, or others
+    ///
+    /// Tools and guests that are missing are set up first. cargo-nextest runs the tests if it is installed, and otherwise `cargo test`.
+    Test(test::Args),
     /// Run the tests of the lattice for longer, then cause failures of real hosts and see what is lost
     Faults(LabArgs),
     /// Measure weft against its baselines
@@ -92,12 +92,13 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     let project = Project::find()?;
     match command {
-        Command::Setup { what } => setup::run(&project, &what)?,
+        Command::Setup { tools } if tools.is_empty() => setup::run(&project, &Suite::Default.tools())?,
+        Command::Setup { tools } => setup::run(&project, &tools)?,
         Command::Actors { names } => actors::run(&project, &names)?,
         Command::Up { release, args } => return up::run(&project, release, &args),
-        Command::Check { macos: false } => return test::check(&project),
-        Command::Check { macos: true } => return test::check_macos(&project),
-        Command::Test { args } => return test::run(&project, &args),
+        Command::Check { macos: false } => return check::run(&project),
+        Command::Check { macos: true } => return check::macos(&project),
+        Command::Test(args) => return test::run(&project, &args),
         Command::Faults(args) => return Err(start_lab(&project, "faults", &args)),
         Command::Bench(args) => return Err(start_lab(&project, "bench", &args)),
         Command::Dashboards => dashboards::run(&project)?,

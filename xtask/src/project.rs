@@ -33,6 +33,12 @@ impl Profile {
     }
 }
 
+/// Whether clippy compiles the workspace's crates for `check` and `test`, and denies warnings. Both commands then share one build, which
+/// saves a run without cached crates the separate pass over all dependencies. `.ci/run` sets the variable.
+pub(crate) fn is_lint_build() -> bool {
+    std::env::var_os("WEFT_LINT_BUILD").is_some_and(|value| !value.is_empty())
+}
+
 pub struct Project {
     root: PathBuf,
 }
@@ -76,6 +82,11 @@ impl Project {
         self.root.join("target/guests")
     }
 
+    /// The folder of links to the programs that tests start. It does not follow `CARGO_TARGET_DIR` either.
+    pub fn tools(&self) -> PathBuf {
+        self.root.join("target/tools")
+    }
+
     /// The target folder for building guests.
     pub fn guest_build(&self) -> PathBuf {
         self.root.join("target/guest-build")
@@ -98,6 +109,28 @@ impl Project {
             if name.to_str().is_some_and(of_package) {
                 cargo.env_remove(name);
             }
+        }
+        cargo
+    }
+
+    /// Cargo for the guests' workspace, which compiles them for this machine.
+    pub(crate) fn guest_cargo(&self) -> Command {
+        let mut cargo = Command::new("cargo");
+        crate::actors::clear_cargo_env(&mut cargo);
+        cargo
+            .current_dir(self.actors())
+            .env("CARGO_TARGET_DIR", self.guest_tests());
+        cargo
+    }
+
+    /// A command of cargo for all packages of the host's workspace. Fewer packages would have other features, and would compile the
+    /// dependencies again.
+    pub fn workspace_cargo(&self, args: &[&str]) -> Command {
+        let mut cargo = self.cargo();
+        cargo.args(args).arg("--workspace");
+        if is_lint_build() {
+            cargo.args(["--config", "build.rustc-workspace-wrapper='clippy-driver'"]);
+            cargo.env("CLIPPY_ARGS", "-Dwarnings");
         }
         cargo
     }

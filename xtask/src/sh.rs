@@ -7,6 +7,7 @@
 
 use std::fs::{self, File};
 use std::io::{IsTerminal as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -119,6 +120,20 @@ pub fn foreground(limit: Duration, command: &mut Command) -> anyhow::Result<Exit
     }
 }
 
+/// Like [`foreground`], but returns what the program printed to stdout instead of showing it.
+pub fn foreground_read(limit: Duration, command: &mut Command) -> anyhow::Result<(ExitStatus, String)> {
+    let stdout = Log::create()?;
+    let status = foreground(limit, command.stdout(stdout.stdio()?))?;
+    Ok((status, stdout.text()))
+}
+
+/// Writes a file that can be executed.
+pub fn write_script(path: &Path, text: &str) -> anyhow::Result<()> {
+    let context = || format!("failed to write {}", path.display());
+    fs::write(path, text).with_context(context)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).with_context(context)
+}
+
 /// Converts a child's exit status to xtask's exit code. A child that was ended by a signal counts as a failure.
 pub fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
@@ -134,7 +149,6 @@ pub fn which(name: &str) -> Option<PathBuf> {
 }
 
 fn is_executable(file: &Path) -> bool {
-    use std::os::unix::fs::PermissionsExt as _;
     fs::metadata(file).is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
 }
 

@@ -9,9 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 
 use crate::actors;
-use crate::cache::Cache;
 use crate::project::Project;
-use crate::setup;
+use crate::setup::{self, Tool};
 use crate::sh;
 
 /// The first build takes minutes on most machines; even a slow one stays below this limit.
@@ -28,6 +27,10 @@ const ADDRESS: &str = "127.0.0.1:8080";
 pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<ExitCode> {
     let hosts = hosts_of(args)?;
     let serves_shop = !args.iter().any(|arg| is_file_to_serve(arg));
+
+    // A missing tool must show before minutes of compiling.
+    let tools = [serves_shop.then_some(Tool::Wasm), hosts.map(|_| Tool::Nats)];
+    setup::run(project, tools.iter().flatten())?;
     if serves_shop {
         actors::run(project, &actors::SHOP)?;
     }
@@ -39,7 +42,7 @@ pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<
         // xtask/examples/features.rs explains this.
         cargo.args(["--example", "features"]);
         eprintln!(
-            "Building weft for development, which takes about 13 minutes on two cores the first time. `cargo xtask up --release` builds it for \
+            "Building weft for development, which takes 10 to 25 minutes on two cores the first time. `cargo xtask up --release` builds it for \
              production: slower to build, several times as fast"
         );
     }
@@ -69,10 +72,7 @@ pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<
 
 /// Replaces this process by a script that starts three NATS servers and `hosts` hosts, and places the shop's actors on them.
 fn lattice(project: &Project, weft: &Path, hosts: u32) -> anyhow::Result<ExitCode> {
-    let server = {
-        let cache = Cache::open()?;
-        setup::nats::ensure(&cache)?
-    };
+    let server = std::fs::read_link(project.tools().join("nats-server"))?;
     let mut script = Command::new("sh");
     script.args(["-c", LATTICE, "lattice.sh"]);
     script.arg(weft).arg(server).arg(hosts.to_string());

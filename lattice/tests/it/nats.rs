@@ -21,8 +21,9 @@ use weft_lattice::envelope::FailureKind;
 use weft_lattice::stream::Duplex;
 use weft_lattice::transport::Transport;
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
+use weft_servers::Proxy;
 
-use self::server::{Mode, Proxy, Server};
+use self::server::Server;
 use crate::artifact::{bytes, holder};
 use crate::hosts::{Echo, Host, call};
 use crate::transport::conforms;
@@ -138,7 +139,7 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
         while b.echo.executed.load(Ordering::Relaxed) < 2 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        server.kill();
+        server.nats.kill();
     };
     let (failure, ()) = futures::future::join(in_flight, killed).await;
     let failure = failure.unwrap_err();
@@ -153,7 +154,7 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
         assert!(!refused.may_have_started, "{refused}");
     }
     assert!(!transport.stats().connected && transport.stats().waiting == 0);
-    server.restart();
+    server.nats.restart();
     let mut answered = None;
     for _ in 0..600 {
         answered = a.call(&targets, "echo", "z", LONG).await.ok();
@@ -171,13 +172,13 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
 #[tokio::test]
 async fn calls_end_by_their_deadline_when_the_line_is_cut_silently() {
     let server = Server::start("");
-    let proxy = Proxy::to(server.port).await;
+    let proxy = Proxy::to(server.port);
     let a = Host::start(server.join("h1").await, "one", "h1").await;
-    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address)], "h2", Role::Calls);
+    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
     let b = Host::start(NatsTransport::connect(&far).await.unwrap(), "one", "h2").await;
     let targets = Arc::new(a.targets(&[&b]));
     a.call(&targets, "echo", "x", LONG).await.unwrap();
-    proxy.set(Mode::Drop);
+    proxy.lose_traffic();
     let mut calls = JoinSet::new();
     for number in 0..100_u32 {
         let (client, targets) = (a.client.clone(), targets.clone());
@@ -201,7 +202,7 @@ async fn calls_end_by_their_deadline_when_the_line_is_cut_silently() {
         a.client.is_ejected(&b.address),
         "a host that answers nothing is still chosen"
     );
-    proxy.set(Mode::Pass);
+    proxy.heal();
     // The callee's client notices, reconnects, and the callee is probed.
     for _ in 0..600 {
         if !a.client.is_ejected(&b.address) {
@@ -215,14 +216,14 @@ async fn calls_end_by_their_deadline_when_the_line_is_cut_silently() {
 #[tokio::test]
 async fn a_suspended_host_is_skipped_and_runs_no_expired_call_afterwards() {
     let server = Server::start("");
-    let proxy = Proxy::to(server.port).await;
+    let proxy = Proxy::to(server.port);
     let begin = Instant::now();
     let echo = || Echo {
         begin: Some(begin),
         ..Echo::default()
     };
     let a = Host::start(server.join("h1").await, "one", "h1").await;
-    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address)], "h2", Role::Calls);
+    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
     let far = NatsTransport::connect(&far).await.unwrap();
     let b = Host::start_with(far, "one", "h2", echo()).await;
     let c = Host::start_with(server.join("h3").await, "one", "h3", echo()).await;
@@ -231,7 +232,7 @@ async fn a_suspended_host_is_skipped_and_runs_no_expired_call_afterwards() {
     for _ in 0..20 {
         a.call(&targets, "stamped", stamped(LONG), LONG).await.unwrap();
     }
-    proxy.set(Mode::Hold);
+    proxy.cut();
     let ttl = Duration::from_millis(1_500);
     let mut unanswered = 0;
     let held = Instant::now();
@@ -260,7 +261,7 @@ async fn a_suspended_host_is_skipped_and_runs_no_expired_call_afterwards() {
         failed <= unanswered,
         "{failed} calls went to it, though it was passed over after {unanswered}"
     );
-    proxy.set(Mode::Pass);
+    proxy.heal();
     let ran = |host: &Host| host.server.stats().late + host.server.stats().started;
     let before = ran(&b);
     for _ in 0..200 {
@@ -405,26 +406,26 @@ async fn a_stream_carries_data_in_both_directions_beside_a_stalled_one() {
 #[tokio::test]
 async fn an_artifact_is_fetched_over_nats_from_the_next_holder_when_the_first_is_cut_off() {
     let server = Server::start("");
-    let proxy = Proxy::to(server.port).await;
-    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address)], "h1", Role::Bulk);
+    let proxy = Proxy::to(server.port);
+    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h1", Role::Bulk);
     let far = holder(NatsTransport::connect(&far).await.unwrap(), "h1").await;
     let near = holder(server.join("h2").await, "h2").await;
     let host = holder(server.join("h3").await, "h3").await;
     let whole = bytes(20_000_000);
     let digest = near.store.put(whole.clone());
     far.store.put(whole.clone());
-    let (cut, mode) = (Arc::new(proxy), Mode::Drop);
+    let cut = Arc::new(proxy);
     let proxy = cut.clone();
     far.store.on_read(move |number| {
         if number == 30 {
-            cut.set(mode);
+            cut.lose_traffic();
         }
     });
     let sources = [far.address.clone(), near.address.clone()];
     host.artifacts.fetch(digest, &sources).await.unwrap();
     assert_eq!(host.store.get(digest).unwrap(), whole);
     assert!(far.store.reads() >= 30 && near.store.reads() > 0);
-    proxy.set(Mode::Pass);
+    proxy.heal();
 
     let fourth = holder(server.join("h4").await, "h4").await;
     host.artifacts.replicate(digest, &fourth.address).await.unwrap();

@@ -43,6 +43,7 @@ use clap::ValueEnum as _;
 use serde_json::{Value, json};
 use xtask::cache::Cache;
 use xtask::project::{Profile, Project};
+use xtask::setup::Tool;
 use xtask::{actors, setup};
 
 const ROUNDS: usize = 7;
@@ -141,6 +142,17 @@ impl Part {
         )
     }
 
+    /// The servers that this part starts.
+    fn servers(self) -> &'static [Tool] {
+        match self {
+            Self::Lattice | Self::Commits | Self::Regions | Self::Growth | Self::Placement => &[Tool::Nats],
+            Self::Servers | Self::Copy => &[Tool::Postgres, Tool::Redis],
+            Self::Jobs | Self::Web | Self::Workloads => &[Tool::Postgres],
+            Self::Objects => &[Tool::S3],
+            _ => &[],
+        }
+    }
+
     /// Whether this part needs `wasmtime` as its baseline.
     fn beside_wasmtime(self) -> bool {
         matches!(self, Self::Http | Self::Wasi0_3 | Self::Process | Self::Shop)
@@ -156,7 +168,6 @@ struct Subjects {
     calls: PathBuf,
     /// The `weft` of another build.
     before: Option<PathBuf>,
-    nats: Option<PathBuf>,
     tools: Tools,
     wrk: PathBuf,
     guests: PathBuf,
@@ -278,14 +289,10 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
 }
 
 fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Subjects> {
-    let (nats, tools, wrk) = {
+    setup::run(project, parts.iter().flat_map(|part| part.servers()))?;
+
+    let (tools, wrk) = {
         let cache = Cache::open()?;
-        let between_hosts = parts.contains(&Part::Lattice)
-            || parts.contains(&Part::Commits)
-            || parts.contains(&Part::Regions)
-            || parts.contains(&Part::Growth)
-            || parts.contains(&Part::Placement);
-        let nats = between_hosts.then(|| setup::nats::ensure(&cache)).transpose()?;
         let beside_wasmtime = parts.iter().any(|part| part.beside_wasmtime());
         let tool = |is_needed: bool, ensure: fn(&Cache) -> anyhow::Result<PathBuf>| {
             is_needed.then(|| ensure(&cache)).transpose()
@@ -307,20 +314,7 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
             wac: tool(parts.contains(&Part::Handler), setup::bench::wac)?,
             valgrind: tool(parts.contains(&Part::Instructions), setup::bench::valgrind)?,
         };
-        if [
-            Part::Objects,
-            Part::Servers,
-            Part::Jobs,
-            Part::Copy,
-            Part::Web,
-            Part::Workloads,
-        ]
-        .iter()
-        .any(|part| parts.contains(part))
-        {
-            setup::servers(&cache)?;
-        }
-        (nats, tools, setup::bench::wrk(&cache)?)
+        (tools, setup::bench::wrk(&cache)?)
     };
     let mut guests = vec![
         "hello",
@@ -355,7 +349,6 @@ fn prepare(project: &Project, parts: &[Part], args: &Args) -> anyhow::Result<Sub
         in_process: programs.join("weft-bench"),
         calls: programs.join("lattice-calls"),
         before: args.before.as_ref().map(std::path::absolute).transpose()?,
-        nats,
         tools,
         wrk,
         guests: project.guests(),
@@ -385,12 +378,6 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     }
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
-    }
-    if [Part::Jobs, Part::Copy, Part::Web, Part::Workloads]
-        .iter()
-        .any(|part| parts.contains(part))
-    {
-        programs.push("postgres-server");
     }
     if parts.contains(&Part::Workloads) {
         programs.push("native-workloads");

@@ -28,14 +28,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use xtask::cache::{self, Cache};
+use weft_servers::Postgres;
+use xtask::cache;
 use xtask::project::{Profile, Project};
-use xtask::{actors, setup, test};
+use xtask::setup::Tool;
+use xtask::{actors, setup};
 
 use self::failures::{Durations, FAILURES};
 use self::testbed::{Programs, Testbed};
 use self::trial::{Observed, Trial};
-use crate::hosts::Postgres;
+use crate::long_tests;
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -54,11 +56,10 @@ pub(crate) struct Args {
     /// Make `chaos` run 5 rounds instead of 20, and `backends` 3 seeds. Make process failures last 4 s instead of 10 s, and the outage of all controllers 10 s instead of a minute
     #[arg(long)]
     quick: bool,
-    /// Use `weft`, `weft-load` and `postgres-server` in this folder instead of building them
+    /// Use `weft` and `weft-load` in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Arguments for the test runner, such as part of a test's name. If any are given, only the tests run
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    /// Parts of the names of tests. If any are given, only those tests run
     args: Vec<String>,
 }
 
@@ -88,13 +89,13 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 /// Runs all parts, even if tests fail. Returns a failure if any test failed, or if a target was missed.
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
-        Some(Part::Signals) => return test::signals(project),
-        Some(Part::Jobs) => return test::jobs(project),
-        Some(Part::Regions) => return test::regions(project, None),
+        Some(Part::Signals) => return long_tests::signals(project),
+        Some(Part::Jobs) => return long_tests::jobs(project),
+        Some(Part::Regions) => return long_tests::regions(project, None),
         Some(Part::Backends) => return backends(project, args),
         Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
-        Some(Part::Tests) | None => test::faults(project, args.seeds, &args.args)?,
+        Some(Part::Tests) | None => long_tests::faults(project, args.seeds, &args.args)?,
     };
     if args.only == Some(Part::Tests) || !args.args.is_empty() {
         return Ok(tests);
@@ -104,15 +105,16 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         releases::run(project, &prepare(project, args)?)?;
     }
     let has_missed = args.only.is_none() && chaos(project, args)? != ExitCode::SUCCESS || has_missed;
-    let has_missed = args.only.is_none() && test::signals(project)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none() && long_tests::signals(project)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && backends(project, args)? != ExitCode::SUCCESS || has_missed;
-    let has_missed = args.only.is_none() && test::jobs(project)? != ExitCode::SUCCESS || has_missed;
-    let has_missed = args.only.is_none() && test::regions(project, None)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none() && long_tests::jobs(project)? != ExitCode::SUCCESS || has_missed;
+    let has_missed =
+        args.only.is_none() && long_tests::regions(project, None)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
 }
 
 fn backends(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
-    test::backends(project, args.seed, if args.quick { 3 } else { 20 }, &args.args)
+    long_tests::backends(project, args.seed, if args.quick { 3 } else { 20 }, &args.args)
 }
 
 fn chaos(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
@@ -122,13 +124,13 @@ fn chaos(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         .clone()
         .unwrap_or_else(|| chaos::Plan::of_seed(seed, len));
     let programs = prepare(project, args)?;
-    let postgres = Postgres::start(&programs.weft)?;
+    let postgres = crate::hosts::durable_postgres();
     let scratch = project.root().join(format!("target/faults-chaos-{seed}"));
     let chaos::Report { table, violations } = chaos::run(chaos::Run {
         programs,
         guests: project.guests(),
         scratch: scratch.clone(),
-        postgres: &postgres.url,
+        postgres: &postgres.url(),
         plan: &plan,
         has_budgets: true,
     })?;
@@ -204,15 +206,14 @@ fn controllers(project: &Project, args: &Args) -> anyhow::Result<bool> {
 }
 
 fn prepare(project: &Project, args: &Args) -> anyhow::Result<Programs> {
-    let nats = setup::nats::ensure(&Cache::open()?)?;
+    setup::run(project, &[Tool::Nats, Tool::Postgres])?;
     actors::run(project, &[&["hello"][..], &chaos::GUESTS].concat())?;
     let folder = match &args.programs {
         Some(folder) => std::path::absolute(folder)?,
-        None => project.release(Profile::Release, &["weft", "weft-load", "postgres-server"])?,
+        None => project.release(Profile::Release, &["weft", "weft-load"])?,
     };
     Ok(Programs {
         weft: folder.join("weft"),
         load: folder.join("weft-load"),
-        nats,
     })
 }

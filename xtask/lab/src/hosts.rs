@@ -1,15 +1,11 @@
 //! Hosts of a lattice and their NATS servers, as processes of this machine.
 //!
-//! Benchmarks and failure tests use them. Each process ends when xtask ends, for whatever reason (`process`), and
-//! writes its log beside its data folder. Commands reach a host over the socket of its admin API (`admin`).
+//! Benchmarks and failure tests use them. `weft-servers` starts the processes, and each host writes its log beside its data
+//! folder. Commands reach a host over the socket of its admin API (`admin`).
 
 mod admin;
-mod line;
-mod nats;
-mod postgres;
-mod process;
+pub(crate) mod nats;
 
-use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -19,17 +15,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
+use weft_servers::{HostLog, Postgres, Signal};
 
 pub(crate) use self::admin::Admin;
-pub(crate) use self::line::Line;
-pub(crate) use self::nats::Nats;
-pub(crate) use self::postgres::Postgres;
-use self::process::Process;
 
-/// The longest that a host or a server may take to start on a busy machine.
+/// The longest that a host may take to start on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// A host drains for 30 s at most, and then ends what is left.
-const STOP_LIMIT: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// The longest that hosts may take to notice something and to agree on it.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
@@ -57,7 +48,7 @@ pub(crate) struct Host {
     pub(crate) http: SocketAddr,
     /// The data folder, as this process sees it.
     pub(crate) data: PathBuf,
-    process: Process,
+    running: weft_servers::Host,
 }
 
 impl Host {
@@ -83,50 +74,35 @@ impl Host {
             nats,
             data,
         } = launch;
-        command.args(["host", "--output", "json", "--http", &http, "--name", name]);
+        command.args(["host", "--http", &http, "--name", name]);
         command.args(nats.iter().flat_map(|url| ["--nats", url.as_str()]));
         command.args(labels.iter().flat_map(|label| ["--label", label]));
         if is_controller {
             command.arg("--controller");
         }
-        command.args(flags).arg("--data").arg(data);
+        command.args(flags);
         // Use the text format, because errors quote the log.
         command.env("WEFT_LOG_FORMAT", "text");
-        let output = data.with_extension("ready");
-        let file = File::create(&output).with_context(|| format!("failed to make {}", output.display()))?;
-        let mut process = Process::start(&mut command, file.into(), &data.with_extension("log"))?;
-        let started = Instant::now();
-        let line = loop {
-            let line = fs::read_to_string(&output)?;
-            if line.ends_with('\n') {
-                break line;
-            }
-            if process.has_ended()? {
-                bail!("{name} ended before it was ready. {}", process.last_lines());
-            }
-            if started.elapsed() > START_LIMIT {
-                let seconds = START_LIMIT.as_secs();
-                bail!(
-                    "{name} was not ready within {seconds} s. {}",
-                    process.last_lines()
-                );
-            }
-            thread::sleep(POLL);
-        };
-        let ready: Value = serde_json::from_str(&line).with_context(|| format!("{name} printed {line}"))?;
-        let http = ready["http"].as_str().unwrap_or_default();
-        let http: Result<SocketAddr, _> = http.trim_start_matches("http://").parse();
+
+        let log = HostLog::File(data.with_extension("log"));
+        let running = weft_servers::Host::start(&mut command, data, log, START_LIMIT);
+        let running = running.with_context(|| format!("failed to start {name}"))?;
         Ok(Self {
             name: name.to_owned(),
-            http: http.with_context(|| format!("{name} printed no address: {line}"))?,
+            http: running.http,
             data: data.to_owned(),
-            process,
+            running,
         })
+    }
+
+    /// The id of the host's process.
+    pub(crate) fn id(&self) -> u32 {
+        self.running.process.id()
     }
 
     /// Adjusts the path of the data folder for a host whose disk is mounted only in the host's mount namespace.
     pub(crate) fn with_own_mounts(mut self) -> Self {
-        let (id, data) = (self.process.id(), self.data.display());
+        let (id, data) = (self.id(), self.data.display());
         self.data = PathBuf::from(format!("/proc/{id}/root{data}"));
         self
     }
@@ -192,7 +168,7 @@ impl Host {
                 Ok(result) => return Ok(result),
                 Err(error) if started.elapsed() > limit => {
                     let (name, seconds) = (&self.name, limit.as_secs());
-                    let log = self.process.last_lines();
+                    let log = self.running.end_of_log();
                     bail!("{name}: timed out after {seconds} s waiting until {what}: {error:#}. {log}");
                 }
                 Err(_) => thread::sleep(POLL),
@@ -201,33 +177,31 @@ impl Host {
     }
 
     /// Pauses the process: its connections stay open, but get no answers.
-    pub(crate) fn pause(&self) -> anyhow::Result<()> {
-        self.process.signal("-STOP")
+    pub(crate) fn pause(&self) {
+        self.running.process.signal(Signal::STOP);
     }
 
     /// Continues after [`Host::pause`].
-    pub(crate) fn resume(&self) -> anyhow::Result<()> {
-        self.process.signal("-CONT")
+    pub(crate) fn resume(&self) {
+        self.running.process.signal(Signal::CONT);
     }
 
     /// Makes the host drain and exit. Call this only once, because a second signal stops the host immediately.
-    pub(crate) fn terminate(&self) -> anyhow::Result<()> {
-        self.process.signal("-TERM")
+    pub(crate) fn terminate(&self) {
+        self.running.process.signal(Signal::TERM);
     }
 
-    /// Waits until the host has exited after [`Host::terminate`].
+    /// Waits until the host has exited after [`Host::terminate`]. A host drains for 30 s at most, and then ends what is left.
     pub(crate) fn wait_for_exit(mut self) -> anyhow::Result<()> {
-        let started = Instant::now();
-        while !self.process.has_ended()? {
-            if started.elapsed() > STOP_LIMIT {
-                let (name, seconds) = (&self.name, STOP_LIMIT.as_secs());
-                let log = self.process.last_lines();
-                bail!("{name} did not exit within {seconds} s after SIGTERM. {log}");
-            }
-            thread::sleep(POLL);
-        }
-        Ok(())
+        let exit = self.running.wait();
+        exit.map(drop)
+            .with_context(|| format!("{} got SIGTERM", self.name))
     }
+}
+
+/// Starts a Postgres server that syncs its commits to disk.
+pub(crate) fn durable_postgres() -> Postgres {
+    Postgres::start_with(&["fsync=on", "synchronous_commit=on", "max_connections=100"])
 }
 
 /// A loopback address with a port that was free a moment ago.

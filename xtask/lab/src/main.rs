@@ -6,6 +6,7 @@
 mod bench;
 mod faults;
 mod hosts;
+mod long_tests;
 mod soak;
 
 use std::process::ExitCode;

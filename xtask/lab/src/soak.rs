@@ -21,11 +21,12 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
+use crate::long_tests;
 use anyhow::Context as _;
 use clap::ValueEnum as _;
 use serde_json::{Value, json};
 use xtask::project::{Profile, Project};
-use xtask::{actors, sh, test};
+use xtask::{actors, sh};
 
 /// How much longer than its given duration a load generator may take.
 const LOAD_SLACK: Duration = Duration::from_secs(120);
@@ -85,6 +86,8 @@ enum Part {
     Mesh,
     /// An app that exhausts each shared budget in turn, beside a second app; prints the latency of that app
     Neighbours,
+    /// Hosts of the last two releases beside hosts of this build; compiles those releases once
+    Releases,
 }
 
 /// The programs and folders that the parts use.
@@ -124,14 +127,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Some(Part::Foreign) => return Ok(ExitCode::from(u8::from(!foreign::run(project)?.met))),
-        Some(Part::Sdk) => return test::sdk(project),
-        Some(Part::Conduit) => return test::conduit(project),
-        Some(Part::Pairs) => return test::pairs(project),
-        Some(Part::Teams) => return test::teams(project),
-        Some(Part::Access) => return test::access(project),
-        Some(Part::Mesh) => return test::mesh(project),
-        Some(Part::Neighbours) => return test::neighbours(project),
-        Some(Part::Simulation) => return test::simulations(project, args.seeds),
+        Some(Part::Sdk) => return long_tests::sdk(project),
+        Some(Part::Conduit) => return long_tests::conduit(project),
+        Some(Part::Pairs) => return long_tests::pairs(project),
+        Some(Part::Teams) => return long_tests::teams(project),
+        Some(Part::Access) => return long_tests::access(project),
+        Some(Part::Mesh) => return long_tests::mesh(project),
+        Some(Part::Neighbours) => return long_tests::neighbours(project),
+        Some(Part::Releases) => return long_tests::releases(project),
+        Some(Part::Simulation) => return long_tests::simulations(project, args.seeds),
         Some(
             Part::Overload
             | Part::Mixed
@@ -176,15 +180,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 )]
             }),
             Part::Sdk => {
-                let passed = test::sdk(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::sdk(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("SDKs and packages", "1 test", "it passes", passed)]
             }
             Part::Conduit => {
-                let passed = test::conduit(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::conduit(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("Conduit", "2 tests", "both pass", passed)]
             }
             Part::Pairs => {
-                let passed = test::pairs(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::pairs(project)? == ExitCode::SUCCESS;
                 vec![Finding::new(
                     "pairs of route options",
                     "1 test",
@@ -193,11 +197,11 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 )]
             }
             Part::Teams => {
-                let passed = test::teams(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::teams(project)? == ExitCode::SUCCESS;
                 vec![Finding::new("Two teams", "1 test", "passes", passed)]
             }
             Part::Mesh => {
-                let passed = test::mesh(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::mesh(project)? == ExitCode::SUCCESS;
                 vec![Finding::new(
                     "calls between hosts",
                     "2 tests",
@@ -206,7 +210,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 )]
             }
             Part::Neighbours => {
-                let passed = test::neighbours(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::neighbours(project)? == ExitCode::SUCCESS;
                 vec![Finding::new(
                     "a second app beside a greedy one",
                     "1 test",
@@ -214,9 +218,18 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                     passed,
                 )]
             }
+            Part::Releases => {
+                let passed = long_tests::releases(project)? == ExitCode::SUCCESS;
+                vec![Finding::new(
+                    "released hosts in a lattice",
+                    "4 tests",
+                    "all pass",
+                    passed,
+                )]
+            }
             Part::Foreign => vec![foreign::run(project)?],
             Part::Access => {
-                let passed = test::access(project)? == ExitCode::SUCCESS;
+                let passed = long_tests::access(project)? == ExitCode::SUCCESS;
                 vec![Finding::new(
                     "long call and signatures",
                     "2 tests",
@@ -229,7 +242,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 vec![Finding::new("fuzz targets", "no crash", "no crash", true)]
             }
             Part::Simulation => {
-                let held = test::simulations(project, args.seeds)? == ExitCode::SUCCESS;
+                let held = long_tests::simulations(project, args.seeds)? == ExitCode::SUCCESS;
                 let figure = format!("{} seeds each", args.seeds);
                 vec![Finding::new("simulations", figure, "all hold", held)]
             }

@@ -8,10 +8,8 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of, wait_for};
+use crate::{Process, free_port, log_of, program, wait_for};
 
-/// The version that `cargo xtask setup servers` installs.
-const VERSION: &str = "3.37.0";
 /// The server's script, relative to the folder of its packages.
 const SERVER: &str = "node_modules/azurite/dist/src/blob/main.js";
 /// Creates a container with a signed request, on Node.js.
@@ -95,16 +93,11 @@ impl Azure {
 }
 
 fn node() -> PathBuf {
-    find("node", &[])
+    program("node", "node")
 }
 
 fn serve(folder: &Path, port: u16) -> Process {
-    let server = cache().join(format!("tools/azurite-{VERSION}")).join(SERVER);
-    assert!(
-        server.is_file(),
-        "{} is missing: get it by `cargo xtask setup servers`",
-        server.display()
-    );
+    let server = program("azure", "azurite").join(SERVER);
     let log = File::options()
         .create(true)
         .append(true)

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port};
+use crate::{Process, free_port, program};
 
 /// Runs a program in a terminal, which otel-tui requires, and discards what it draws. The program keeps the process id.
 const WITH_TERMINAL: &str = "
@@ -32,7 +32,7 @@ pub struct Collector {
 impl Collector {
     /// Starts the receiver on the loopback interface.
     pub fn start() -> Self {
-        let program = find("otel-tui", &[cache().join("otel-tui/root/bin")]);
+        let program = program("collector", "otel-tui");
         let (folder, grpc, http) = (tempfile::tempdir().unwrap(), free_port(), free_port());
         let mut command = Command::new("python3");
         command.args(["-c", WITH_TERMINAL]).arg(program);

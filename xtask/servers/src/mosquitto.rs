@@ -5,7 +5,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Process, cache, find};
+use crate::{Process, program};
 
 /// A running `mosquitto` that needs no login.
 pub struct Mosquitto {
@@ -23,7 +23,7 @@ impl Mosquitto {
             format!("listener {port} 127.0.0.1\nallow_anonymous true\nset_tcp_nodelay true\n"),
         )
         .unwrap();
-        let mut command = Command::new(find("mosquitto", &[cache().join("mosquitto")]));
+        let mut command = Command::new(program("mosquitto", "mosquitto"));
         Self {
             process: Process::listening(command.arg("-c").arg(config), folder.path(), port),
             _folder: folder,

@@ -3,20 +3,22 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Process, cache, free_port, log_of, wait_for};
+use crate::{Process, free_port, program, wait_for};
 
 /// A running `nats-server`.
 pub struct Nats {
     process: Option<Process>,
-    folder: TempDir,
-    /// The folder that contains `nats.conf`.
+    /// The server runs in the folder of this file.
     config: PathBuf,
+    log: PathBuf,
+    /// The folder of the server's files, unless the caller has named a folder.
+    _folder: Option<TempDir>,
     ip: Ipv4Addr,
     port: u16,
 }
@@ -103,10 +105,12 @@ impl Nats {
     /// # Panics
     /// Same as [`Nats::start`].
     pub fn start_from(config: PathBuf, address: SocketAddrV4) -> Self {
+        let folder = tempfile::tempdir().unwrap();
         let mut server = Self {
             process: None,
-            folder: tempfile::tempdir().unwrap(),
-            config,
+            config: config.join("nats.conf"),
+            log: folder.path().join("log"),
+            _folder: Some(folder),
             ip: *address.ip(),
             port: address.port(),
         };
@@ -141,34 +145,34 @@ impl Nats {
     }
 
     fn start_in(folder: TempDir, config: &str) -> Self {
-        let port = free_port();
-        let text = format!("listen: \"127.0.0.1:{port}\"\n{config}\n");
-        fs::write(folder.path().join("nats.conf"), text).unwrap();
-        let mut server = Self {
-            process: None,
-            config: folder.path().to_owned(),
-            ip: Ipv4Addr::LOCALHOST,
-            folder,
-            port,
-        };
-        server.restart();
+        let mut server = Self::start_named(folder.path(), "nats", config);
+        server._folder = Some(folder);
         server
     }
 
-    /// The path of the server: WEFT_NATS_SERVER, or what `cargo xtask setup nats` installed.
+    /// Like [`Nats::start`], but the configuration and the log are `NAME.conf` and `NAME.log` in `folder`, where they stay.
+    ///
+    /// # Panics
+    /// Same as [`Nats::start`].
+    pub fn start_named(folder: &Path, name: &str, config: &str) -> Self {
+        let mut server = Self {
+            process: None,
+            config: folder.join(format!("{name}.conf")),
+            log: folder.join(format!("{name}.log")),
+            _folder: None,
+            ip: Ipv4Addr::LOCALHOST,
+            port: free_port(),
+        };
+        server.restart_with(config);
+        server
+    }
+
+    /// The path of `nats-server`.
     ///
     /// # Panics
     /// If it is missing.
     pub fn program() -> PathBuf {
-        let named = std::env::var_os("WEFT_NATS_SERVER").map(PathBuf::from);
-        let got = || {
-            let tools = fs::read_dir(cache().join("tools")).ok()?;
-            let programs = tools.filter_map(|tool| Some(tool.ok()?.path().join("nats-server")));
-            programs.filter(|program| program.is_file()).max()
-        };
-        named.or_else(got).expect(
-            "nats-server is missing: get it by `cargo xtask setup nats`, or name it in WEFT_NATS_SERVER",
-        )
+        program("nats", "nats-server")
     }
 
     /// Restarts the server on the same port. Only JetStream's data survives.
@@ -177,18 +181,27 @@ impl Nats {
     /// If it does not start.
     pub fn restart(&mut self) {
         self.kill();
+
+        let log = File::options().create(true).append(true).open(&self.log).unwrap();
         let mut command = Command::new(Self::program());
         command
-            .args(["-c", "nats.conf"])
-            .current_dir(&self.config)
+            .arg("-c")
+            .arg(self.config.file_name().unwrap())
+            .current_dir(self.config.parent().unwrap())
+            .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(self.folder.path().join("log")).unwrap());
-        let process = self.process.insert(Process::start(&mut command));
-        let (address, folder) = ((self.ip, self.port), self.folder.path());
+            .stderr(log);
+        // Variables such as GOGC would change what benchmarks measure.
+        command
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+
+        let mut process = Process::start(&mut command);
         wait_for("nats-server", || {
-            assert!(!process.is_over(), "nats-server ended: {}", log_of(folder));
-            TcpStream::connect(address).is_ok()
+            assert!(!process.is_over(), "nats-server ended: {}", self.log());
+            TcpStream::connect((self.ip, self.port)).is_ok()
         });
+        self.process = Some(process);
     }
 
     /// Restarts a server of [`Nats::start`] with these lines in place of its configuration.
@@ -197,7 +210,7 @@ impl Nats {
     /// If it does not start.
     pub fn restart_with(&mut self, config: &str) {
         let text = format!("listen: \"127.0.0.1:{}\"\n{config}\n", self.port);
-        fs::write(self.config.join("nats.conf"), text).unwrap();
+        fs::write(&self.config, text).unwrap();
         self.restart();
     }
 
@@ -232,8 +245,16 @@ impl Nats {
         format!("nats://{}:{}", self.ip, self.port)
     }
 
-    /// The server's log.
+    /// The server's log, over all of its starts.
     pub fn log(&self) -> String {
-        log_of(self.folder.path())
+        fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    /// The id of the server's process.
+    ///
+    /// # Panics
+    /// If the server does not run.
+    pub fn id(&self) -> u32 {
+        self.process.as_ref().unwrap().id()
     }
 }

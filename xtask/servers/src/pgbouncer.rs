@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Postgres, Process, cache, find, free_port};
+use crate::{Postgres, Process, free_port, program};
 
 /// A running `pgbouncer`.
 pub struct PgBouncer {
@@ -37,7 +37,7 @@ impl PgBouncer {
             users.display()
         );
         fs::write(&config, text).unwrap();
-        let mut command = Command::new(find("pgbouncer", &[cache().join("pgbouncer")]));
+        let mut command = Command::new(program("pgbouncer", "pgbouncer"));
         // PgBouncer refuses to run as root.
         if rustix::process::geteuid().is_root() {
             fs::set_permissions(&folder, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of, wait_for};
+use crate::{Process, free_port, log_of, wait_for};
 
 /// Postgres refuses to run as root. In that case it runs as this user, `nobody`.
 const NOBODY: u32 = 65_534;
@@ -193,6 +193,14 @@ impl Postgres {
         self.port
     }
 
+    /// The id of the process whose descendants serve the connections.
+    ///
+    /// # Panics
+    /// If the server does not run.
+    pub fn id(&self) -> u32 {
+        self.process.as_ref().unwrap().id()
+    }
+
     /// Stops the server at once, without a checkpoint: the next start has to recover.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
@@ -237,6 +245,13 @@ impl Postgres {
     }
 }
 
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        // After SIGKILL, the server's children and its shared memory would stay.
+        self.kill();
+    }
+}
+
 /// Runs a client program, and returns its output.
 fn client(name: &str, args: &[&str]) -> String {
     let output = Command::new(program(name)).args(args).output().unwrap();
@@ -264,17 +279,8 @@ fn as_nobody(command: &mut Command) {
     }
 }
 
-/// Finds a program of the newest installed Postgres.
 fn program(name: &str) -> PathBuf {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-    let mut versions: Vec<_> = versions.filter_map(|entry| Some(entry.ok()?.path())).collect();
-    versions.sort_by_key(|path| {
-        path.file_name()
-            .and_then(|name| name.to_str()?.parse::<u32>().ok())
-    });
-    let mut folders: Vec<_> = versions.iter().rev().map(|path| path.join("bin")).collect();
-    folders.push(cache().join("postgres/bin"));
-    find(name, &folders)
+    crate::program("postgres", name)
 }
 
 /// Returns an empty data folder to copy. It is created once, because that takes seconds.
@@ -287,9 +293,10 @@ fn template() -> PathBuf {
         .chars()
         .filter(|c| c.is_ascii_alphanumeric() || *c == '.')
         .collect();
-    let template = cache().join(format!("data-{version}"));
-    fs::create_dir_all(cache()).unwrap();
-    let lock = File::create(cache().join("data.lock")).unwrap();
+    let templates = crate::tool::target("tmp/postgres");
+    let template = templates.join(version);
+    fs::create_dir_all(&templates).unwrap();
+    let lock = File::create(templates.join("lock")).unwrap();
     lock.lock().unwrap();
     if template.exists() {
         return template;
@@ -320,7 +327,7 @@ fn template() -> PathBuf {
     fs::write(&statement, "CREATE DATABASE weft\n").unwrap();
     single.stdin(File::open(&statement).unwrap());
     run(&mut single);
-    let partial = cache().join("data.partial");
+    let partial = templates.join("partial");
     drop(fs::remove_dir_all(&partial));
     let copied = Command::new("cp").arg("-a").arg(&data).arg(&partial).status();
     assert!(copied.unwrap().success(), "failed to copy an empty data folder");

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of, wait_for};
+use crate::{Process, free_port, log_of, wait_for};
 
 /// A running store.
 pub struct Prometheus {
@@ -75,8 +75,6 @@ impl Prometheus {
     }
 }
 
-/// Finds a program. The version that `cargo xtask setup` installed is preferred, because the system's may be too old.
 fn program(name: &str) -> Command {
-    let own = Some(cache().join("prometheus").join(name)).filter(|own| own.is_file());
-    Command::new(own.unwrap_or_else(|| find(name, &[])))
+    Command::new(crate::program("prometheus", name))
 }

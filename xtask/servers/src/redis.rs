@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of, wait_for};
+use crate::{Process, free_port, log_of, program, wait_for};
 
 /// A running `redis-server`.
 pub struct Redis {
@@ -110,7 +110,7 @@ impl Redis {
                 ])
             })
             .collect();
-        let mut create = Command::new(find("redis-cli", &[cache().join("redis")]));
+        let mut create = Command::new(program("redis", "redis-cli"));
         create.args(["--cluster", "create"]);
         create.args(servers.iter().map(|server| format!("127.0.0.1:{}", server.port)));
         let output = create
@@ -128,7 +128,7 @@ impl Redis {
 
     /// Runs a command with `redis-cli`, and returns its output.
     pub fn cli(&self, args: &[&str]) -> String {
-        let mut cli = Command::new(find("redis-cli", &[cache().join("redis")]));
+        let mut cli = Command::new(program("redis", "redis-cli"));
         cli.args(["-h", "127.0.0.1", "-p", &self.port.to_string()])
             .args(args);
         let output = cli.output().unwrap();
@@ -170,7 +170,7 @@ impl Redis {
     pub fn restart(&mut self) {
         self.kill();
         let log = File::create(self.folder.path().join("log")).unwrap();
-        let mut command = Command::new(find("redis-server", &[cache().join("redis")]));
+        let mut command = Command::new(program("redis", "redis-server"));
         command
             .args(&self.args)
             .args(["--port", &self.port.to_string(), "--bind", "127.0.0.1", "--dir"])

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port};
+use crate::{Process, free_port, program};
 
 /// A running `docker-registry`.
 pub struct Registry {
@@ -46,7 +46,7 @@ impl Registry {
             at("data")
         );
         fs::write(at("config.yml"), config).unwrap();
-        let mut command = Command::new(find("docker-registry", &[cache().join("docker-registry")]));
+        let mut command = Command::new(program("registry", "docker-registry"));
         let process = Process::listening(command.args(["serve", &at("config.yml")]), folder.path(), port);
         Self {
             _process: process,

@@ -6,10 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port};
-
-/// The version that `cargo xtask setup servers` installs.
-const VERSION: &str = "0.14.1";
+use crate::{Process, free_port, program};
 
 /// A running server with one bucket and one access key.
 pub struct S3 {
@@ -79,10 +76,7 @@ impl S3 {
 }
 
 fn serve(folder: &Path, port: u16, with_key: bool) -> Process {
-    let program = find(
-        "s3s-fs",
-        &[cache().join(format!("tools/s3s-fs-{VERSION}-hashes/bin"))],
-    );
+    let program = program("s3", "s3s-fs");
     let mut command = Command::new(program);
     command
         .args(["--host", "127.0.0.1", "--port", &port.to_string()])

@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{Process, cache, find, free_port, log_of};
+use crate::{Process, free_port, log_of, program};
 
 /// A running `tinyproxy` that needs a password.
 pub struct Tinyproxy {
@@ -31,10 +31,7 @@ impl Tinyproxy {
             format!("127.0.0.1 localhost {}\n", Self::TARGET),
         )
         .unwrap();
-        let mut command = with_hosts(
-            folder.path(),
-            &Command::new(find("tinyproxy", &[cache().join("tinyproxy")])),
-        );
+        let mut command = with_hosts(folder.path(), &Command::new(program("tinyproxy", "tinyproxy")));
         Self {
             process: Process::listening(command.args(["-d", "-c"]).arg(config), folder.path(), port),
             folder,
@@ -60,6 +57,7 @@ impl Tinyproxy {
 
 /// Runs a program with the file `hosts` of `folder`, in a mount namespace.
 fn with_hosts(folder: &Path, command: &Command) -> Command {
+    crate::require("namespaces");
     let mut unshare = Command::new("unshare");
     unshare
         .args(["--map-root-user", "--mount", "sh", "-c"])

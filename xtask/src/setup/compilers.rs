@@ -1,4 +1,4 @@
-//! Installs the compilers for actors in Go, C, C++ and Zig: Go from Debian unless the machine has it, and Zig from PyPI.
+//! Installs the compilers for actors in Go, C, C++ and Zig: Go from conda-forge or Debian unless the machine has it, and Zig from PyPI.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::debian::{self, Packages};
-use super::venv;
+use super::{conda, venv};
 use crate::cache::{self, Cache};
 use crate::project::Project;
 use crate::sh;
@@ -58,6 +58,12 @@ fn go(cache: &Cache) -> anyhow::Result<PathBuf> {
             return Ok(PathBuf::from(root).join("bin"));
         }
     }
+    if conda::installer().is_some() {
+        return conda::ensure(cache, &format!("go-nocgo=1.{GO_MINOR_MIN}"));
+    }
+
+    // Other distributions have an older Go.
+    debian::check_is_debian()?;
     let packages = Packages {
         with_dependencies: &["golang-go"],
         alone: &[],

@@ -34,7 +34,7 @@ pub(super) fn chromium(cache: &Cache) -> anyhow::Result<PathBuf> {
              export LD_LIBRARY_PATH=\"{libraries}\" XDG_DATA_HOME=\"$usr/share\"\n\
              exec \"$usr/lib/chromium/chromium-headless-shell\" \"$@\"\n"
         );
-        debian::write_script(&folder.join("chromium"), &script)
+        sh::write_script(&folder.join("chromium"), &script)
     });
     let remedy =
         "Chromium is missing. Install it (Debian: apt-get install chromium), or name it in WEFT_CHROMIUM";

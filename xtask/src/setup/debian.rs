@@ -1,8 +1,8 @@
 //! Unpacks programs from Debian packages into a folder, for one user, without installing them.
 //!
-//! apt fetches the packages and checks their signatures. It uses separate folders and the machine's package source,
-//! with only the suite changed. A program runs with the C library from its packages, because the machine's may be
-//! older.
+//! apt fetches the packages and checks their signatures. It uses separate folders and the machine's package source. On Debian, the
+//! suite is changed to a newer one. Other systems with apt, such as Ubuntu, get the packages of their own release. A program runs with
+//! the C library from its packages, because the machine's may be older.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,19 +32,16 @@ pub(crate) struct Packages<'a> {
 
 /// Unpacks packages into `to`. apt downloads them to `work`, where they stay for the next attempt if this one fails.
 pub(crate) fn unpack(what: &str, packages: &Packages<'_>, work: &Path, to: &Path) -> anyhow::Result<()> {
-    let apt = Apt::prepare(work, &own_source()?)?;
+    let apt = Apt::prepare(work, debian_source(SUITE)?.as_deref())?;
     apt.download(what, &apt.names(packages)?)?;
     apt.unpack(to)
 }
 
-/// Like [`unpack`], but uses the machine's own Debian release, and unpacks only the dependencies that are not
+/// Like [`unpack`], but uses the machine's own release, and unpacks only the dependencies that are not
 /// installed. This is for programs that execute themselves again, and therefore cannot run with another C library.
 pub(crate) fn unpack_missing(what: &str, names: &[&str], work: &Path, to: &Path) -> anyhow::Result<()> {
-    let source = own_source()?.replace(
-        &format!("Suites: {SUITE}"),
-        &format!("Suites: {}", own_codename()?),
-    );
-    let apt = Apt::prepare(work, &source)?;
+    let codename = own_codename().unwrap_or_default();
+    let apt = Apt::prepare(work, debian_source(&codename)?.as_deref())?;
     fs::copy("/var/lib/dpkg/status", work.join("status"))?;
     let mut plan = apt.command("apt-get");
     plan.args(["install", "--simulate", "--no-install-recommends"])
@@ -68,14 +65,17 @@ pub(crate) fn write_starter(script: &Path, root: &str, program: &str) -> anyhow:
          root=\"${{0%/*}}/{root}\"\n\
          exec \"$root/{loader}\" --library-path \"$root/usr/lib/{libraries}\" \"$root/{program}\" \"$@\"\n"
     );
-    write_script(script, &text)
+    sh::write_script(script, &text)
 }
 
-pub(super) fn write_script(path: &Path, text: &str) -> anyhow::Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    let context = || format!("failed to write {}", path.display());
-    fs::write(path, text).with_context(context)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).with_context(context)
+/// Makes the links to the libraries below `root` that some packages leave to ldconfig.
+pub(super) fn link_libraries(root: &Path) -> anyhow::Result<()> {
+    let libraries = root.join("usr/lib").join(library_folder()?);
+    sh::read(
+        LOOKUP_LIMIT,
+        Command::new("/sbin/ldconfig").arg("-n").arg(libraries),
+    )
+    .map(drop)
 }
 
 /// Debian's name for this machine's architecture, as in the path of its library folder.
@@ -115,23 +115,23 @@ fn loader(root: &Path) -> anyhow::Result<String> {
 /// apt with its own folders.
 struct Apt {
     work: PathBuf,
+    /// Whether apt reads `debian.sources` in `work` instead of the machine's sources.
+    has_own_source: bool,
 }
 
 impl Apt {
-    fn prepare(work: &Path, source: &str) -> anyhow::Result<Self> {
+    fn prepare(work: &Path, source: Option<&str>) -> anyhow::Result<Self> {
         for program in PROGRAMS {
-            ensure!(
-                sh::which(program).is_some(),
-                "{program} is missing: this system is not Debian"
-            );
+            ensure!(sh::which(program).is_some(), "{program} is not installed");
         }
         for folder in ["state/lists/partial", "cache/archives/partial", "packages"] {
             fs::create_dir_all(work.join(folder))?;
         }
         fs::write(work.join("status"), "")?;
-        fs::write(work.join("debian.sources"), source)?;
+        fs::write(work.join("debian.sources"), source.unwrap_or_default())?;
         let apt = Self {
             work: work.to_owned(),
+            has_own_source: source.is_some(),
         };
         apt.update()?;
         Ok(apt)
@@ -140,9 +140,11 @@ impl Apt {
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         let at = |key: &str, name: &str| format!("{key}={}", self.work.join(name).display());
+        if self.has_own_source {
+            command.args(["-o", &at("Dir::Etc::sourcelist", "debian.sources")]);
+            command.args(["-o", "Dir::Etc::sourceparts=/dev/null"]);
+        }
         for option in [
-            at("Dir::Etc::sourcelist", "debian.sources"),
-            "Dir::Etc::sourceparts=/dev/null".to_owned(),
             at("Dir::State", "state"),
             at("Dir::State::status", "status"),
             at("Dir::Cache", "cache"),
@@ -160,9 +162,10 @@ impl Apt {
 
     fn update(&self) -> anyhow::Result<()> {
         let mut update = self.command("apt-get");
-        // Without this option, apt only warns if it can't fetch a list.
-        update.args(["update", "--error-on=any"]);
-        sh::run("Reading Debian's list of packages", UPDATE_LIMIT, &mut update).context(
+        update.arg("update");
+        // Without this option, apt only warns if it can't fetch a list. That suits a machine's sources, which include other vendors.
+        update.args(self.has_own_source.then_some("--error-on=any"));
+        sh::run("Reading apt's list of packages", UPDATE_LIMIT, &mut update).context(
             "if a signature could not be checked, install a newer debian-archive-keyring, because the suite's keys \
              may be newer than the machine's",
         )
@@ -180,7 +183,7 @@ impl Apt {
     }
 
     fn download(&self, what: &str, names: &[String]) -> anyhow::Result<()> {
-        let what = format!("Downloading {what} ({} of Debian's packages)", names.len());
+        let what = format!("Downloading {what} ({} packages)", names.len());
         sh::run(
             &what,
             DOWNLOAD_LIMIT,
@@ -224,9 +227,16 @@ fn closure(answer: &str) -> impl Iterator<Item = String> {
         .map(str::to_owned)
 }
 
-/// The machine's Debian package source, with the suite changed.
-fn own_source() -> anyhow::Result<String> {
-    let codename = own_codename()?;
+pub(super) fn check_is_debian() -> anyhow::Result<()> {
+    own_codename().map(drop)
+}
+
+/// The machine's Debian package source with this suite, or `None` if the machine is not Debian.
+fn debian_source(suite: &str) -> anyhow::Result<Option<String>> {
+    let Ok(codename) = own_codename() else {
+        return Ok(None);
+    };
+
     let apt = Path::new("/etc/apt");
     let mut files = vec![apt.join("sources.list")];
     let parts = fs::read_dir(apt.join("sources.list.d")).into_iter().flatten();
@@ -240,7 +250,11 @@ fn own_source() -> anyhow::Result<String> {
         }
     });
     let source = sources.into_iter().next();
-    source.with_context(|| format!("apt's sources name no mirror of Debian's {codename}"))
+    let source = source.with_context(|| format!("apt's sources name no mirror of Debian's {codename}"))?;
+    Ok(Some(source.replace(
+        &format!("Suites: {SUITE}"),
+        &format!("Suites: {suite}"),
+    )))
 }
 
 fn own_codename() -> anyhow::Result<String> {

@@ -16,8 +16,7 @@ use crate::sh;
 const INSTALL_LIMIT: Duration = Duration::from_secs(10 * 60);
 const VERSION_LIMIT: Duration = Duration::from_secs(20);
 const NODE_MAJOR_MIN: u32 = 20;
-const NODE: &str = "Install Node.js 20 or later with npm (Debian: apt-get install nodejs npm)";
-const LEAVE_OUT: &str = "or leave out the guests in JavaScript by naming those that you want";
+const NODE: &str = "Install Node.js 20 or later with npm (Debian 13: `sudo apt-get install nodejs npm`; elsewhere, see https://nodejs.org/en/download)";
 /// The files that define an installation.
 const FILES: [&str; 4] = ["package.json", "package-lock.json", ".npmrc", "build.mjs"];
 
@@ -37,7 +36,7 @@ pub fn version(project: &Project) -> anyhow::Result<String> {
 
 pub fn ensure(project: &Project, cache: &Cache) -> anyhow::Result<JsTools> {
     // Node.js is also needed to build guests, so this is checked even if the packages are installed.
-    check_node().context(LEAVE_OUT)?;
+    check_node()?;
     let source = project.actors().join("examples/hello-js");
     let folder = cache.entry(&version(project)?, |folder| {
         for file in FILES {
@@ -73,13 +72,14 @@ pub(super) fn install(what: &str, folder: &Path, args: &[&str]) -> anyhow::Resul
     sh::run(&format!("Installing {what} from npm"), INSTALL_LIMIT, &mut npm)
 }
 
-pub fn check_node() -> anyhow::Result<()> {
+/// Returns the path of `node`, if it is new enough and comes with npm.
+pub fn check_node() -> anyhow::Result<PathBuf> {
     for program in ["node", "npm"] {
         ensure!(sh::which(program).is_some(), "{program} is not installed. {NODE}");
     }
     let version = sh::read(VERSION_LIMIT, Command::new("node").arg("--version"))?;
     match major(&version) {
-        Some(major) if major >= NODE_MAJOR_MIN => Ok(()),
+        Some(major) if major >= NODE_MAJOR_MIN => sh::which("node").context(NODE),
         _ => bail!("node is {}, which is too old. {NODE}", version.trim()),
     }
 }

@@ -119,6 +119,7 @@ fn add_by_rustup() -> anyhow::Result<()> {
 }
 
 fn add_from_debian(cache: &Cache) -> anyhow::Result<()> {
+    debian::check_is_debian()?;
     // Fails early without a linker, before 200 MB are downloaded.
     linker_folders(&sysroot()?)?;
     let packages = Packages {

@@ -423,7 +423,7 @@ async fn loses_no_acknowledged_write_when_the_server_is_killed_under_load() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nats_calls_end_at_their_timeout_during_a_network_outage_and_recover() {
     let server = Nats::start_with_jetstream("");
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let options = NatsOptions {
         timeout: Duration::from_millis(300),
         ..NatsOptions::new(format!("nats://127.0.0.1:{}", proxy.port()))

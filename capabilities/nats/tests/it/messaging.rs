@@ -251,7 +251,7 @@ async fn message_handled_by_a_leaving_member_is_not_redelivered_after_a_reconnec
         ack_wait: Duration::from_secs(3),
         ..StreamOptions::default()
     };
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let options = NatsOptions::new(format!("nats://127.0.0.1:{}", proxy.port()));
     let (leaves, stays) = (
         JetStreamMessaging::open(&options, stream.clone()).unwrap(),

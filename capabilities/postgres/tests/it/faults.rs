@@ -264,7 +264,7 @@ async fn in_a_transaction(database: &dyn Sql, insert: &str, row: Vec<SqlValue>) 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_calls_end_at_their_deadline_during_a_network_outage_and_recover() {
     let server = Postgres::start();
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let database = few(server.url_at(proxy.port()), 2);
     run(&database, "CREATE TABLE t (i INTEGER)").await;
     proxy.cut();
@@ -315,7 +315,7 @@ fn url_at_all(ports: &[u16]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_that_do_not_answer_are_unavailable_with_the_reason() {
     let server = Postgres::start();
-    let (first, second) = (Proxy::to(server.port()).await, Proxy::to(server.port()).await);
+    let (first, second) = (Proxy::to(server.port()), Proxy::to(server.port()));
     first.cut();
     second.cut();
     let database = few(url_at_all(&[first.port(), second.port()]), 1);
@@ -339,7 +339,7 @@ async fn hosts_that_do_not_answer_are_unavailable_with_the_reason() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_new_connection_is_used_by_the_next_caller() {
     let server = Postgres::start();
-    let (first, second) = (Proxy::to(server.port()).await, Proxy::to(server.port()).await);
+    let (first, second) = (Proxy::to(server.port()), Proxy::to(server.port()));
     first.cut();
     second.cut();
     let database = few(url_at_all(&[first.port(), second.port(), server.port()]), 1);

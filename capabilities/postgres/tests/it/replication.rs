@@ -30,7 +30,7 @@ impl Pair {
         let primary = Postgres::start();
         primary.run(SCHEMA);
         let standby = primary.start_standby(primary.port());
-        let lines = [Proxy::to(primary.port()).await, Proxy::to(standby.port()).await];
+        let lines = [Proxy::to(primary.port()), Proxy::to(standby.port())];
         let database = with_standby(primary.url_at(lines[0].port()), standby.url_at(lines[1].port()));
         let pair = Self {
             database,
@@ -207,7 +207,7 @@ async fn writable_copy_that_is_listed_as_a_standby_is_never_used() {
 #[tokio::test(flavor = "multi_thread")]
 async fn full_pool_is_busy_on_a_slow_server_and_unavailable_on_a_silent_one() {
     let server = Postgres::start();
-    let line = Proxy::to(server.port()).await;
+    let line = Proxy::to(server.port());
     let options = PostgresOptions {
         connections: 1,
         ..PostgresOptions::new(server.url_at(line.port()))

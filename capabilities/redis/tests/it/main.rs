@@ -405,7 +405,7 @@ async fn wrong_redis_password_is_denied_until_it_is_corrected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_calls_end_at_their_timeout_during_a_network_outage_and_recover() {
     let server = Redis::start();
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let options = RedisOptions {
         timeout: Duration::from_millis(300),
         ..RedisOptions::new(format!("redis://127.0.0.1:{}", proxy.port()))

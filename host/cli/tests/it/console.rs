@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use weft_servers::{Nats, Postgres, Prometheus, Redis, chromium};
+use weft_servers::{Nats, Postgres, Redis, program};
 
 use crate::support::guest;
 
@@ -14,7 +14,7 @@ fn run(args: &[&str]) {
 
 /// Runs a scenario of `faults.js`, which then also checks `weft top`, `weft doctor`, traces and alerts.
 fn run_with_all_views(args: &[&str]) {
-    let prometheus = Path::new(Prometheus::tool().get_program()).with_file_name("prometheus");
+    let prometheus = program("prometheus", "prometheus");
     run_with(
         &[&["faults.js"], args].concat(),
         &[("TEST_PROMETHEUS", &prometheus)],
@@ -34,7 +34,7 @@ pub(crate) fn run_with(args: &[&str], env: &[(&str, &Path)]) {
         .env("TEST_CACHE", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"))
         .env("TEST_NATS", nats.url())
         .env("TEST_FOLDER", folder.path())
-        .env("TEST_CHROMIUM", chromium())
+        .env("TEST_CHROMIUM", program("console", "chromium"))
         .envs(env.iter().copied())
         .status();
     assert!(status.unwrap().success());

@@ -4,13 +4,12 @@ pub(crate) mod echoes;
 pub(crate) mod small_disk;
 pub(crate) mod terminal;
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -19,20 +18,20 @@ use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use weft_lattice::timer::SPEED_VARIABLE;
-use weft_servers::{eventually, when};
+pub(crate) use weft_servers::guest;
+use weft_servers::{HostLog, Signal, eventually, when};
 
 /// How long a test waits for anything before it fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How many bytes from the end of a host's log a failed test prints.
-const PRINTED_LOG_LEN_MAX: usize = 64 << 10;
+/// A host compiles at a low priority before it is ready, which takes minutes for an interpreter on a busy machine.
+const START_MAX: Duration = Duration::from_mins(15);
 
 /// The guests that `cargo xtask actors` builds. A guest that no test runs is an unused constant, which does not
 /// compile.
@@ -85,17 +84,6 @@ pub(crate) mod guests {
     pub(crate) const WATCHER: &str = "watcher";
 }
 
-/// The path of a guest's component.
-pub(crate) fn guest(name: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../target/guests/{name}.wasm"));
-    assert!(
-        path.exists(),
-        "{} is missing: run `cargo xtask actors`",
-        path.display()
-    );
-    path
-}
-
 /// A manifest on disk, in its own temporary folder.
 pub(crate) struct AppFile(TempDir);
 
@@ -144,10 +132,13 @@ pub(crate) fn command() -> Command {
     command
 }
 
-/// The `weft` of a release, with the settings of [`command`]. Its timers always run at their real speed.
-pub(crate) fn released_command() -> Command {
-    let path = std::env::var_os("WEFT_TEST_RELEASED_PROGRAM");
-    let mut released = Command::new(path.expect("WEFT_TEST_RELEASED_PROGRAM names a program"));
+/// The commits of the releases whose programs tests run. `cargo xtask setup releases` builds them.
+pub(crate) const RELEASE_0_3: &str = "0108790a";
+pub(crate) const RELEASE_0_4: &str = "56a7b851";
+
+/// The `weft` of a released commit, with the settings of [`command`]. Its timers always run at their real speed.
+pub(crate) fn released_command(commit: &str) -> Command {
+    let mut released = Command::new(weft_servers::program("releases", &format!("weft-{commit}")));
     released.envs(
         command()
             .get_envs()
@@ -164,13 +155,11 @@ pub(crate) fn weft(args: &[&str]) -> Output {
 
 /// A running host, killed when dropped.
 pub(crate) struct Weft {
-    child: Child,
+    host: weft_servers::Host,
     pub(crate) ready: Value,
     pub(crate) http: SocketAddr,
     pub(crate) monitor: SocketAddr,
     pub(crate) data: Arc<TempDir>,
-    stderr: Arc<Mutex<String>>,
-    readers: Vec<JoinHandle<()>>,
 }
 
 impl Weft {
@@ -230,68 +219,25 @@ impl Weft {
 
     /// Runs a command that starts a host, and waits until that is ready.
     pub(crate) fn spawn(mut command: Command, data: Arc<TempDir>) -> Self {
-        command
-            .args(["--output", "json", "--http", "127.0.0.1:0", "--data"])
-            .arg(data.path());
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let stderr = Arc::new(Mutex::new(String::new()));
-        let log = BufReader::new(child.stderr.take().unwrap());
-        let kept = stderr.clone();
-        let log = std::thread::spawn(move || {
-            for line in log.lines().map_while(Result::ok) {
-                let mut kept = kept.lock();
-                kept.push_str(&line);
-                kept.push('\n');
-            }
-        });
-        let mut stdout = BufReader::new(child.stdout.take().unwrap());
-        let mut line = String::new();
-        stdout.read_line(&mut line).unwrap();
-        if line.is_empty() {
-            log.join().unwrap();
-            panic!("weft did not start: {}", stderr.lock());
-        }
-        let rest = std::thread::spawn(move || {
-            let _ = stdout.read_to_end(&mut Vec::new());
-        });
-        let ready: Value = serde_json::from_str(&line).unwrap();
-        let address = |key: &str| {
-            ready[key]
-                .as_str()
-                .unwrap()
-                .trim_start_matches("http://")
-                .parse()
-                .unwrap()
-        };
+        let host = weft_servers::Host::start(&mut command, data.path(), HostLog::Pipe, START_MAX);
+        let host = host.unwrap_or_else(|error| panic!("{error}"));
         Self {
-            http: address("http"),
-            monitor: address("monitor"),
-            child,
+            ready: host.ready.clone(),
+            http: host.http,
+            monitor: host.monitor,
+            host,
             data,
-            stderr,
-            readers: vec![log, rest],
-            ready,
         }
     }
 
     /// The host's log so far.
     pub(crate) fn log(&self) -> String {
-        self.stderr.lock().clone()
+        self.host.log()
     }
 
     /// Stops reading the host's standard error until the result is dropped.
     pub(crate) fn stall_log(&self) -> impl Sized + use<> {
-        let (log, (stalled, released)) = (self.stderr.clone(), std::sync::mpsc::channel::<()>());
-        std::thread::spawn(move || {
-            let _log = log.lock();
-            let _ = released.recv();
-        });
-        stalled
+        self.host.stall_log()
     }
 
     /// Waits until the log contains `text`.
@@ -384,64 +330,44 @@ impl Weft {
         self.data.clone()
     }
 
+    /// Sends a signal such as `-TERM`. After `-STOP`, all threads of the host have stopped.
     pub(crate) fn signal(&self, signal: &str) {
-        let done = Command::new("kill")
-            .args([signal, &self.child.id().to_string()])
-            .status()
-            .unwrap();
-        assert!(done.success());
-        if signal == "-STOP" {
-            self.wait_until_stopped();
-        }
-    }
-
-    /// One thread receives SIGSTOP. Until that thread gets a processor, the other threads still answer requests.
-    fn wait_until_stopped(&self) {
-        let (threads, started) = (format!("/proc/{}/task", self.child.id()), Instant::now());
-        let is_stopped = |thread: std::io::Result<std::fs::DirEntry>| {
-            // A thread that has just exited runs nothing either.
-            let stat = thread.and_then(|thread| std::fs::read_to_string(thread.path().join("stat")));
-            stat.map_or(true, |stat| stat.contains(") T "))
-        };
-        while !std::fs::read_dir(&threads).unwrap().all(is_stopped) {
-            assert!(started.elapsed() < WAIT_MAX, "weft did not stop");
-            std::thread::sleep(Duration::from_millis(1));
+        let process = &self.host.process;
+        match signal {
+            "-STOP" => process.freeze(),
+            "-CONT" => process.signal(Signal::CONT),
+            "-INT" => process.signal(Signal::INT),
+            "-KILL" => process.signal(Signal::KILL),
+            "-TERM" => process.signal(Signal::TERM),
+            other => panic!("the signal {other} is not known"),
         }
     }
 
     pub(crate) fn has_exited(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_some()
+        self.host.process.is_over()
     }
 
     /// Waits until the process has exited.
     pub(crate) fn wait(&mut self) -> ExitStatus {
-        let started = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                self.readers.drain(..).for_each(|reader| reader.join().unwrap());
-                return status;
-            }
-            assert!(started.elapsed() < WAIT_MAX, "weft did not end");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        self.host.wait().unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// A value in KiB from `/proc/PID/status`, such as `VmRSS`.
     pub(crate) fn memory_kib(&self, key: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.host.process.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap();
         line.trim_matches(|c: char| !c.is_ascii_digit()).parse().unwrap()
     }
 
     /// Number of files and sockets that the process has open.
     pub(crate) fn open_files(&self) -> usize {
-        let files = std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).unwrap();
+        let files = std::fs::read_dir(format!("/proc/{}/fd", self.host.process.id())).unwrap();
         files.count()
     }
 
     /// Ids of running child processes whose arguments contain `what`.
     pub(crate) fn children(&self, what: &str) -> Vec<u32> {
-        let own = self.child.id().to_string();
+        let own = self.host.process.id().to_string();
         let of_ours = |pid: &u32| {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
             let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -479,16 +405,8 @@ impl Weft {
 
 impl Drop for Weft {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
-            let log = self.log();
-            let start = log.floor_char_boundary(log.len().saturating_sub(PRINTED_LOG_LEN_MAX));
-            eprintln!(
-                "--- the log of {}, from byte {start}\n{}",
-                self.ready["host"],
-                &log[start..]
-            );
+            eprintln!("--- {}: {}", self.ready["host"], self.host.end_of_log());
         }
     }
 }

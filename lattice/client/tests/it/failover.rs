@@ -78,7 +78,7 @@ async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
 #[tokio::test]
 async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
     let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
-    let line = Proxy::to(second.port()).await;
+    let line = Proxy::to(second.port());
     let servers = [leaving.url(), format!("127.0.0.1:{}", line.port())];
     let (moving, _) = connect(Settings {
         servers: servers.map(|url| url.parse().unwrap()).into(),

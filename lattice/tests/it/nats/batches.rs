@@ -13,9 +13,10 @@ use weft_lattice::rpc::{Answer, Candidate, Targets};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
 use weft_lattice::transport::{Handler, Serving, Transport, TransportError};
+use weft_servers::Proxy;
 
 use super::LONG;
-use super::server::{Mode, Proxy, Server};
+use super::server::Server;
 use crate::envelope;
 use crate::hosts::{Host, call};
 
@@ -163,14 +164,14 @@ async fn a_host_without_support_for_batches_gets_none() {
 #[tokio::test]
 async fn a_full_queue_refuses_calls_and_a_dropped_call_leaves_the_others() {
     let server = Server::start("");
-    let proxy = Proxy::to(server.port).await;
-    let held = NatsSettings::new(vec![format!("nats://{}", proxy.address)], "h1", Role::Calls);
+    let proxy = Proxy::to(server.port);
+    let held = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h1", Role::Calls);
     let near = NatsTransport::connect(&held).await.unwrap();
     let a = Host::start(near.clone(), "one", "h1").await;
     let b = Host::start(server.join("h2").await, "one", "h2").await;
     let targets = a.targets(&[&b]);
     a.call(&targets, "echo", "first", LONG).await.unwrap();
-    proxy.set(Mode::Hold);
+    proxy.cut();
     // To nobody, so that it costs nothing later.
     let nobody = Subjects::new("one").unwrap().call("nobody", "default").unwrap();
     let mut waiting = Vec::new();
@@ -195,7 +196,7 @@ async fn a_full_queue_refuses_calls_and_a_dropped_call_leaves_the_others() {
     }
     let stay = calls.split_off(AT_ONCE / 2);
     drop(calls);
-    proxy.set(Mode::Pass);
+    proxy.heal();
     for outcome in future::join_all(stay).await {
         assert_eq!(outcome.unwrap().body, "x");
     }

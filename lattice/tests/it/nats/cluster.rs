@@ -132,7 +132,7 @@ async fn calls_continue_when_one_of_three_servers_is_killed() {
     for answered in &answered {
         until_more(answered).await;
     }
-    cluster.servers[1].kill();
+    cluster.servers[1].nats.kill();
     for caller in [&stays, &moves] {
         caller.until_answered_by(&b).await;
         caller.until_answered_by(&c).await;
@@ -187,8 +187,8 @@ async fn no_call_is_lost_when_the_server_of_caller_and_callee_is_a_lame_duck() {
     let (mut calls, stop, answered) = (JoinSet::new(), CancellationToken::new(), Arc::default());
     callers(&mut calls, &caller, &[&b, &c], &answered, &stop);
     until_more(&answered).await;
-    cluster.servers[1].enter_lame_duck_mode();
-    while !cluster.servers[1].is_over() {
+    cluster.servers[1].nats.enter_lame_duck_mode();
+    while !cluster.servers[1].nats.is_over() {
         until_more(&answered).await;
     }
     until_more(&answered).await;

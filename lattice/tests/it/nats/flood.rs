@@ -13,9 +13,10 @@ use weft_lattice::stream::{Duplex, FRAME_DATA_MAX, StreamError, WINDOW};
 use weft_lattice::subject::Subjects;
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
 use weft_lattice::transport::{Handler, Serving, Transport as _};
+use weft_servers::Proxy;
 
 use super::LONG;
-use super::server::{Mode, Proxy, Server, number};
+use super::server::{Server, number};
 use crate::hosts::{Host, call};
 
 /// Sends 2 MB to `to` and back on a stream.
@@ -183,8 +184,8 @@ async fn a_stream_that_exceeds_its_credit_is_reset_alone() {
 #[tokio::test]
 async fn a_host_disconnected_as_a_slow_consumer_reconnects_without_effect_on_others() {
     let server = Server::start("max_pending: 1048576\nwrite_deadline: \"1s\"");
-    let proxy = Proxy::to(server.port).await;
-    let slow = NatsSettings::new(vec![format!("nats://{}", proxy.address)], "h2", Role::Calls);
+    let proxy = Proxy::to(server.port);
+    let slow = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
     let slow = NatsTransport::connect(&slow).await.unwrap();
     let a = Host::start(server.join("h1").await, "one", "h1").await;
     let b = Host::start(slow.clone(), "one", "h2").await;
@@ -192,7 +193,7 @@ async fn a_host_disconnected_as_a_slow_consumer_reconnects_without_effect_on_oth
     let stranger = server.join("stranger").await;
     let to_b = Arc::new(a.targets(&[&b]));
     a.call(&to_b, "echo", "x", LONG).await.unwrap();
-    proxy.set(Mode::Hold);
+    proxy.cut();
     let mut calls = JoinSet::new();
     for _ in 0..100 {
         let (client, to_b) = (a.client.clone(), to_b.clone());
@@ -214,7 +215,7 @@ async fn a_host_disconnected_as_a_slow_consumer_reconnects_without_effect_on_oth
         assert!(kinds.contains(&failure.kind), "{failure}");
     }
     assert!(a.client.is_ejected(&b.address));
-    proxy.set(Mode::Pass);
+    proxy.heal();
     a.until_answered_by(&b).await;
     copies(&a, &b).await;
     assert!(slow.stats().disconnects >= 1 && slow.stats().connects >= 2);

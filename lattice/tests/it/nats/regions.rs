@@ -9,11 +9,12 @@ use weft_lattice::membership::{Membership, Standing};
 use weft_lattice::rpc::{Locality, Ring};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
+use weft_servers::Proxy;
 use weft_servers::{eventually, when};
 
 use super::LONG;
 use super::cluster::Cluster;
-use super::server::{Mode, Proxy, Server, free_ports};
+use super::server::{Server, free_ports};
 use crate::hosts::Host;
 
 /// Servers of three regions. Those of `edge` are a leaf node of `west`.
@@ -115,8 +116,8 @@ async fn until_answered_from(ring: Ring, caller: &Member, targets: &weft_lattice
 #[tokio::test]
 async fn calls_stay_in_their_region_until_it_has_no_host() {
     let world = World::start().await;
-    let proxy = Proxy::to(world.west.servers[1].port).await;
-    let cut = NatsSettings::new(vec![format!("nats://{}", proxy.address)], "w2", Role::Calls);
+    let proxy = Proxy::to(world.west.servers[1].port);
+    let cut = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "w2", Role::Calls);
     let cut = NatsTransport::connect(&cut).await.unwrap();
     let east = [
         member(world.east.join(0, "e1").await, "e1", "east", "a").await,
@@ -153,7 +154,7 @@ async fn calls_stay_in_their_region_until_it_has_no_host() {
 
     // A host that runs but can't be reached: its line is dead, and nobody is notified.
     let from_west = west[0].host.targets(&callees);
-    proxy.set(Mode::Drop);
+    proxy.lose_traffic();
     let lost = until_answered_from(Ring::Far, &west[0], &from_west).await;
     eprintln!("{lost} calls were not answered before they left the region");
     // Its client finds another server of the cluster automatically, and then calls stay in the region again.

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
+use weft_servers::Nats;
 use xtask::cache;
 
 use super::{Row, Subjects, median};
-use crate::hosts::{Admin, Host, Launch, Nats};
+use crate::hosts::{Admin, Host, Launch};
 
 /// Changes in a round, one after another.
 const CHANGES: usize = 100;
@@ -33,8 +34,7 @@ impl Controllers {
     /// Starts `count` controllers with data in `folder`, and waits until all of them vote.
     fn start(subjects: &Subjects, weft: &Path, folder: &Path, count: usize) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
-        let nats = subjects.nats.as_ref().context("nats-server was not set up")?;
-        let nats = Nats::start(nats, folder, "nats")?;
+        let nats = crate::hosts::nats::single(folder, "nats", "");
         let urls = [nats.url()];
         let hosts = (1..=count).map(|number| {
             let name = format!("h{number}");

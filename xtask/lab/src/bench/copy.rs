@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
+use weft_servers::{Postgres, Process};
 use xtask::cache::{self, Cache};
 use xtask::{setup, sh};
 
 use super::process::{Kind, Server, memory_kib, send};
 use super::{Row, Subjects, measured, median};
-use crate::hosts::{Postgres, free_address};
+use crate::hosts::free_address;
 
 /// The number of rounds. A copy takes too long for more.
 const ROUNDS: usize = 3;
@@ -127,7 +128,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
 
 fn copy(subjects: &Subjects, weft: &Path, data: Data, count: u32) -> anyhow::Result<Outcome> {
     let (address, folder) = (free_address()?, subjects.scratch.join("copy-data"));
-    let (file, target) = (subjects.scratch.join("copy.yaml"), Target::start(subjects, data)?);
+    let (file, target) = (subjects.scratch.join("copy.yaml"), Target::start(data)?);
     cache::remove(&folder)?;
     fs::write(&file, manifest(subjects, data, None))?;
     let mut up = measured(weft);
@@ -239,15 +240,18 @@ fn fill(address: SocketAddr, data: Data, count: u32) -> anyhow::Result<()> {
 /// An empty server, which stops on drop.
 enum Target {
     Postgres(Postgres),
-    Redis(Child, SocketAddr),
+    Redis { _process: Process, address: SocketAddr },
 }
 
 impl Target {
-    fn start(subjects: &Subjects, data: Data) -> anyhow::Result<Self> {
+    fn start(data: Data) -> anyhow::Result<Self> {
         if data == Data::Rows {
-            return Ok(Self::Postgres(Postgres::start(&subjects.weft)?));
+            return Ok(Self::Postgres(crate::hosts::durable_postgres()));
         }
-        let (address, mut redis) = (free_address()?, measured(setup::redis(&Cache::open()?)?));
+        let (address, mut redis) = (
+            free_address()?,
+            measured(weft_servers::program("redis", "redis-server")),
+        );
         redis.args([
             "--bind",
             "127.0.0.1",
@@ -256,28 +260,16 @@ impl Target {
             "--port",
             &address.port().to_string(),
         ]);
-        Ok(Self::Redis(
-            redis
-                .stdout(Stdio::null())
-                .spawn()
-                .context("failed to start Redis")?,
+        Ok(Self::Redis {
+            _process: Process::start(redis.stdout(Stdio::null())),
             address,
-        ))
+        })
     }
 
     fn url(&self) -> String {
         match self {
-            Self::Postgres(server) => server.url.clone(),
-            Self::Redis(_, address) => format!("redis://{address}"),
-        }
-    }
-}
-
-impl Drop for Target {
-    fn drop(&mut self) {
-        if let Self::Redis(server, _) = self {
-            let _ = server.kill();
-            let _ = server.wait();
+            Self::Postgres(server) => server.url(),
+            Self::Redis { address, .. } => format!("redis://{address}"),
         }
     }
 }

@@ -8,11 +8,12 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
+use weft_servers::HostLog;
 use xtask::sh;
 
 use super::process::{get, get_text, memory_kib};
@@ -41,52 +42,27 @@ const INSTANCE_KIB_MAX: f64 = 48.0;
 struct Host<'a> {
     subjects: &'a Subjects,
     data: &'a Path,
-    child: Child,
+    running: weft_servers::Host,
     http: SocketAddr,
-    monitor: SocketAddr,
     slots: u64,
-}
-
-impl Drop for Host<'_> {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl<'a> Host<'a> {
     fn start(subjects: &'a Subjects, data: &'a Path, args: &[&str]) -> anyhow::Result<Self> {
-        let mut child = super::measured(&subjects.weft)
-            .args(["up", "--output", "json", "--http", "127.0.0.1:0", "--data"])
-            .arg(data)
-            .args(args)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .context("failed to start weft")?;
-        let mut line = String::new();
-        let stdout = child.stdout.take().context("weft has no stdout")?;
-        BufReader::new(stdout).read_line(&mut line)?;
-        let ready: Value = serde_json::from_str(&line).context("weft did not start")?;
-        let address = |name: &str| {
-            let url = ready[name].as_str().unwrap_or_default();
-            url.trim_start_matches("http://")
-                .parse()
-                .with_context(|| format!("weft did not print the address of {name}"))
-        };
+        let mut command = super::measured(&subjects.weft);
+        let log = HostLog::File(data.with_extension("log"));
+        let running = weft_servers::Host::start(command.arg("up").args(args), data, log, DEPLOY_LIMIT)?;
         Ok(Self {
-            http: address("http")?,
-            monitor: address("monitor")?,
-            slots: ready["engine"]["slots"].as_u64().unwrap_or_default(),
+            http: running.http,
+            slots: running.ready["engine"]["slots"].as_u64().unwrap_or_default(),
             subjects,
             data,
-            child,
+            running,
         })
     }
 
     fn resident_kib(&self) -> anyhow::Result<f64> {
-        memory_kib(self.child.id(), "status", "VmRSS:")
+        memory_kib(self.running.process.id(), "status", "VmRSS:")
     }
 
     fn deploy(&self, manifest: &Path) -> anyhow::Result<()> {
@@ -97,7 +73,7 @@ impl<'a> Host<'a> {
 
     /// The value of the series at `/metrics` whose name and attributes begin with `series`.
     fn metric(&self, series: &str) -> anyhow::Result<f64> {
-        let text = get_text(self.monitor, "/metrics")?;
+        let text = get_text(self.running.monitor, "/metrics")?;
         let line = text.lines().find(|line| line.starts_with(series));
         let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
         value.with_context(|| format!("no {series}"))

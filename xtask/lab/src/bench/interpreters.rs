@@ -173,7 +173,7 @@ fn saves(subjects: &Subjects, folder: &Path, file: &Path) -> anyhow::Result<Vec<
         Ok(saved.elapsed().as_secs_f64())
     });
     let seconds = seconds.collect();
-    dev.terminate()?;
+    dev.terminate();
     fs::write(file, template)?;
     build(subjects, folder)?;
     seconds

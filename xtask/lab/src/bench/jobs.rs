@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use weft_servers::Postgres;
 use xtask::project::Project;
 use xtask::{cache, setup};
 
 use super::process::{Kind, Server, get};
 use super::{Row, Subjects, measured, median};
-use crate::hosts::Postgres;
 use crate::hosts::free_address;
 
 const BACKLOG: u32 = 10_000;
@@ -129,7 +129,7 @@ impl<'a> Bench<'a> {
         Ok(Self {
             subjects,
             baseline,
-            postgres: Postgres::start(&subjects.weft)?,
+            postgres: crate::hosts::durable_postgres(),
         })
     }
 
@@ -146,7 +146,7 @@ impl<'a> Bench<'a> {
             }
             Side::Graphile | Side::GraphileBatched => {
                 command.arg("node").arg(self.baseline.join("worker.js"));
-                command.args([&self.postgres.url, &address.port().to_string()]);
+                command.args([&self.postgres.url(), &address.port().to_string()]);
                 command.args(matches!(side, Side::GraphileBatched).then_some("batched"));
             }
         }
@@ -169,7 +169,7 @@ impl<'a> Bench<'a> {
             "name": "jobs",
             "actors": { "front": actor(link), "back": actor(json!({ "actor": "back" })) },
             "providers": {
-                "db": { "capability": "sql", "backend": "postgres", "config": { "url": self.postgres.url } },
+                "db": { "capability": "sql", "backend": "postgres", "config": { "url": self.postgres.url() } },
                 "keys": { "capability": "key-value", "backend": "memory" },
             },
             "routes": [{ "actor": "front" }],

@@ -6,16 +6,16 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
+use weft_servers::Nats;
 use xtask::sh;
 
 use super::process::{Server, get, get_text, memory_kib};
 use super::{Row, Subjects, http, median};
-use crate::hosts::free_address;
+use crate::hosts::{Host, Launch};
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 const COMMAND_LIMIT: Duration = Duration::from_secs(120);
@@ -30,22 +30,12 @@ const LENS: [usize; 3] = [16, 1 << 10, 64 << 10];
 /// Length in bytes of the body that is sent and echoed.
 const STREAM_LEN: usize = 200 << 20;
 
-/// A child process that is killed on drop.
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 struct Lattice {
     // Fields are dropped in this order: the hosts end before their server does.
-    hosts: Vec<KillOnDrop>,
+    hosts: Vec<Host>,
     http: Vec<SocketAddr>,
     url: String,
-    nats_server: KillOnDrop,
+    nats_server: Nats,
 }
 
 impl Lattice {
@@ -54,38 +44,23 @@ impl Lattice {
         let scratch = subjects.scratch.join("lattice");
         let _ = fs::remove_dir_all(&scratch);
         fs::create_dir_all(&scratch)?;
-        let address = free_address()?;
-        let nats = subjects.nats.as_ref().context("nats-server was not set up")?;
-        let mut server = super::measured(nats);
-        server.args(["--addr", "127.0.0.1", "--port", &address.port().to_string()]);
-        let nats = KillOnDrop(quiet(&mut server)?);
-        wait_for("nats-server", || TcpStream::connect(address).is_ok())?;
-        let url = format!("nats://{address}");
-        let (mut hosts, mut http) = (Vec::new(), Vec::new());
-        for name in ["h1", "h2"] {
-            let address = free_address()?;
-            let mut host = super::measured(&subjects.weft);
-            host.args([
-                "host",
-                "--nats",
-                &url,
-                "--name",
+        let nats = crate::hosts::nats::single(&scratch, "nats", "");
+
+        let hosts = ["h1", "h2"].into_iter().map(|name| {
+            Host::start(Launch {
+                command: super::measured(&subjects.weft),
                 name,
-                "--http",
-                &address.to_string(),
-            ]);
-            host.arg("--data").arg(scratch.join(name));
-            if name == "h1" {
-                host.arg("--controller");
-            }
-            hosts.push(KillOnDrop(quiet(&mut host)?));
-            wait_for(name, || TcpStream::connect(address).is_ok())?;
-            http.push(address);
-        }
+                is_controller: name == "h1",
+                labels: &[],
+                nats: &[nats.url()],
+                data: &scratch.join(name),
+            })
+        });
+        let hosts = hosts.collect::<anyhow::Result<Vec<_>>>()?;
         Ok(Self {
+            http: hosts.iter().map(|host| host.http).collect(),
             hosts,
-            http,
-            url,
+            url: nats.url(),
             nats_server: nats,
         })
     }
@@ -200,7 +175,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     eprintln!("Measuring calls over NATS to native code and to an actor, beside bare async-nats");
     let mut program = super::measured(&subjects.calls);
     program.args([&lattice.url, "default", &lattice.address_of(subjects, "h2")?]);
-    program.arg(lattice.hosts[1].0.id().to_string());
+    program.arg(lattice.hosts[1].id().to_string());
     let text = sh::read(EXAMPLE_LIMIT, &mut program)?;
     let mut raw = serde_json::Map::new();
     for len in LENS {
@@ -280,9 +255,13 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     eprintln!("Measuring HTTP that is forwarded to the other host, {rounds} rounds");
     let (mut direct, mut forwarded) = (Vec::new(), Vec::new());
     let cpu = || {
-        let mut processes = lattice.hosts.iter().chain([&lattice.nats_server]);
+        let mut processes = lattice
+            .hosts
+            .iter()
+            .map(Host::id)
+            .chain([lattice.nats_server.id()]);
         processes.try_fold([Duration::ZERO; 2], |sum, process| {
-            Server::cpu_of(process.0.id()).map(|own| [sum[0] + own[0], sum[1] + own[1]])
+            Server::cpu_of(process).map(|own| [sum[0] + own[0], sum[1] + own[1]])
         })
     };
     for _ in 0..rounds {
@@ -306,7 +285,7 @@ pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Resul
     let resident = |field| -> anyhow::Result<Vec<f64>> {
         hosts
             .iter()
-            .map(|host| Ok(memory_kib(host.0.id(), "status", field)? / 1024.0))
+            .map(|host| Ok(memory_kib(host.id(), "status", field)? / 1024.0))
             .collect()
     };
     let before = resident("VmRSS:")?;
@@ -468,14 +447,6 @@ fn echoed(address: SocketAddr) -> anyhow::Result<usize> {
         Err(_) => bail!("the sender panicked"),
     }
     Ok(count)
-}
-
-fn quiet(command: &mut Command) -> anyhow::Result<Child> {
-    let command = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    command.spawn().context("failed to start a part of the lattice")
 }
 
 fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) -> anyhow::Result<()> {

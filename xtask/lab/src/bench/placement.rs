@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use xtask::{cache, sh};
 
 use super::{Row, Subjects, median};
-use crate::hosts::{Host, Launch, Nats};
+use crate::hosts::{Host, Launch};
 
 const HOSTS: usize = 10;
 const COMPONENT_LEN: usize = 1_000_000;
@@ -46,11 +46,7 @@ pub(super) fn pushes(subjects: &Subjects, hosts: usize, rounds: usize) -> anyhow
     let folder = subjects.scratch.join("placement");
     cache::remove(&folder)?;
     fs::create_dir_all(&folder)?;
-    let nats = Nats::start(
-        subjects.nats.as_ref().context("nats-server was not set up")?,
-        &folder,
-        "nats",
-    )?;
+    let nats = crate::hosts::nats::single(&folder, "nats", "");
     let hosts = (1..=hosts).map(|number| {
         let name = format!("h{number}");
         let mut command = super::measured(&subjects.weft);

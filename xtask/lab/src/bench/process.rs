@@ -4,11 +4,12 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
+use weft_servers::{Process, Signal};
 
 use super::{Row, Subjects, http, median};
 use crate::hosts::free_address;
@@ -125,7 +126,7 @@ pub(super) fn wasmtime_serve(program: Option<&PathBuf>, address: SocketAddr) -> 
 
 /// A running server that has responded once. Killed on drop.
 pub(super) struct Server {
-    child: Child,
+    process: Process,
     /// Whether the server's children do its work. They are measured and killed with it.
     has_children: bool,
     pub(super) address: SocketAddr,
@@ -159,21 +160,21 @@ impl Server {
         address: SocketAddr,
         has_children: bool,
     ) -> anyhow::Result<Self> {
-        let started = Instant::now();
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .with_context(|| format!("failed to start {}", kind.name()))?;
+        let process = Process::start(
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null()),
+        );
+        let started = process.started();
         let mut server = Self {
-            child,
+            process,
             address,
             start: Duration::ZERO,
             has_children,
         };
         while get(address, kind.path()).is_err() {
-            if let Some(status) = server.child.try_wait()? {
+            if let Some(status) = server.process.status() {
                 bail!("{} ended with {status} before it answered", kind.name());
             }
             if started.elapsed() > START_LIMIT {
@@ -190,14 +191,12 @@ impl Server {
     }
 
     /// Stops the server with SIGTERM, so that it also stops its children.
-    pub(super) fn terminate(mut self) -> anyhow::Result<()> {
-        Command::new("kill").arg(self.id().to_string()).status()?;
-        self.child.wait()?;
-        Ok(())
+    pub(super) fn terminate(mut self) {
+        self.process.end(Signal::TERM);
     }
 
     pub(super) fn id(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// The ids of the processes that are measured.
@@ -283,8 +282,6 @@ impl Drop for Server {
                 .args(processes.iter().rev().map(u32::to_string))
                 .status();
         }
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use weft_servers::Proxy;
 
 use self::world::{HOSTS, REGIONS, ROUND_TRIP, World};
 use super::{Row, Subjects, median, placement};
-use crate::hosts::{Admin, Host, Line, request_within};
+use crate::hosts::{Admin, Host, request_within};
 
 const IDLE: Duration = Duration::from_secs(20);
 /// How long a region stays away after the other regions have recovered.
@@ -137,7 +138,7 @@ fn local_calls(subjects: &Subjects, world: &World<'_>) -> anyhow::Result<String>
 }
 
 fn idle_traffic(world: &World<'_>) -> [(&'static str, String); 2] {
-    let bytes = || [&world.access, &world.gateways].map(|lines| lines.iter().map(Line::bytes).sum::<u64>());
+    let bytes = || [&world.access, &world.gateways].map(|lines| lines.iter().map(Proxy::bytes).sum::<u64>());
     // The hosts still report the earlier changes for a moment.
     thread::sleep(IDLE / 4);
     let before = bytes();

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use weft_servers::Postgres;
 use xtask::cache::{self, Cache};
 use xtask::project::Project;
 use xtask::{setup, sh};
@@ -18,7 +19,6 @@ use xtask::{setup, sh};
 use super::http::{self, Load, Request};
 use super::process::{Kind, Server, get_text};
 use super::{Row, Subjects, measured, median};
-use crate::hosts::Postgres;
 use crate::hosts::free_address;
 
 const CONNECTIONS: u32 = 32;
@@ -122,14 +122,14 @@ impl Bench<'_> {
                 .arg(project.actors().join("examples/conduit"))
                 .arg(&subjects.scratch),
         )?;
-        let postgres = Postgres::start(&subjects.weft)?;
+        let postgres = crate::hosts::durable_postgres();
         let weft = |args: &[&str]| {
             let mut command = Command::new(&subjects.weft);
             command.args(args).args([
                 "--overlay",
                 "postgres.yaml",
                 "--set",
-                &format!("providers.db.config.url={}", postgres.url),
+                &format!("providers.db.config.url={}", postgres.url()),
             ]);
             sh::run(
                 "Preparing Conduit",
@@ -154,7 +154,7 @@ impl Bench<'_> {
         )?;
         let deploying = host(&["empty.yaml"])?;
         weft(&["deploy", "app.yaml"])?;
-        deploying.terminate()?;
+        deploying.terminate();
         let load = |server: Server| -> anyhow::Result<(Load, String)> {
             // Node's compiler needs longer than the usual warm-up.
             http::load_with(subjects, &server, 8, ARTICLES)?;
@@ -169,7 +169,7 @@ impl Bench<'_> {
             let (mut node, address) = (measured("node"), free_address()?);
             node.arg(baseline.join("conduit.js"))
                 .arg(&folder)
-                .args([&postgres.url, &address.port().to_string()]);
+                .args([&postgres.url(), &address.port().to_string()]);
             let (node, expected) = load(Server::run(Kind::Other("Node"), &mut node, address)?)?;
             let (weft, answer) = load(host(&[])?)?;
             ensure!(

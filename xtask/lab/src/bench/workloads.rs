@@ -7,13 +7,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use weft_servers::Postgres;
 use xtask::project::Project;
 use xtask::{cache, sh};
 
 use super::http::{self, Load, Request};
 use super::process::{Kind, Server};
 use super::{Row, Subjects, measured, median};
-use crate::hosts::{Postgres, free_address};
+use crate::hosts::free_address;
 
 const BUILD_LIMIT: Duration = Duration::from_secs(10 * 60);
 
@@ -42,7 +43,7 @@ struct Subject {
 }
 
 pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
-    let (folder, postgres) = (build(project, subjects)?, Postgres::start(&subjects.weft)?);
+    let (folder, postgres) = (build(project, subjects)?, crate::hosts::durable_postgres());
     let (services, mut raw) = (start(subjects, &folder, &postgres)?, json!({}));
     for (what, path, targets) in WORKLOADS {
         eprintln!("Measuring {what}");
@@ -228,7 +229,7 @@ fn start(subjects: &Subjects, folder: &Path, postgres: &Postgres) -> anyhow::Res
                 [name, component].map(str::to_owned)
             };
             let mut database =
-                json!({ "capability": "sql", "backend": "postgres", "config": { "url": postgres.url } });
+                json!({ "capability": "sql", "backend": "postgres", "config": { "url": postgres.url() } });
             if services.is_empty() {
                 database["migrations"] = json!("migrations");
             }
@@ -259,7 +260,7 @@ fn start(subjects: &Subjects, folder: &Path, postgres: &Postgres) -> anyhow::Res
         let (mut command, address) = (measured(program), free_address()?);
         command
             .args(script)
-            .args([&address.port().to_string(), &postgres.url])
+            .args([&address.port().to_string(), &postgres.url()])
             .current_dir(folder);
         services.insert(
             0,

@@ -304,9 +304,7 @@ fn read_data(host: &Host, sent: &[Sent]) -> anyhow::Result<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use xtask::cache::Cache;
     use xtask::project::Project;
-    use xtask::setup;
 
     /// The short form. A paused home is replaced and resumes cut off, while the database moves to Postgres.
     #[test]
@@ -318,7 +316,6 @@ mod tests {
             programs: Programs {
                 weft: programs.join("weft"),
                 load: PathBuf::new(),
-                nats: setup::nats::ensure(&Cache::open().unwrap()).unwrap(),
             },
             guests: project.guests(),
             scratch: programs.join("chaos-short"),

@@ -85,9 +85,9 @@ fn leader_killed(trial: &mut Trial<'_>, durations: &Durations) -> anyhow::Result
 fn leader_paused(trial: &mut Trial<'_>, durations: &Durations) -> anyhow::Result<()> {
     let leader = trial.testbed.leader()?;
     trial.begin_failure(&[&leader])?;
-    trial.testbed.host(&leader)?.pause()?;
+    trial.testbed.host(&leader)?.pause();
     thread::sleep(durations.one);
-    trial.testbed.host(&leader)?.resume()?;
+    trial.testbed.host(&leader)?.resume();
     trial.end_failure(&[&leader])
 }
 
@@ -114,7 +114,7 @@ fn nats_killed(trial: &mut Trial<'_>, durations: &Durations) -> anyhow::Result<(
     trial.begin_failure(&[])?;
     trial.testbed.nats[0].kill();
     thread::sleep(durations.one);
-    trial.testbed.nats[0].restart()?;
+    trial.testbed.nats[0].restart();
     trial.end_failure(&[])
 }
 

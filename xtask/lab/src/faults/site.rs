@@ -7,12 +7,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use weft_servers::Nats;
 use xtask::cache;
 use xtask::project::Project;
 
 use super::load::{self, Load, Requests};
 use super::testbed::Programs;
-use crate::hosts::{Host, Launch, Nats};
+use crate::hosts::{Host, Launch};
 
 /// The region whose host only votes.
 const WITNESS: &str = "witness";
@@ -35,7 +36,7 @@ impl<'p> Site<'p> {
         let mut regions: Vec<_> = hosts.iter().map(|host| region_of(host)).collect();
         regions.sort_unstable();
         regions.dedup();
-        let nats = Nats::regions(&programs.nats, &scratch, &regions)?;
+        let nats = crate::hosts::nats::regions(&scratch, &regions);
         let manifest = format!(
             "\
 apiVersion: weft/v1
@@ -113,7 +114,7 @@ routes: [{{ actor: web }}]
             .hosts
             .remove(name)
             .with_context(|| format!("{name} does not run"))?;
-        host.terminate()?;
+        host.terminate();
         host.wait_for_exit()?;
         Ok(self.scratch.join(name))
     }

@@ -1,6 +1,6 @@
 //! The lattice in which failures are caused: a NATS cluster, three controllers and another host.
 //!
-//! Each host reaches the servers through dedicated proxies ([`Line`]), which can be cut.
+//! Each host reaches the servers through dedicated proxies ([`Proxy`]), which can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,11 +10,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use weft_servers::{Nats, Proxy};
 use xtask::cache;
 
 use super::disk::Disk;
 use super::{changes, load};
-use crate::hosts::{Host, Launch, Line, Nats};
+use crate::hosts::{Host, Launch};
 
 /// The host that is not a controller. It is never made to fail.
 pub(super) const OBSERVER: &str = "h4";
@@ -25,7 +26,6 @@ const VOTERS: usize = 3;
 pub(super) struct Programs {
     pub(super) weft: PathBuf,
     pub(super) load: PathBuf,
-    pub(super) nats: PathBuf,
 }
 
 pub(super) struct Testbed {
@@ -33,7 +33,7 @@ pub(super) struct Testbed {
     hosts: BTreeMap<String, Host>,
     pub(super) nats: Vec<Nats>,
     /// The proxies of each host, including stopped hosts.
-    lines: BTreeMap<String, Vec<Line>>,
+    lines: BTreeMap<String, Vec<Proxy>>,
     /// The address at which each host serves HTTP. A host keeps it when it is started again, so that its clients find it.
     addresses: BTreeMap<String, SocketAddr>,
     /// The address of each host's admin API, which it keeps too.
@@ -53,7 +53,7 @@ impl Testbed {
         hello: &Path,
         on_small_disks: &[&str],
     ) -> anyhow::Result<Self> {
-        let nats = Nats::cluster(&programs.nats, &scratch, SERVERS)?;
+        let nats = crate::hosts::nats::cluster(&scratch, SERVERS);
         let mut testbed = Self {
             hosts: BTreeMap::new(),
             nats,
@@ -120,7 +120,7 @@ routes:
         let lines = match self.lines.remove(name) {
             Some(lines) => lines,
             None => {
-                let lines = self.nats.iter().map(|server| Line::to(server.address()));
+                let lines = self.nats.iter().map(|server| Proxy::to(server.port()));
                 lines.collect::<std::io::Result<Vec<_>>>()?
             }
         };
@@ -202,7 +202,7 @@ routes:
     /// Stops hosts at the same time, as an operator does.
     pub(super) fn stop(&mut self, names: &[&str]) -> anyhow::Result<()> {
         for name in names {
-            self.host(name)?.terminate()?;
+            self.host(name)?.terminate();
         }
         let mut stopped = names.iter().filter_map(|name| self.hosts.remove(*name));
         stopped.try_for_each(Host::wait_for_exit)
@@ -235,7 +235,7 @@ routes:
     /// Cuts all connections of a host to the NATS servers, or restores them.
     pub(super) fn cut(&self, name: &str, is_cut: bool) {
         for line in self.lines.get(name).into_iter().flatten() {
-            if is_cut { line.cut() } else { line.restore() }
+            if is_cut { line.cut() } else { line.heal() }
         }
     }
 

@@ -22,7 +22,7 @@ pub(super) fn run(project: &Project) -> anyhow::Result<Finding> {
         "failed to build the components: see above"
     );
     let mut test = project.cargo();
-    test.args(["xtask", "test", "components_of_other_sdks", "--", "--ignored"])
+    test.args(["xtask", "test", "--ignored", "components_of_other_sdks"])
         .env("WEFT_TEST_FOREIGN", folder.join("components"));
     let are_right = sh::foreground(LIMIT, &mut test)?.success();
     Ok(Finding::new(

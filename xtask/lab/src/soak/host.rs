@@ -1,14 +1,14 @@
 //! A host under load: starts it, sends requests and commands, reads its resources, and stops it.
 
-use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::fs;
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use serde_json::Value;
+use weft_servers::HostLog;
 use xtask::sh;
 
 use super::Subjects;
@@ -20,10 +20,9 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// A running host. Killed on drop.
 pub(super) struct Host {
-    child: Child,
+    running: weft_servers::Host,
     weft: PathBuf,
     data: PathBuf,
-    log: PathBuf,
     pub(super) http: String,
     monitor: String,
 }
@@ -56,48 +55,18 @@ impl Host {
         let data = subjects.scratch.join(format!("{name}-data"));
         let _ = fs::remove_dir_all(&data);
         let log = subjects.scratch.join(format!("{name}.log"));
-        command.args([
-            "up",
-            "--output",
-            "json",
-            "--http",
-            "127.0.0.1:0",
-            "--monitor",
-            "127.0.0.1:0",
-            // By default, deployed components that are never called would be unloaded after ten minutes, with their
-            // files and mappings.
-            "--unload-after",
-            "1h",
-            "--data",
-        ]);
-        command.arg(&data).args(files);
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(File::create(&log)?)
-            .spawn()
-            .with_context(|| format!("failed to start {}", subjects.weft.display()))?;
-        let mut line = String::new();
-        let stdout = child.stdout.take().context("the host has no output")?;
-        BufReader::new(stdout).read_line(&mut line)?;
-        let Ok(ready) = serde_json::from_str::<Value>(&line) else {
-            let _ = child.kill();
-            bail!(
-                "the host did not start: see {name}.log in {}",
-                subjects.scratch.display()
-            );
-        };
-        let address = |key: &str| {
-            let url = ready[key].as_str().with_context(|| format!("no {key}"))?;
-            anyhow::Ok(url.trim_start_matches("http://").to_owned())
-        };
+        let _ = fs::remove_file(&log);
+
+        // By default, deployed components that are never called would be unloaded after ten minutes, with their files and mappings.
+        command.args(["up", "--monitor", "127.0.0.1:0", "--unload-after", "1h"]);
+        let running =
+            weft_servers::Host::start(command.args(files), &data, HostLog::File(log), COMMAND_LIMIT)?;
         Ok(Self {
-            http: address("http")?,
-            monitor: address("monitor")?,
+            http: running.http.to_string(),
+            monitor: running.monitor.to_string(),
             weft: subjects.weft.clone(),
             data,
-            log,
-            child,
+            running,
         })
     }
 
@@ -124,13 +93,13 @@ impl Host {
     }
 
     /// The host's log.
-    pub(super) fn log(&self) -> anyhow::Result<String> {
-        Ok(fs::read_to_string(&self.log)?)
+    pub(super) fn log(&self) -> String {
+        self.running.log()
     }
 
     /// Whether the process is running.
-    pub(super) fn lives(&mut self) -> anyhow::Result<bool> {
-        Ok(self.child.try_wait()?.is_none())
+    pub(super) fn lives(&mut self) -> bool {
+        !self.running.process.is_over()
     }
 
     /// Resident memory in KiB.
@@ -146,7 +115,7 @@ impl Host {
     }
 
     fn proc(&self, file: &str) -> String {
-        format!("/proc/{}/{file}", self.child.id())
+        format!("/proc/{}/{file}", self.running.process.id())
     }
 
     /// Returns the resources that the host holds now. The kernel's counts are read first, because the request for the
@@ -190,13 +159,6 @@ impl Host {
             }
             std::thread::sleep(POLL);
         }
-    }
-}
-
-impl Drop for Host {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -119,7 +119,7 @@ pub(super) fn run(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
         std::thread::sleep(DURATION / 2);
         fs::write(&swaps, format!("{SWAPS}/dev/vdz partition 1048572 0 -2\n"))
     })?;
-    let is_reset_slowly = host.log()?.contains("instances are reset by a slower method");
+    let is_reset_slowly = host.log().contains("instances are reset by a slower method");
     let recovered_by = Instant::now() + RECOVERY;
     let is_served = || {
         host.status_of("/beside/plain")
@@ -129,7 +129,7 @@ pub(super) fn run(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
         std::thread::sleep(Duration::from_millis(100));
     }
     let recovered = is_served();
-    let lives = host.lives()?;
+    let lives = host.lives();
     let peak = cgroup.peak_mib()?;
     let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     Ok(vec![

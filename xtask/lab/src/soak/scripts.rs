@@ -9,9 +9,10 @@ use anyhow::{Context as _, ensure};
 use xtask::cache::{self, Cache};
 use xtask::project::Project;
 use xtask::setup::{self, venv};
-use xtask::{actors, package, sh, test};
+use xtask::{actors, package, sh};
 
 use super::{Finding, Subjects};
+use crate::long_tests;
 
 const LIMIT: Duration = Duration::from_secs(60 * 60);
 
@@ -31,7 +32,7 @@ pub(super) fn languages(project: &Project, subjects: &Subjects) -> anyhow::Resul
         &programs,
         &rust_tools,
     )?;
-    let passed = test::languages(project)? == ExitCode::SUCCESS;
+    let passed = long_tests::languages(project)? == ExitCode::SUCCESS;
     findings.push(Finding::new(
         "SDKs for C++ and Zig, and templates for providers",
         "3 tests",

@@ -65,7 +65,7 @@ async fn attempt_is_stopped_when_another_attempt_has_its_job() {
 #[tokio::test(flavor = "multi_thread")]
 async fn attempt_is_stopped_when_its_lease_expires_while_the_database_is_unreachable() {
     let server = Postgres::start();
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let db = postgres(&server.url_at(proxy.port()));
     let host = start(Work {
         db: &db,

@@ -135,17 +135,27 @@ async fn ten_thousand_exchanges_end_alike() {
 }
 
 #[tokio::test]
-#[ignore = "needs the path of a released `weft` in WEFT_TEST_RELEASED_PROGRAM"]
+#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
 async fn released_host_on_either_side_breaks_no_exchange() {
+    compare_with_release(crate::support::RELEASE_0_3).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
+async fn released_host_of_0_4_on_either_side_breaks_no_exchange() {
+    compare_with_release(crate::support::RELEASE_0_4).await;
+}
+
+async fn compare_with_release(release: &str) {
     let new = || {
         let mut program = command();
         program.envs(REAL_TIMERS.iter().copied());
         program
     };
-    let before = Pair::of([released_command(), released_command()]).await;
+    let before = Pair::of([released_command(release), released_command(release)]).await;
     let mixed = [
-        ("caller", Pair::of([released_command(), new()]).await),
-        ("callee", Pair::of([new(), released_command()]).await),
+        ("caller", Pair::of([released_command(release), new()]).await),
+        ("callee", Pair::of([new(), released_command(release)]).await),
     ];
     assert_none(0..1_000, 48, 100, async |plan| {
         let expected = before.on_one_host(plan).await;

@@ -134,10 +134,7 @@ async fn calls_to_a_killed_host_succeed_or_fail_before_their_deadline() {
         let reply = first.get("/wait?ms=1500").await;
         (reply.status, begin.elapsed())
     };
-    let killed = async {
-        tokio::time::sleep(Duration::from_millis(700)).await;
-        first.signal("-0");
-    };
+    let killed = tokio::time::sleep(Duration::from_millis(700));
     let victim = &lattice.hosts[1];
     let kill = async {
         killed.await;

@@ -497,7 +497,7 @@ async fn former_leader_starts_no_migration_after_its_successor_has_started_a_rol
 #[tokio::test]
 async fn migration_begins_although_the_leader_records_new_files_during_its_checks() {
     let server = Postgres::start();
-    let proxy = Proxy::to(server.port()).await;
+    let proxy = Proxy::to(server.port());
     let lattice = Lattice::of(1).await;
     let app = tables(&format!(
         "postgres, config: {{ url: \"{}\" }}",

@@ -35,14 +35,14 @@ fn report(what: &str, (value, unit): (f64, &str), baseline: Option<(&str, f64)>,
     }
 }
 
-async fn distant(port: u16) -> Proxy {
-    Proxy::with_delay(port, ROUND_TRIP / 2).await
+fn distant(port: u16) -> Proxy {
+    Proxy::with_delay(port, ROUND_TRIP / 2)
 }
 
 /// Starts `eu-1` and `us-1`, each with its environment variables. The proxy is the network between them.
 async fn two_regions([of_eu, of_us]: [&[(&str, &str)]; 2]) -> (Lattice, Proxy) {
     let nats = Nats::start("");
-    let line = distant(nats.port()).await;
+    let line = distant(nats.port());
     let far = format!("nats://127.0.0.1:{}", line.port());
     let first = fresh();
     let key = first.path().join("shared.key");

@@ -154,7 +154,7 @@ async fn home_that_was_replaced_during_a_pause_does_not_write_queued_requests_to
 #[tokio::test]
 async fn home_that_is_cut_off_keeps_serving_and_its_files_can_be_read_as_the_condition_says() {
     let mut lattice = Lattice::of(1).await;
-    let (proxy, fresh) = (Proxy::to(lattice.nats.port()).await, super::controllers::fresh);
+    let (proxy, fresh) = (Proxy::to(lattice.nats.port()), super::controllers::fresh);
     let through_proxy = format!("nats://127.0.0.1:{}", proxy.port());
     let start = move || Weft::host(&through_proxy, "h2", &[], fresh());
     let home = tokio::task::spawn_blocking(start).await.unwrap();

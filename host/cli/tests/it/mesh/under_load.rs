@@ -235,7 +235,7 @@ async fn calls_fail_while_nats_is_down_and_succeed_afterwards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn controller_is_used_again_after_a_network_partition_of_ten_seconds() {
     let mut lattice = Lattice::of(1).await;
-    let proxy = Proxy::to(lattice.nats.port()).await;
+    let proxy = Proxy::to(lattice.nats.port());
     let url = format!("nats://127.0.0.1:{}", proxy.port());
     let data = lattice.hosts.remove(0).stop();
     lattice

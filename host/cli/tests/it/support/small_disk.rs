@@ -13,6 +13,7 @@ const SIZE_MIB: usize = 48;
 
 /// Runs `plain` with a small file system on `folder`. Returns the host, and the path under which a test reaches that folder.
 pub(crate) fn start(plain: &Command, folder: &Path, data: Arc<TempDir>) -> (Weft, PathBuf) {
+    weft_servers::require("namespaces");
     std::fs::create_dir_all(folder).unwrap();
     let mut command = Command::new("unshare");
     command
@@ -25,7 +26,7 @@ pub(crate) fn start(plain: &Command, folder: &Path, data: Arc<TempDir>) -> (Weft
     command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.current_dir(plain.get_current_dir().unwrap_or(Path::new(".")));
     let host = Weft::spawn(command, data);
-    let reached = format!("/proc/{}/root{}", host.child.id(), folder.display());
+    let reached = format!("/proc/{}/root{}", host.host.process.id(), folder.display());
     (host, reached.into())
 }
 

@@ -279,9 +279,12 @@ async fn headers_of_a_route_cover_its_errors_and_a_redirect_fills_in_its_paramet
 }
 
 #[tokio::test]
-#[ignore = "needs the path of a released `weft` in WEFT_TEST_RELEASED_PROGRAM"]
+#[ignore = "needs a released `weft`: `cargo xtask soak --only releases` runs it"]
 async fn released_leader_gets_no_rule_without_a_warning() {
-    let (nats, mut program) = (weft_servers::Nats::start(""), released_command());
+    let (nats, mut program) = (
+        weft_servers::Nats::start(""),
+        released_command(crate::support::RELEASE_0_3),
+    );
     program.args(["host", "--nats", &nats.url(), "--name", "old", "--controller"]);
     let old = Weft::spawn(program, tempfile::tempdir().unwrap().into());
     let app = site("{ files: dist }");

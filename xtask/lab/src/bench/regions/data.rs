@@ -10,12 +10,13 @@ use serde_json::Value;
 use xtask::project::Project;
 
 use crate::bench::{Row, Subjects};
+use crate::long_tests;
 
 pub(super) fn measure(project: &Project, subjects: &Subjects) -> anyhow::Result<Vec<Row>> {
     let file = subjects.scratch.join("regions.jsonl");
     fs::write(&file, "")?;
     ensure!(
-        xtask::test::regions(project, Some(&file))? == ExitCode::SUCCESS,
+        long_tests::regions(project, Some(&file))? == ExitCode::SUCCESS,
         "a test of regions has failed"
     );
     fs::read_to_string(file)?

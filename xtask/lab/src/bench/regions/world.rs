@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use weft_servers::{Nats, Proxy};
 use xtask::cache;
 
 use crate::bench::{Subjects, measured};
-use crate::hosts::{Host, Launch, Line, Nats};
+use crate::hosts::{Host, Launch};
 
 pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 pub(super) const HOSTS: usize = 30;
@@ -22,9 +23,9 @@ pub(super) struct World<'s> {
     pub(super) hosts: BTreeMap<String, Host>,
     nats: Vec<Nats>,
     /// For each region, the proxy between its hosts and its server. It only counts bytes.
-    pub(super) access: Vec<Line>,
+    pub(super) access: Vec<Proxy>,
     /// For each region, the proxy through which the other regions reach its gateway.
-    pub(super) gateways: Vec<Line>,
+    pub(super) gateways: Vec<Proxy>,
     pub(super) folder: PathBuf,
     subjects: &'s Subjects,
 }
@@ -34,11 +35,10 @@ impl<'s> World<'s> {
         let folder = subjects.scratch.join("regions");
         cache::remove(&folder)?;
         fs::create_dir_all(&folder)?;
-        let program = subjects.nats.as_ref().context("nats-server was not set up")?;
-        let (nats, gateways) = Nats::distant_regions(program, &folder, &REGIONS, ROUND_TRIP / 2)?;
+        let (nats, gateways) = crate::hosts::nats::distant_regions(&folder, &REGIONS, ROUND_TRIP / 2);
         let access = nats
             .iter()
-            .map(|server| Line::to(server.address()))
+            .map(|server| Proxy::to(server.port()))
             .collect::<Result<_, _>>()?;
         let mut world = Self {
             hosts: BTreeMap::new(),
@@ -125,10 +125,10 @@ impl<'s> World<'s> {
 
     pub(super) fn restore_first_region(&mut self, is_lost: bool) -> anyhow::Result<()> {
         if is_lost {
-            self.nats[0].restart()?;
+            self.nats[0].restart();
             self.launch(0)?;
         }
-        self.gateways.iter().for_each(Line::restore);
+        self.gateways.iter().for_each(Proxy::heal);
         self.wait_until_agreed()
     }
 

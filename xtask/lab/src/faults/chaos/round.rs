@@ -110,7 +110,7 @@ impl Rounds<'_> {
                 self.testbed.launch(name)
             }
             Failure::Pause => {
-                self.testbed.host(name)?.pause()?;
+                self.testbed.host(name)?.pause();
                 self.wait(round.lasts)?;
                 self.testbed.host(name)?.resume()
             }
@@ -134,12 +134,14 @@ impl Rounds<'_> {
             Failure::KillNats => {
                 self.testbed.nats[target].kill();
                 self.wait(round.lasts)?;
-                self.testbed.nats[target].restart()
+                self.testbed.nats[target].restart();
+                Ok(())
             }
             Failure::HangNats => {
-                self.testbed.nats[target].signal("-STOP")?;
+                self.testbed.nats[target].freeze();
                 self.wait(round.lasts)?;
-                self.testbed.nats[target].signal("-CONT")
+                self.testbed.nats[target].thaw();
+                Ok(())
             }
             Failure::KilledHome | Failure::PausedHome | Failure::CutOffHome => {
                 self.lose_home(STORES[target].0, round.failure)
@@ -217,7 +219,7 @@ impl Rounds<'_> {
         let (old, new) = (CONTROLLERS[home], CONTROLLERS[(home + 1) % CONTROLLERS.len()]);
         match how {
             Failure::KilledHome => self.testbed.kill(old),
-            Failure::PausedHome => self.testbed.host(old)?.pause()?,
+            Failure::PausedHome => self.testbed.host(old)?.pause(),
             _ => {}
         }
         self.testbed.cut(old, true);
@@ -233,7 +235,7 @@ impl Rounds<'_> {
         }
         match how {
             Failure::KilledHome => self.testbed.launch(old)?,
-            Failure::PausedHome => self.testbed.host(old)?.resume()?,
+            Failure::PausedHome => self.testbed.host(old)?.resume(),
             _ => {}
         }
         self.wait(ISOLATED_RETURN)?;

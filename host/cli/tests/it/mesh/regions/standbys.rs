@@ -24,9 +24,9 @@ pub(super) struct Replicated {
 impl Replicated {
     pub(super) async fn start() -> Self {
         let primary = Postgres::start();
-        let to_primary = [Proxy::to(primary.port()).await, distant(primary.port()).await];
+        let to_primary = [Proxy::to(primary.port()), distant(primary.port())];
         let standby = primary.start_standby(to_primary[1].port());
-        let to_standby = distant(standby.port()).await;
+        let to_standby = distant(standby.port());
         let ports = [
             [to_primary[0].port(), to_standby.port()],
             [to_primary[1].port(), standby.port()],
