@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operate/operations.md` as they are written there.
+//! Runs the commands of `docs/operate/operations.md` and `docs/operate/recovery.md` as they are written there.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,12 @@ use super::{Lattice, component, one};
 use crate::support::guests::{HELLO, KV};
 use crate::support::{AppFile, Weft};
 
-const PAGE: &str = include_str!("../../../../../docs/operate/operations.md");
+const PAGE: &str = concat!(
+    include_str!("../../../../../docs/operate/operations.md"),
+    include_str!("../../../../../docs/operate/recovery.md"),
+    include_str!("../../../../../docs/reference/runbooks.md"),
+    include_str!("../../../../../docs/reference/alerts.md")
+);
 
 /// A command, and the lines that the page shows as its output.
 type Typed = (&'static str, Vec<&'static str>);

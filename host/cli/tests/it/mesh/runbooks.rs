@@ -1,4 +1,4 @@
-//! The runbooks of `docs/operate/operations.md`, with the commands of that page, on a lattice from `weft lattice init`.
+//! The runbooks of the manual, with the commands of their pages, on a lattice from `weft lattice init`.
 //!
 //! [`page`] reads and runs the commands. [`alerts`] has the runbooks of alerts that concern apps, and [`resources`] those
 //! that concern hosts, disks and stores.
@@ -369,6 +369,7 @@ fn each_section_with_a_command_has_a_test() {
     // These sections only mention commands that other sections run.
     let explanations = [
         "Operations",
+        "Recovery",
         "When a drain fails",
         "Which records are recovered",
         "Files that Weft keeps",

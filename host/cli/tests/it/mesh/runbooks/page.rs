@@ -8,7 +8,12 @@ use weft_servers::eventually;
 
 use crate::mesh::secured::{Secured, result_of};
 
-const PAGE: &str = include_str!("../../../../../../docs/operate/operations.md");
+const PAGE: &str = concat!(
+    include_str!("../../../../../../docs/operate/operations.md"),
+    include_str!("../../../../../../docs/operate/recovery.md"),
+    include_str!("../../../../../../docs/reference/runbooks.md"),
+    include_str!("../../../../../../docs/reference/alerts.md")
+);
 
 /// One section of the page. A test fails unless it has run each command of the section's examples.
 pub(crate) struct Runbook {
