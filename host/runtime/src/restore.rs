@@ -44,7 +44,7 @@
 //! - A linear memory is a private mapping that never moves, and only the thread that polls an invocation writes to it
 //!   (see [`image`] and [`faults`]).
 //!
-//! The tests in `host/cli/tests/it/restore.rs` try to pass state from one invocation to the next. Add a case for each
+//! The tests in `host/cli/tests/it/isolation/restore.rs` try to pass state from one invocation to the next. Add a case for each
 //! new kind of state.
 
 pub(crate) mod faults;

@@ -1,7 +1,7 @@
 //! Divides the budgets of a host among its apps, so that an app which takes all it can leaves the others served.
 //!
 //! This module owns the two rules, [`Shares`] and [`Turns`]. It must not know what is counted. A new queue, pool, table or
-//! thread that apps share needs a row here, and one in the table of `host/cli/tests/it/neighbours.rs`.
+//! thread that apps share needs a row here, and one in the table of `host/cli/tests/it/isolation/neighbours.rs`.
 //!
 //! | budget | where its limit is defined | what one app may take |
 //! | --- | --- | --- |

@@ -1,4 +1,4 @@
-// Hosts, apps, load and network faults for the scenarios. `host/cli/tests/it/console.rs` sets the variables.
+// Hosts, apps, load and network faults for the scenarios. `host/cli/tests/it/telemetry/console.rs` sets the variables.
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";

@@ -2,7 +2,12 @@
 //! [`api`] tests the HTTP API beneath them.
 
 mod api;
+mod clients;
+mod credentials;
+mod data;
 mod document;
+mod operate;
+mod payloads;
 
 use std::process::Output;
 

@@ -3,6 +3,8 @@
 mod commands;
 mod files;
 mod foreign;
+mod import;
+mod interpreters;
 mod otel;
 mod sharing;
 mod spin;
@@ -13,7 +15,7 @@ mod wasmcloud;
 use std::io::{self, Write as _};
 use std::net::{Shutdown, TcpListener};
 
-use crate::apps::secrets::put;
+use crate::security::secrets::put;
 use crate::support::guests::SERVICE;
 use crate::support::{AppFile, Weft, assert_has, guest};
 

@@ -6,6 +6,7 @@ mod build_lock;
 mod callees;
 mod dev;
 mod files;
+mod first_app;
 mod inputs;
 mod languages;
 mod providers;
@@ -15,6 +16,7 @@ mod sdk;
 mod sqlalchemy;
 mod telemetry;
 mod test;
+mod tutorial;
 mod workers;
 
 use std::fs;

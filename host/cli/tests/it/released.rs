@@ -4,6 +4,8 @@
 
 pub(crate) mod data;
 mod formats;
+mod lattices;
+pub(crate) mod older_hosts;
 mod operations;
 mod programs;
 mod schema;

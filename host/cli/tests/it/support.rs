@@ -1,6 +1,8 @@
 //! Helpers that start hosts and send them requests and commands.
 
+pub(crate) mod apps;
 pub(crate) mod echoes;
+pub(crate) mod lattice;
 pub(crate) mod small_disk;
 pub(crate) mod terminal;
 

@@ -1,7 +1,7 @@
 //! The later versions of wasmCloud's messaging and secrets.
 
 use super::{ask, manifest, serve_with_secret};
-use crate::apps::secrets::put;
+use crate::security::secrets::put;
 use crate::support::guests::{MESSENGER_RESOURCES, MESSENGER_STREAMS};
 use crate::support::{AppFile, Weft, assert_has};
 

@@ -8,8 +8,8 @@ use weft_servers::{Nats, eventually, free_port, when};
 
 use super::data::{assert_stored_data, folder};
 use super::releases_with;
-use crate::apps::jobs::{enqueue, ran, until_counts};
-use crate::apps::link_options::text;
+use crate::calls::link_options::text;
+use crate::jobs::queues::{enqueue, ran, until_counts};
 use crate::support::{Weft, assert_has, command, weft};
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::Weft;
+use crate::support::Weft;
 
 /// A store that moves to a host needs 32 MiB there.
 const SIZE_MIB: usize = 48;

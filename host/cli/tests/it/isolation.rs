@@ -1,0 +1,14 @@
+//! What a guest or a client cannot do to a host, to another app or to the next invocation.
+
+mod density;
+mod faults;
+mod fuzz;
+mod hostile;
+mod neighbours;
+mod overload;
+mod preinitialize;
+mod preinitialize_across_hosts;
+mod quotas;
+mod readers;
+mod restore;
+mod reuse;

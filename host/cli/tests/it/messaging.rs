@@ -1,0 +1,7 @@
+//! Messages and changed keys that trigger actors.
+
+mod former_subscriptions;
+mod messages;
+mod messages_across_hosts;
+mod watches;
+mod watches_across_hosts;

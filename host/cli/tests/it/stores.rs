@@ -1,0 +1,17 @@
+//! Key-value stores, databases and blob stores as actors use them, and their backups.
+
+mod backend_health;
+mod backup_origins;
+pub(crate) mod backups;
+mod blob_store;
+mod crash;
+mod expiry;
+mod identity;
+mod key_value;
+mod model;
+mod objects;
+mod postgres;
+mod provider_options;
+mod servers;
+mod sql;
+mod sql_batch;

@@ -1,0 +1,10 @@
+//! Traces, metrics and profiles, and the views that show them.
+
+mod collector;
+pub(crate) mod console;
+mod details;
+mod profile;
+mod prometheus;
+mod signals;
+mod top;
+mod traces;
