@@ -375,45 +375,6 @@ mod tests {
     }
 
     #[test]
-    fn number_of_series_stops_growing_with_actors_callees_routes_and_conditions() {
-        let series = |actors: usize| {
-            let metrics = HostMetrics::default();
-            let actors: Vec<_> = (0..actors)
-                .map(|number| metrics.actor(&format!("a/b/c{number}")))
-                .collect();
-            let names: Vec<_> = (0..actors.len()).map(|number| format!("n{number}")).collect();
-            for actor in &actors {
-                actor.record(&invocation(Outcome::Ok));
-                for name in &names[..names.len() / 50] {
-                    actor.record_call(name, false, Duration::ZERO.into());
-                    actor.record_route(
-                        [name, "/"],
-                        HttpRequest::new(&http::Method::GET, false),
-                        500,
-                        Duration::ZERO.into(),
-                    );
-                }
-            }
-            let latency = Latency::default();
-            latency.record(false, Duration::ZERO.into());
-            metrics.observe(move |readings| {
-                for name in &names {
-                    readings.add(&catalog::CONDITION_ACTIVE, ["actor", name, name], 1);
-                    readings.add_latency(&catalog::PROVIDER_DURATION, name, &latency);
-                }
-            });
-            metrics
-                .snapshot()
-                .iter()
-                .map(|family| family.points.len())
-                .sum::<usize>()
-        };
-        let at_limits = series(5_000);
-        assert_eq!(series(10_000), at_limits);
-        assert!(at_limits < 80_000, "{at_limits}");
-    }
-
-    #[test]
     fn callees_of_a_removed_actor_make_room_for_others() {
         let metrics = HostMetrics::default();
         for number in 0..=latency::NAMES_MAX {
@@ -500,5 +461,48 @@ mod tests {
             assert!(text.contains(lines), "{lines:?} is not in\n{text}");
         }
         assert!(!text.contains("weft_pool_slots"), "no closure is registered");
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn number_of_series_stops_growing_with_actors_callees_routes_and_conditions() {
+            let series = |actors: usize| {
+                let metrics = HostMetrics::default();
+                let actors: Vec<_> = (0..actors)
+                    .map(|number| metrics.actor(&format!("a/b/c{number}")))
+                    .collect();
+                let names: Vec<_> = (0..actors.len()).map(|number| format!("n{number}")).collect();
+                for actor in &actors {
+                    actor.record(&invocation(Outcome::Ok));
+                    for name in &names[..names.len() / 50] {
+                        actor.record_call(name, false, Duration::ZERO.into());
+                        actor.record_route(
+                            [name, "/"],
+                            HttpRequest::new(&http::Method::GET, false),
+                            500,
+                            Duration::ZERO.into(),
+                        );
+                    }
+                }
+                let latency = Latency::default();
+                latency.record(false, Duration::ZERO.into());
+                metrics.observe(move |readings| {
+                    for name in &names {
+                        readings.add(&catalog::CONDITION_ACTIVE, ["actor", name, name], 1);
+                        readings.add_latency(&catalog::PROVIDER_DURATION, name, &latency);
+                    }
+                });
+                metrics
+                    .snapshot()
+                    .iter()
+                    .map(|family| family.points.len())
+                    .sum::<usize>()
+            };
+            let at_limits = series(5_000);
+            assert_eq!(series(10_000), at_limits);
+            assert!(at_limits < 80_000, "{at_limits}");
+        }
     }
 }

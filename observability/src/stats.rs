@@ -374,22 +374,6 @@ mod tests {
     }
 
     #[test]
-    fn hour_of_many_busy_actors_stays_within_the_bound_and_loses_no_call() {
-        let mut history = History::new(0);
-        for step in 1..=360 {
-            history.push(step * STEP_S, totals(1_000, step, 0));
-        }
-        let samples = history.samples(3_600, &[]);
-        assert!(samples.iter().map(|sample| sample.counts.len()).sum::<usize>() <= COUNTS_MAX);
-        assert_eq!(calls(&samples), 360_000);
-        assert!(samples.windows(2).all(|pair| pair[0].end == pair[1].start));
-        let last_minute = samples
-            .iter()
-            .filter(|sample| (3_540..3_600).contains(&sample.start));
-        assert_eq!(last_minute.count(), 6);
-    }
-
-    #[test]
     fn samples_survive_new_counters_and_end_after_an_hour_or_a_jump_of_the_clock() {
         let mut history = History::new(100);
         history.push(110, totals(1, 5, 0));
@@ -439,5 +423,25 @@ mod tests {
         let mut merged = Counts::default();
         merged.add_split_buckets(&short, &long);
         assert_eq!(merged.buckets, counts.buckets);
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn hour_of_many_busy_actors_stays_within_the_bound_and_loses_no_call() {
+            let mut history = History::new(0);
+            for step in 1..=360 {
+                history.push(step * STEP_S, totals(1_000, step, 0));
+            }
+            let samples = history.samples(3_600, &[]);
+            assert!(samples.iter().map(|sample| sample.counts.len()).sum::<usize>() <= COUNTS_MAX);
+            assert_eq!(calls(&samples), 360_000);
+            assert!(samples.windows(2).all(|pair| pair[0].end == pair[1].start));
+            let last_minute = samples
+                .iter()
+                .filter(|sample| (3_540..3_600).contains(&sample.start));
+            assert_eq!(last_minute.count(), 6);
+        }
     }
 }

@@ -115,6 +115,7 @@ impl Tool {
             Self::Utilities => &["python3", "prlimit", "script"],
             Self::Node => &["node", "npm"],
             Self::Namespaces => &["unshare"],
+            Self::Compilers => &["go", "zig"],
             _ => &[],
         }
     }

@@ -296,20 +296,6 @@ mod tests {
     }
 
     #[test]
-    fn step_is_stopped_only_if_it_stops_printing() {
-        let step = |script: &str| {
-            run(
-                "a step",
-                Duration::from_secs(3),
-                Command::new("sh").args(["-c", script]),
-            )
-        };
-        step("for n in 1 2 3 4 5 6 7 8; do echo $n; sleep 0.5; done").unwrap();
-        let error = step("echo once; exec sleep 60").unwrap_err();
-        assert!(error.to_string().contains("stopped"), "{error}");
-    }
-
-    #[test]
     fn error_includes_the_output_of_the_failed_program() {
         let error = read(LIMIT, Command::new("sh").args(["-c", "echo why >&2; exit 3"])).unwrap_err();
         assert!(
@@ -323,5 +309,23 @@ mod tests {
         let text: String = (0..100).map(|number| format!("{number}\n")).collect();
         assert!(tail(&text).starts_with("70\n") && tail(&text).ends_with("\n99"));
         assert_eq!(tail("short\n"), "short");
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn step_is_stopped_only_if_it_stops_printing() {
+            let step = |script: &str| {
+                run(
+                    "a step",
+                    Duration::from_secs(3),
+                    Command::new("sh").args(["-c", script]),
+                )
+            };
+            step("for n in 1 2 3 4 5 6 7 8; do echo $n; sleep 0.5; done").unwrap();
+            let error = step("echo once; exec sleep 60").unwrap_err();
+            assert!(error.to_string().contains("stopped"), "{error}");
+        }
     }
 }

@@ -95,28 +95,6 @@ fn empty_sections_of_a_manifest_count_as_absent() {
     assert!(manifest.actors["x"].links.is_empty() && manifest.triggers.is_empty());
 }
 
-#[test]
-fn a_manifest_of_100_000_lines_is_read() {
-    let mut text = String::from("apiVersion: weft/v1\nname: large\nactors:\n");
-    for n in 0..20_000 {
-        text.push_str(&format!("  actor-{n}:\n    component: a.wasm\n    links:\n      a:b/c: {{ actor: actor-0 }}\n      wasi:keyvalue: {{ provider: kv }}\n"));
-    }
-    text.push_str("providers:\n  kv: { capability: key-value, backend: memory }\n");
-    assert!(text.lines().count() > 100_000);
-    let start = Instant::now();
-    let manifest = parse("app.yaml", &text).unwrap();
-    println!("read in {:?}", start.elapsed());
-    assert_eq!(manifest.actors.len(), 20_000);
-    let start = Instant::now();
-    let faults = parse(
-        "app.yaml",
-        &text.replace("{ actor: actor-0 }", "{ actor: actr-0 }"),
-    )
-    .unwrap_err();
-    println!("20,000 faults reported in {:?}", start.elapsed());
-    assert_eq!((faults.listed.len(), faults.more), (100, 19_900));
-}
-
 const LABEL: &str = "[a-z]([a-z0-9-]{0,8}[a-z0-9])?|[0-9]{1,3}";
 
 fn limits() -> impl Strategy<Value = Limits> {
@@ -373,5 +351,31 @@ fn each_spelling_of_a_value_in_yaml_1_2_gives_the_same_manifest() {
         for wrong in wrong {
             assert_eq!(actor(&key.replace('?', wrong)), None, "{wrong}");
         }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_manifest_of_100_000_lines_is_read() {
+        let mut text = String::from("apiVersion: weft/v1\nname: large\nactors:\n");
+        for n in 0..20_000 {
+            text.push_str(&format!("  actor-{n}:\n    component: a.wasm\n    links:\n      a:b/c: {{ actor: actor-0 }}\n      wasi:keyvalue: {{ provider: kv }}\n"));
+        }
+        text.push_str("providers:\n  kv: { capability: key-value, backend: memory }\n");
+        assert!(text.lines().count() > 100_000);
+        let start = Instant::now();
+        let manifest = parse("app.yaml", &text).unwrap();
+        println!("read in {:?}", start.elapsed());
+        assert_eq!(manifest.actors.len(), 20_000);
+        let start = Instant::now();
+        let faults = parse(
+            "app.yaml",
+            &text.replace("{ actor: actor-0 }", "{ actor: actr-0 }"),
+        )
+        .unwrap_err();
+        println!("20,000 faults reported in {:?}", start.elapsed());
+        assert_eq!((faults.listed.len(), faults.more), (100, 19_900));
     }
 }

@@ -305,33 +305,6 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
-
-    #[test]
-    fn migration_loses_no_acknowledged_write_whichever_hosts_crash_or_disconnect(
-        events in proptest::collection::vec(event(), 0..250),
-        tables in any::<bool>(),
-    ) {
-        let mut world = World::new(tables);
-        for event in &events {
-            world.happen(event);
-            world.check();
-        }
-        // When all hosts are reachable and none crashes, the migration must end.
-        for _ in 0..200 {
-            for at in 0..HOSTS {
-                world.happen(&Event::Finish(at));
-                world.happen(&Event::Heal(at));
-            }
-            world.happen(&Event::Drive);
-            world.check();
-        }
-        prop_assert!(world.record.is_none() && world.is_new, "{:?}", world.record);
-        prop_assert!(world.hosts.iter().all(|host| !host.writes_paused && host.known.1));
-    }
-}
-
 #[test]
 fn missing_host_blocks_a_migration_and_forcing_it_reports_what_may_be_lost() {
     let mut record = MigrationRecord {
@@ -455,4 +428,35 @@ fn changing_only_operational_options_needs_no_migration() {
     };
     assert!(on("eu-1").has_same_data(&on("eu-1")));
     assert!(!on("eu-1").has_same_data(&on("eu-2")));
+}
+
+mod slow {
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
+
+        #[test]
+        fn migration_loses_no_acknowledged_write_whichever_hosts_crash_or_disconnect(
+            events in proptest::collection::vec(event(), 0..250),
+            tables in any::<bool>(),
+        ) {
+            let mut world = World::new(tables);
+            for event in &events {
+                world.happen(event);
+                world.check();
+            }
+            // When all hosts are reachable and none crashes, the migration must end.
+            for _ in 0..200 {
+                for at in 0..HOSTS {
+                    world.happen(&Event::Finish(at));
+                    world.happen(&Event::Heal(at));
+                }
+                world.happen(&Event::Drive);
+                world.check();
+            }
+            prop_assert!(world.record.is_none() && world.is_new, "{:?}", world.record);
+            prop_assert!(world.hosts.iter().all(|host| !host.writes_paused && host.known.1));
+        }
+    }
 }

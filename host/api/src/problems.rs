@@ -1,7 +1,7 @@
 //! Decides what is wrong in a lattice. The console, `weft top` and `weft doctor` only display the result.
 //!
 //! [`problems`] is a pure function of the [`Evidence`], which is read from other routes of the API. Each submodule has the
-//! rules for one kind of evidence, and docs/operate/monitoring.md lists them. The alerts have rules of their own, because they
+//! rules for one kind of evidence, and docs/reference/problems.md lists them. The alerts have rules of their own, because they
 //! must work while Weft is down.
 
 mod calls;

@@ -205,22 +205,26 @@ mod tests {
         assert_eq!(ids.check_duplicate(ID, true, 1_000, 3), DedupResult::Duplicate);
     }
 
-    #[test]
-    fn a_request_is_refused_when_the_table_of_ids_is_full() {
-        let mut ids = Ids::of_hosts();
-        for number in 0..IDS_MAX as u128 {
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn a_request_is_refused_when_the_table_of_ids_is_full() {
+            let mut ids = Ids::of_hosts();
+            for number in 0..IDS_MAX as u128 {
+                assert_eq!(
+                    ids.check_duplicate(InvocationId(number.to_be_bytes()), false, 1_000, 0),
+                    DedupResult::New
+                );
+            }
             assert_eq!(
-                ids.check_duplicate(InvocationId(number.to_be_bytes()), false, 1_000, 0),
+                ids.check_duplicate(InvocationId([255; 16]), false, 1_000, 0),
+                DedupResult::Full
+            );
+            assert_eq!(
+                ids.check_duplicate(InvocationId([255; 16]), false, 1_000, 1_100),
                 DedupResult::New
             );
         }
-        assert_eq!(
-            ids.check_duplicate(InvocationId([255; 16]), false, 1_000, 0),
-            DedupResult::Full
-        );
-        assert_eq!(
-            ids.check_duplicate(InvocationId([255; 16]), false, 1_000, 1_100),
-            DedupResult::New
-        );
     }
 }

@@ -208,32 +208,6 @@ async fn wrong_bytes_of_a_failed_source_are_not_blamed_on_the_next_one() {
 }
 
 #[tokio::test]
-async fn a_source_that_reports_a_wrong_length_is_skipped() {
-    for longer in [-1_500_000, -1, 1, 40_000_000, i64::MAX] {
-        for since in [0, 2, 5] {
-            let hub = Hub::new();
-            let [liar, honest, host] = hosts(&hub).await;
-            let whole = bytes(2_000_000);
-            let digest = liar.store.put(whole.clone());
-            honest.store.put(whole.clone());
-            liar.store.misreport_length(longer, since);
-            let failed = faults(
-                host.artifacts
-                    .fetch(digest, &addresses(&[&liar]))
-                    .await
-                    .unwrap_err(),
-            );
-            assert_eq!((failed.len(), host.store.parts()), (1, 0));
-            host.artifacts
-                .fetch(digest, &addresses(&[&liar, &honest]))
-                .await
-                .unwrap();
-            assert_eq!(host.store.get(digest).unwrap(), whole);
-        }
-    }
-}
-
-#[tokio::test]
 async fn an_artifact_that_is_too_long_is_refused_after_its_first_chunk() {
     let hub = Hub::new();
     let [a, host] = hosts(&hub).await;
@@ -419,5 +393,35 @@ proptest! {
             assert!(host.store.get(digest).is_none_or(|kept| kept == whole));
             assert_eq!(host.store.parts(), 0);
         });
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_source_that_reports_a_wrong_length_is_skipped() {
+        for longer in [-1_500_000, -1, 1, 40_000_000, i64::MAX] {
+            for since in [0, 2, 5] {
+                let hub = Hub::new();
+                let [liar, honest, host] = hosts(&hub).await;
+                let whole = bytes(2_000_000);
+                let digest = liar.store.put(whole.clone());
+                honest.store.put(whole.clone());
+                liar.store.misreport_length(longer, since);
+                let failed = faults(
+                    host.artifacts
+                        .fetch(digest, &addresses(&[&liar]))
+                        .await
+                        .unwrap_err(),
+                );
+                assert_eq!((failed.len(), host.store.parts()), (1, 0));
+                host.artifacts
+                    .fetch(digest, &addresses(&[&liar, &honest]))
+                    .await
+                    .unwrap();
+                assert_eq!(host.store.get(digest).unwrap(), whole);
+            }
+        }
     }
 }

@@ -170,50 +170,6 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
 }
 
 #[tokio::test]
-async fn calls_end_by_their_deadline_when_the_line_is_cut_silently() {
-    let server = Server::start("");
-    let proxy = Proxy::to(server.port);
-    let a = Host::start(server.join("h1").await, "one", "h1").await;
-    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
-    let b = Host::start(NatsTransport::connect(&far).await.unwrap(), "one", "h2").await;
-    let targets = Arc::new(a.targets(&[&b]));
-    a.call(&targets, "echo", "x", LONG).await.unwrap();
-    proxy.lose_traffic();
-    let mut calls = JoinSet::new();
-    for number in 0..100_u32 {
-        let (client, targets) = (a.client.clone(), targets.clone());
-        calls.spawn(async move {
-            let ttl = Duration::from_millis(300 + 10 * u64::from(number));
-            let call = call("echo", number.to_string().into(), ttl, None);
-            let deadline = call.deadline;
-            (client.call(&targets, call).await, deadline)
-        });
-    }
-    while let Some(ended) = calls.join_next().await {
-        let (outcome, deadline) = ended.unwrap();
-        let failure = outcome.unwrap_err();
-        assert!(
-            failure.may_have_started && failure.kind == FailureKind::Deadline,
-            "{failure}"
-        );
-        assert!(Instant::now() < deadline + SLACK);
-    }
-    assert!(
-        a.client.is_ejected(&b.address),
-        "a host that answers nothing is still chosen"
-    );
-    proxy.heal();
-    // The callee's client notices, reconnects, and the callee is probed.
-    for _ in 0..600 {
-        if !a.client.is_ejected(&b.address) {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(a.call(&targets, "echo", "y", LONG).await.unwrap().body, "y");
-}
-
-#[tokio::test]
 async fn a_suspended_host_is_skipped_and_runs_no_expired_call_afterwards() {
     let server = Server::start("");
     let proxy = Proxy::to(server.port);
@@ -403,31 +359,79 @@ async fn a_stream_carries_data_in_both_directions_beside_a_stalled_one() {
     assert_eq!((answer.unwrap().body, len), (Bytes::from(LEN.to_string()), LEN));
 }
 
-#[tokio::test]
-async fn an_artifact_is_fetched_over_nats_from_the_next_holder_when_the_first_is_cut_off() {
-    let server = Server::start("");
-    let proxy = Proxy::to(server.port);
-    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h1", Role::Bulk);
-    let far = holder(NatsTransport::connect(&far).await.unwrap(), "h1").await;
-    let near = holder(server.join("h2").await, "h2").await;
-    let host = holder(server.join("h3").await, "h3").await;
-    let whole = bytes(20_000_000);
-    let digest = near.store.put(whole.clone());
-    far.store.put(whole.clone());
-    let cut = Arc::new(proxy);
-    let proxy = cut.clone();
-    far.store.on_read(move |number| {
-        if number == 30 {
-            cut.lose_traffic();
-        }
-    });
-    let sources = [far.address.clone(), near.address.clone()];
-    host.artifacts.fetch(digest, &sources).await.unwrap();
-    assert_eq!(host.store.get(digest).unwrap(), whole);
-    assert!(far.store.reads() >= 30 && near.store.reads() > 0);
-    proxy.heal();
+mod slow {
+    use super::*;
 
-    let fourth = holder(server.join("h4").await, "h4").await;
-    host.artifacts.replicate(digest, &fourth.address).await.unwrap();
-    assert_eq!(fourth.store.get(digest).unwrap(), whole);
+    #[tokio::test]
+    async fn calls_end_by_their_deadline_when_the_line_is_cut_silently() {
+        let server = Server::start("");
+        let proxy = Proxy::to(server.port);
+        let a = Host::start(server.join("h1").await, "one", "h1").await;
+        let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
+        let b = Host::start(NatsTransport::connect(&far).await.unwrap(), "one", "h2").await;
+        let targets = Arc::new(a.targets(&[&b]));
+        a.call(&targets, "echo", "x", LONG).await.unwrap();
+        proxy.lose_traffic();
+        let mut calls = JoinSet::new();
+        for number in 0..100_u32 {
+            let (client, targets) = (a.client.clone(), targets.clone());
+            calls.spawn(async move {
+                let ttl = Duration::from_millis(300 + 10 * u64::from(number));
+                let call = call("echo", number.to_string().into(), ttl, None);
+                let deadline = call.deadline;
+                (client.call(&targets, call).await, deadline)
+            });
+        }
+        while let Some(ended) = calls.join_next().await {
+            let (outcome, deadline) = ended.unwrap();
+            let failure = outcome.unwrap_err();
+            assert!(
+                failure.may_have_started && failure.kind == FailureKind::Deadline,
+                "{failure}"
+            );
+            assert!(Instant::now() < deadline + SLACK);
+        }
+        assert!(
+            a.client.is_ejected(&b.address),
+            "a host that answers nothing is still chosen"
+        );
+        proxy.heal();
+        // The callee's client notices, reconnects, and the callee is probed.
+        for _ in 0..600 {
+            if !a.client.is_ejected(&b.address) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(a.call(&targets, "echo", "y", LONG).await.unwrap().body, "y");
+    }
+
+    #[tokio::test]
+    async fn an_artifact_is_fetched_over_nats_from_the_next_holder_when_the_first_is_cut_off() {
+        let server = Server::start("");
+        let proxy = Proxy::to(server.port);
+        let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h1", Role::Bulk);
+        let far = holder(NatsTransport::connect(&far).await.unwrap(), "h1").await;
+        let near = holder(server.join("h2").await, "h2").await;
+        let host = holder(server.join("h3").await, "h3").await;
+        let whole = bytes(20_000_000);
+        let digest = near.store.put(whole.clone());
+        far.store.put(whole.clone());
+        let cut = Arc::new(proxy);
+        let proxy = cut.clone();
+        far.store.on_read(move |number| {
+            if number == 30 {
+                cut.lose_traffic();
+            }
+        });
+        let sources = [far.address.clone(), near.address.clone()];
+        host.artifacts.fetch(digest, &sources).await.unwrap();
+        assert_eq!(host.store.get(digest).unwrap(), whole);
+        assert!(far.store.reads() >= 30 && near.store.reads() > 0);
+        proxy.heal();
+
+        let fourth = holder(server.join("h4").await, "h4").await;
+        host.artifacts.replicate(digest, &fourth.address).await.unwrap();
+        assert_eq!(fourth.store.get(digest).unwrap(), whole);
+    }
 }

@@ -251,51 +251,6 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     }
 }
 
-/// A gRPC receiver accepts 4 MiB per message. Metrics are cumulative, so if one export were too large, every later
-/// export would be too.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_metrics_of_a_thousand_actors_are_sent_in_parts_that_a_receiver_takes() {
-    let collector = TestCollector::start().await.unwrap();
-    let endpoint = collector.endpoint();
-    let (telemetry, _dispatch, _) = start(
-        &[("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", &endpoint)],
-        LogFormat::Text,
-    )
-    .unwrap();
-    let actors: Vec<_> = (0..1_000)
-        .map(|n| {
-            telemetry.metrics().actor(&format!(
-                "a-namespace-of-some-length/an-app-of-some-length/actor-{n}"
-            ))
-        })
-        .collect();
-    for actor in &actors {
-        for status in [200, 404, 500] {
-            actor.record_http(
-                HttpRequest::new(&http::Method::GET, false),
-                status,
-                Duration::from_millis(1),
-            );
-        }
-        for outcome in Outcome::ALL {
-            let (queue, cpu, total) = (Duration::ZERO, Duration::ZERO, Duration::from_millis(1));
-            actor.record(&InvocationRecord {
-                outcome,
-                queue,
-                start: Some(cpu),
-                cpu,
-                total: total.into(),
-                peak_memory: Some(1),
-            });
-        }
-    }
-    telemetry.shutdown().await;
-    assert!(
-        collector.wait_for_metric("weft.tls.reload", WAIT_MAX).await,
-        "the last metric came"
-    );
-}
-
 #[tokio::test]
 async fn shutdown_ends_within_its_limit_if_the_collector_never_answers() {
     // The kernel accepts connections for the listener, but nothing responds.
@@ -368,5 +323,54 @@ async fn exemplars_name_only_traces_that_are_exported_and_each_span_is_exported_
             is_exported
         );
         assert_eq!(collector.spans().len(), usize::from(is_exported));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// A gRPC receiver accepts 4 MiB per message. Metrics are cumulative, so if one export were too large, every later
+    /// export would be too.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_metrics_of_a_thousand_actors_are_sent_in_parts_that_a_receiver_takes() {
+        let collector = TestCollector::start().await.unwrap();
+        let endpoint = collector.endpoint();
+        let (telemetry, _dispatch, _) = start(
+            &[("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", &endpoint)],
+            LogFormat::Text,
+        )
+        .unwrap();
+        let actors: Vec<_> = (0..1_000)
+            .map(|n| {
+                telemetry.metrics().actor(&format!(
+                    "a-namespace-of-some-length/an-app-of-some-length/actor-{n}"
+                ))
+            })
+            .collect();
+        for actor in &actors {
+            for status in [200, 404, 500] {
+                actor.record_http(
+                    HttpRequest::new(&http::Method::GET, false),
+                    status,
+                    Duration::from_millis(1),
+                );
+            }
+            for outcome in Outcome::ALL {
+                let (queue, cpu, total) = (Duration::ZERO, Duration::ZERO, Duration::from_millis(1));
+                actor.record(&InvocationRecord {
+                    outcome,
+                    queue,
+                    start: Some(cpu),
+                    cpu,
+                    total: total.into(),
+                    peak_memory: Some(1),
+                });
+            }
+        }
+        telemetry.shutdown().await;
+        assert!(
+            collector.wait_for_metric("weft.tls.reload", WAIT_MAX).await,
+            "the last metric came"
+        );
     }
 }

@@ -233,101 +233,6 @@ async fn receiver_with_a_private_certificate_gets_data_only_if_that_is_trusted()
     }
 }
 
-/// Time is simulated, and the test has one thread: recording that waited for the exporter would never return.
-#[tokio::test]
-async fn ten_minutes_without_a_receiver_hold_a_bounded_number_and_count_the_rest() {
-    for protocol in ["grpc", "http/protobuf"] {
-        for status in [CLOSES, HANGS, 503, 401] {
-            let receiver = Receiver::start(status, None).await;
-            let address = format!("http://127.0.0.1:{}", receiver.port);
-            let variables = [
-                (ENDPOINT, &*address),
-                (PROTOCOL, protocol),
-                ("OTEL_METRICS_EXPORTER", "none"),
-                ("OTEL_BSP_MAX_QUEUE_SIZE", "20"),
-                ("OTEL_BLRP_MAX_QUEUE_SIZE", "20"),
-            ];
-            let (telemetry, dispatch, lines) = start(&variables, LogFormat::Text).unwrap();
-            let _logs = tracing::dispatcher::set_default(&dispatch);
-            tokio::time::pause();
-            for _ in 0..600 {
-                drop(request(&telemetry, None));
-                tracing::info!("a line");
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-            for signal in ["traces", "logs"] {
-                let dropped = count(&telemetry, signal, "dropped").unwrap();
-                // The queue and one batch are held. Two lines report the outage.
-                assert!(
-                    (560..=602).contains(&dropped),
-                    "{protocol} {status} {signal}: {dropped}"
-                );
-                assert_eq!(
-                    lines
-                        .text()
-                        .matches(&format!("failed to export {signal}"))
-                        .count(),
-                    1
-                );
-            }
-            // This receiver speaks no gRPC.
-            if protocol != "grpc" {
-                receiver.status.store(200, Relaxed);
-                for _ in 0..100_000 {
-                    if lines.text().contains("exporting traces works again") {
-                        break;
-                    }
-                    drop(request(&telemetry, None));
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-                assert_ne!(count(&telemetry, "traces", "exported").unwrap(), 0, "{status}");
-            }
-            tokio::time::resume();
-        }
-    }
-}
-
-#[tokio::test]
-async fn receiver_behind_a_proxy_gets_the_client_certificate() {
-    let (folder, proxy) = (tempfile::tempdir().unwrap(), Tinyproxy::start());
-    let files = Certificate::for_name(folder.path(), Tinyproxy::TARGET);
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(weft_tls::read_certificates(&files.authority).unwrap());
-    let clients = rustls::server::WebPkiClientVerifier::builder(roots.into())
-        .build()
-        .unwrap();
-    let key = rustls::pki_types::pem::PemObject::from_pem_file(&files.key).unwrap();
-    let config = rustls::ServerConfig::builder().with_client_cert_verifier(clients);
-    let mut config = config
-        .with_single_cert(weft_tls::read_certificates(&files.certificate).unwrap(), key)
-        .unwrap();
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    let tls = TlsAcceptor::from(Arc::new(config));
-    let [authority, certificate, key] =
-        [&files.authority, &files.certificate, &files.key].map(|path| path.to_str().unwrap());
-    for protocol in ["grpc", "http/protobuf"] {
-        for (certificate, key, requests) in [(certificate, key, 1), ("", "", 0)] {
-            let receiver = Receiver::start(200, Some(tls.clone())).await;
-            let target = format!("{}:{}", Tinyproxy::TARGET, receiver.port);
-            let variables = [
-                (ENDPOINT, &*format!("https://{target}")),
-                (PROTOCOL, protocol),
-                ("HTTPS_PROXY", &proxy.url()),
-                ("OTEL_EXPORTER_OTLP_CERTIFICATE", authority),
-                ("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", certificate),
-                ("OTEL_EXPORTER_OTLP_CLIENT_KEY", key),
-            ];
-            start(&variables, LogFormat::Text).unwrap().0.shutdown().await;
-            assert_eq!(receiver.requests.lock().len(), requests, "{protocol}");
-            assert!(
-                proxy.log().contains(&format!("CONNECT {target} ")),
-                "{}",
-                proxy.log()
-            );
-        }
-    }
-}
-
 /// Ends the span of a step or of a request, which are exported by different code.
 fn end_span(is_step: bool, telemetry: &Telemetry) {
     if is_step {
@@ -388,19 +293,6 @@ async fn export_after(is_step: bool, protocol: &str, [failure, success]: [u16; 2
 }
 
 #[tokio::test]
-async fn throttled_batch_is_sent_again_after_the_requested_pause() {
-    for (protocol, answers) in [
-        ("http/protobuf", [429, 200]),
-        ("grpc", [GRPC_THROTTLES, GRPC_ACCEPTS]),
-    ] {
-        for is_step in [true, false] {
-            let took = export_after(is_step, protocol, answers).await;
-            assert!(took >= Duration::from_secs(3), "{protocol} {is_step}: {took:?}");
-        }
-    }
-}
-
-#[tokio::test]
 async fn stop_during_a_pause_sends_the_batch_once_more() {
     for is_step in [true, false] {
         let receiver = Receiver::start(429, None).await;
@@ -457,5 +349,121 @@ async fn batch_is_dropped_if_an_exhausted_receiver_asks_for_no_pause() {
         })
         .await;
         assert_eq!(receiver.requests.lock().len(), 1);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// Time is simulated, and the test has one thread: recording that waited for the exporter would never return.
+    #[tokio::test]
+    async fn ten_minutes_without_a_receiver_hold_a_bounded_number_and_count_the_rest() {
+        for protocol in ["grpc", "http/protobuf"] {
+            for status in [CLOSES, HANGS, 503, 401] {
+                let receiver = Receiver::start(status, None).await;
+                let address = format!("http://127.0.0.1:{}", receiver.port);
+                let variables = [
+                    (ENDPOINT, &*address),
+                    (PROTOCOL, protocol),
+                    ("OTEL_METRICS_EXPORTER", "none"),
+                    ("OTEL_BSP_MAX_QUEUE_SIZE", "20"),
+                    ("OTEL_BLRP_MAX_QUEUE_SIZE", "20"),
+                ];
+                let (telemetry, dispatch, lines) = start(&variables, LogFormat::Text).unwrap();
+                let _logs = tracing::dispatcher::set_default(&dispatch);
+                tokio::time::pause();
+                for _ in 0..600 {
+                    drop(request(&telemetry, None));
+                    tracing::info!("a line");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                for signal in ["traces", "logs"] {
+                    let dropped = count(&telemetry, signal, "dropped").unwrap();
+                    // The queue and one batch are held. Two lines report the outage.
+                    assert!(
+                        (560..=602).contains(&dropped),
+                        "{protocol} {status} {signal}: {dropped}"
+                    );
+                    assert_eq!(
+                        lines
+                            .text()
+                            .matches(&format!("failed to export {signal}"))
+                            .count(),
+                        1
+                    );
+                }
+                // This receiver speaks no gRPC.
+                if protocol != "grpc" {
+                    receiver.status.store(200, Relaxed);
+                    for _ in 0..100_000 {
+                        if lines.text().contains("exporting traces works again") {
+                            break;
+                        }
+                        drop(request(&telemetry, None));
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                    assert_ne!(count(&telemetry, "traces", "exported").unwrap(), 0, "{status}");
+                }
+                tokio::time::resume();
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn throttled_batch_is_sent_again_after_the_requested_pause() {
+        for (protocol, answers) in [
+            ("http/protobuf", [429, 200]),
+            ("grpc", [GRPC_THROTTLES, GRPC_ACCEPTS]),
+        ] {
+            for is_step in [true, false] {
+                let took = export_after(is_step, protocol, answers).await;
+                assert!(took >= Duration::from_secs(3), "{protocol} {is_step}: {took:?}");
+            }
+        }
+    }
+}
+
+mod kernel {
+    use super::*;
+
+    #[tokio::test]
+    async fn receiver_behind_a_proxy_gets_the_client_certificate() {
+        let (folder, proxy) = (tempfile::tempdir().unwrap(), Tinyproxy::start());
+        let files = Certificate::for_name(folder.path(), Tinyproxy::TARGET);
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(weft_tls::read_certificates(&files.authority).unwrap());
+        let clients = rustls::server::WebPkiClientVerifier::builder(roots.into())
+            .build()
+            .unwrap();
+        let key = rustls::pki_types::pem::PemObject::from_pem_file(&files.key).unwrap();
+        let config = rustls::ServerConfig::builder().with_client_cert_verifier(clients);
+        let mut config = config
+            .with_single_cert(weft_tls::read_certificates(&files.certificate).unwrap(), key)
+            .unwrap();
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let tls = TlsAcceptor::from(Arc::new(config));
+        let [authority, certificate, key] =
+            [&files.authority, &files.certificate, &files.key].map(|path| path.to_str().unwrap());
+        for protocol in ["grpc", "http/protobuf"] {
+            for (certificate, key, requests) in [(certificate, key, 1), ("", "", 0)] {
+                let receiver = Receiver::start(200, Some(tls.clone())).await;
+                let target = format!("{}:{}", Tinyproxy::TARGET, receiver.port);
+                let variables = [
+                    (ENDPOINT, &*format!("https://{target}")),
+                    (PROTOCOL, protocol),
+                    ("HTTPS_PROXY", &proxy.url()),
+                    ("OTEL_EXPORTER_OTLP_CERTIFICATE", authority),
+                    ("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", certificate),
+                    ("OTEL_EXPORTER_OTLP_CLIENT_KEY", key),
+                ];
+                start(&variables, LogFormat::Text).unwrap().0.shutdown().await;
+                assert_eq!(receiver.requests.lock().len(), requests, "{protocol}");
+                assert!(
+                    proxy.log().contains(&format!("CONNECT {target} ")),
+                    "{}",
+                    proxy.log()
+                );
+            }
+        }
     }
 }

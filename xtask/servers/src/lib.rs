@@ -52,7 +52,7 @@ pub use crate::registry::Registry;
 pub use crate::s3::{S3, S3At};
 pub use crate::smtp::Smtp;
 pub use crate::tinyproxy::Tinyproxy;
-pub use crate::tool::{guest, program, python, require};
+pub use crate::tool::{guest, is_declared, program, python, require};
 pub use crate::wait::{Check, eventually, when};
 
 /// The longest that a server may take to start or stop on a busy machine.

@@ -24,6 +24,11 @@ pub fn require(tool: &str) {
     check_declared(std::env::var(DECLARED_TOOLS).ok().as_deref(), "tool", tool);
 }
 
+/// Whether the running suite may use `tool`.
+pub fn is_declared(tool: &str) -> bool {
+    is_listed(std::env::var(DECLARED_TOOLS).ok().as_deref(), tool)
+}
+
 /// The path of a program of `tool`.
 ///
 /// # Panics
@@ -60,9 +65,13 @@ pub fn guest(name: &str) -> PathBuf {
     path
 }
 
+fn is_listed(declared: Option<&str>, name: &str) -> bool {
+    declared.is_none_or(|declared| declared.split(' ').any(|each| each == name))
+}
+
 fn check_declared(declared: Option<&str>, kind: &str, name: &str) {
     assert!(
-        declared.is_none_or(|declared| declared.split(' ').any(|each| each == name)),
+        is_listed(declared, name),
         "the suite of this test does not declare the {kind} `{name}`. Move the test into the module of a suite that does: \
          xtask/src/suite.rs lists the suites"
     );

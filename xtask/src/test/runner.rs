@@ -64,7 +64,7 @@ impl<'a> Runner<'a> {
     /// Returns a folder for PATH with scripts that hide the commands of undeclared tools, because tests and `weft` start those by name.
     fn write_refusals(&self, suite: Suite) -> anyhow::Result<PathBuf> {
         let folder = self.project.tools().join("refused").join(suite.name());
-        let undeclared = [Tool::Node, Tool::Utilities, Tool::Namespaces]
+        let undeclared = [Tool::Node, Tool::Utilities, Tool::Namespaces, Tool::Compilers]
             .into_iter()
             .filter(|tool| !suite.tools().contains(tool));
 

@@ -91,18 +91,6 @@ async fn keeps_its_promises(options: CloudOptions) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn s3_keeps_its_promises_for_overlapping_writes_odd_names_and_missing_places() {
-    let server = S3::start();
-    keeps_its_promises(s3::options(&server)).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn azure_keeps_its_promises_for_overlapping_writes_odd_names_and_missing_places() {
-    let server = Azure::start();
-    keeps_its_promises(azure::options(&server)).await;
-}
-
 /// Moves an object on a server that answers each request with 200, and with the headers and the body that `answer` returns
 /// for the request's line. The emulators never fail late. Returns the outcome, and whether the source was deleted.
 async fn move_on(
@@ -192,5 +180,21 @@ async fn move_deletes_its_source_only_after_a_confirmed_copy() {
         };
         let (moved, is_deleted) = move_on(service, answer).await;
         assert_eq!(is_deleted, end.contains("success"), "{end}: {moved:?}");
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn s3_keeps_its_promises_for_overlapping_writes_odd_names_and_missing_places() {
+        let server = S3::start();
+        keeps_its_promises(s3::options(&server)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn azure_keeps_its_promises_for_overlapping_writes_odd_names_and_missing_places() {
+        let server = Azure::start();
+        keeps_its_promises(azure::options(&server)).await;
     }
 }

@@ -320,44 +320,6 @@ async fn forged_object_metadata_cannot_purge_or_read_other_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges_of_concurrently_written_objects_are_read_correctly() {
-    const WRITERS: usize = 6;
-    let server = Nats::start_with_jetstream("");
-    let store = open(&server);
-    let container = with_container(&store).await;
-    let objects: Vec<_> = (0..WRITERS)
-        .map(|n| container.object(&n.to_string()).unwrap())
-        .collect();
-    let len = 12 * CHUNK + 345;
-    let patterns: Vec<_> = (0..WRITERS).map(|n| pattern(len, n)).collect();
-    let mut writers = Vec::new();
-    for object in &objects {
-        writers.push(store.write(Some(object)).await.unwrap());
-    }
-    // Writers take turns, and some write larger parts than others.
-    for start in (0..len).step_by(CHUNK) {
-        for (n, writer) in writers.iter_mut().enumerate() {
-            let (bytes, step) = (&patterns[n], CHUNK * (n % 3 + 1));
-            if start % step == 0 {
-                let chunk = Bytes::copy_from_slice(&bytes[start..(start + step).min(len)]);
-                writer.write(chunk).await.unwrap();
-            }
-        }
-    }
-    for (writer, object) in writers.into_iter().zip(&objects) {
-        writer.commit(object).await.unwrap();
-    }
-    for (n, object) in objects.iter().enumerate() {
-        let bytes = &patterns[n];
-        for start in [0, 1, CHUNK - 1, 5 * CHUNK, 7 * CHUNK + 9, 11 * CHUNK, len - 1] {
-            let end = (start + CHUNK + 2).min(len);
-            let part = get(&store, object, start as u64..end as u64).await.unwrap();
-            assert!(part == bytes[start..end], "{n} from {start}");
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn reading_a_large_object_continues_after_it_is_replaced_or_deleted() {
     let server = Nats::start_with_jetstream("");
     let store = open(&server);
@@ -790,4 +752,46 @@ async fn chunks_of_an_object_that_was_deleted_before_a_restart_are_purged_after_
     })
     .await;
     assert_eq!(all(&store, &kept).await.unwrap(), b"kept");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ranges_of_concurrently_written_objects_are_read_correctly() {
+        const WRITERS: usize = 6;
+        let server = Nats::start_with_jetstream("");
+        let store = open(&server);
+        let container = with_container(&store).await;
+        let objects: Vec<_> = (0..WRITERS)
+            .map(|n| container.object(&n.to_string()).unwrap())
+            .collect();
+        let len = 12 * CHUNK + 345;
+        let patterns: Vec<_> = (0..WRITERS).map(|n| pattern(len, n)).collect();
+        let mut writers = Vec::new();
+        for object in &objects {
+            writers.push(store.write(Some(object)).await.unwrap());
+        }
+        // Writers take turns, and some write larger parts than others.
+        for start in (0..len).step_by(CHUNK) {
+            for (n, writer) in writers.iter_mut().enumerate() {
+                let (bytes, step) = (&patterns[n], CHUNK * (n % 3 + 1));
+                if start % step == 0 {
+                    let chunk = Bytes::copy_from_slice(&bytes[start..(start + step).min(len)]);
+                    writer.write(chunk).await.unwrap();
+                }
+            }
+        }
+        for (writer, object) in writers.into_iter().zip(&objects) {
+            writer.commit(object).await.unwrap();
+        }
+        for (n, object) in objects.iter().enumerate() {
+            let bytes = &patterns[n];
+            for start in [0, 1, CHUNK - 1, 5 * CHUNK, 7 * CHUNK + 9, 11 * CHUNK, len - 1] {
+                let end = (start + CHUNK + 2).min(len);
+                let part = get(&store, object, start as u64..end as u64).await.unwrap();
+                assert!(part == bytes[start..end], "{n} from {start}");
+            }
+        }
+    }
 }

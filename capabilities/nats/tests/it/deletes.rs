@@ -34,57 +34,6 @@ async fn messages(server: &Nats) -> u64 {
     info["state"]["messages"].as_u64().unwrap()
 }
 
-/// Regression test: a purged key had its first value again after a crash (nats-server#8505).
-#[tokio::test(flavor = "multi_thread")]
-async fn removed_key_stays_gone_after_a_crash_also_once_its_marker_has_expired() {
-    let mut server = Nats::start_with_jetstream(NARROW_USER);
-    let (store, narrow) = (
-        open_at(server.url()),
-        open_at(server.url().replace("//", "//narrow:p@")),
-    );
-    let keys = ["first", "deleted", "compared", "expired", "last"];
-    for value in ["old", "new"] {
-        for key in keys {
-            store.set(&bucket(), key, value.into()).await.unwrap();
-        }
-    }
-    // The markers expire after a second, so that the test does not wait for them.
-    let client = bare(&server).await;
-    let mut config = ask(&client, "STREAM.INFO.KV_weft", json!({})).await["config"].take();
-    config["subject_delete_marker_ttl"] = 1_000_000_000.into();
-    assert!(ask(&client, "STREAM.UPDATE.KV_weft", config).await["error"].is_null());
-    store.delete(&bucket(), "deleted").await.unwrap();
-    let ttl = Duration::from_secs(1);
-    for (key, update) in [
-        (
-            "compared",
-            KeyUpdate::DeleteIf {
-                expected: "new".into(),
-            },
-        ),
-        ("expired", KeyUpdate::Expire { ttl }),
-    ] {
-        store.update(&bucket(), key, update).await.unwrap();
-    }
-    for left in [4, 2] {
-        eventually("the markers expire", async || messages(&server).await <= left).await;
-        server.kill();
-        server.restart();
-        // The server notices expired messages about half a second after its start.
-        eventually("the expired key is gone", async || {
-            store
-                .exists(&bucket(), "expired")
-                .await
-                .is_ok_and(|exists| !exists)
-        })
-        .await;
-        for store in [&store, &narrow] {
-            assert_eq!(listed(store).await, ["first", "last"]);
-            assert_eq!(store.get(&bucket(), "deleted").await.unwrap(), None);
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_purged_while_older_hosts_are_present_and_in_a_bucket_with_a_history() {
     let server = Nats::start_with_jetstream("");
@@ -114,27 +63,6 @@ async fn keys_are_purged_while_older_hosts_are_present_and_in_a_bucket_with_a_hi
     let config = json!({ "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": 5 });
     ask(&client, "STREAM.CREATE.KV_weft", config).await;
     assert_eq!(messages_after_delete(&open_at(server.url())).await, 0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replicated_bucket_passes_the_conformance_suite() {
-    let servers = Nats::start_cluster_with_jetstream("", |_| "max_payload: 9MB".to_owned());
-    let options = NatsOptions {
-        timeout: LONG,
-        ..NatsOptions::new(servers[0].url())
-    };
-    let count = std::sync::atomic::AtomicU32::new(0);
-    let open = || {
-        let bucket = BucketOptions {
-            name: format!("b{}", count.fetch_add(1, Relaxed)),
-            replicas: 3,
-            ..BucketOptions::default()
-        };
-        Arc::new(NatsKeyValue::open(&options, bucket).unwrap()) as Arc<dyn KeyValue>
-    };
-    let first = open();
-    retry_while_unavailable(async || first.set(&bucket(), "k", "v".into()).await).await;
-    conformance::key_value(open).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,39 +97,6 @@ async fn listing_has_every_key_although_all_are_being_overwritten() {
         () = writes => {}
         () = listings => {}
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn server_writes_no_markers_into_a_replicated_bucket_because_they_could_erase_a_write() {
-    let servers = Nats::start_cluster_with_jetstream("", |_| String::new());
-    let client = bare(&servers[0]).await;
-    let config = json!({
-        "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": 1, "num_replicas": 3,
-        "allow_rollup_hdrs": true, "allow_msg_ttl": true, "subject_delete_marker_ttl": 20_000_000_000_u64,
-    });
-    let create = async || {
-        client
-            .request("$JS.API.STREAM.CREATE.KV_weft", config.to_string().into())
-            .await
-    };
-    eventually("the bucket exists", async || {
-        create()
-            .await
-            .is_ok_and(|reply| reply.payload.ends_with(b"true}"))
-    })
-    .await;
-    let store = open_at(servers[0].url());
-    retry_while_unavailable(async || store.set(&bucket(), "k", "v".into()).await).await;
-    store.delete(&bucket(), "k").await.unwrap();
-    let info = ask(&client, "STREAM.INFO.KV_weft", json!({})).await;
-    assert_eq!(info["config"].get("subject_delete_marker_ttl"), None);
-    let marker = json!({ "seq": info["state"]["last_seq"] });
-    let marker = ask(&client, "STREAM.MSG.GET.KV_weft", marker).await;
-    // These are the headers `KV-Operation: DEL`, without a TTL, in Base64.
-    assert_eq!(
-        marker["message"]["hdrs"],
-        "TkFUUy8xLjANCktWLU9wZXJhdGlvbjogREVMDQoNCg=="
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -274,5 +169,114 @@ async fn listing_is_complete_although_the_connection_stalls() {
     tokio::select! {
         () = list => {}
         ended = forward => panic!("{ended:?}"),
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// Regression test: a purged key had its first value again after a crash (nats-server#8505).
+    #[tokio::test(flavor = "multi_thread")]
+    async fn removed_key_stays_gone_after_a_crash_also_once_its_marker_has_expired() {
+        let mut server = Nats::start_with_jetstream(NARROW_USER);
+        let (store, narrow) = (
+            open_at(server.url()),
+            open_at(server.url().replace("//", "//narrow:p@")),
+        );
+        let keys = ["first", "deleted", "compared", "expired", "last"];
+        for value in ["old", "new"] {
+            for key in keys {
+                store.set(&bucket(), key, value.into()).await.unwrap();
+            }
+        }
+        // The markers expire after a second, so that the test does not wait for them.
+        let client = bare(&server).await;
+        let mut config = ask(&client, "STREAM.INFO.KV_weft", json!({})).await["config"].take();
+        config["subject_delete_marker_ttl"] = 1_000_000_000.into();
+        assert!(ask(&client, "STREAM.UPDATE.KV_weft", config).await["error"].is_null());
+        store.delete(&bucket(), "deleted").await.unwrap();
+        let ttl = Duration::from_secs(1);
+        for (key, update) in [
+            (
+                "compared",
+                KeyUpdate::DeleteIf {
+                    expected: "new".into(),
+                },
+            ),
+            ("expired", KeyUpdate::Expire { ttl }),
+        ] {
+            store.update(&bucket(), key, update).await.unwrap();
+        }
+        for left in [4, 2] {
+            eventually("the markers expire", async || messages(&server).await <= left).await;
+            server.kill();
+            server.restart();
+            // The server notices expired messages about half a second after its start.
+            eventually("the expired key is gone", async || {
+                store
+                    .exists(&bucket(), "expired")
+                    .await
+                    .is_ok_and(|exists| !exists)
+            })
+            .await;
+            for store in [&store, &narrow] {
+                assert_eq!(listed(store).await, ["first", "last"]);
+                assert_eq!(store.get(&bucket(), "deleted").await.unwrap(), None);
+            }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replicated_bucket_passes_the_conformance_suite() {
+        let servers = Nats::start_cluster_with_jetstream("", |_| "max_payload: 9MB".to_owned());
+        let options = NatsOptions {
+            timeout: LONG,
+            ..NatsOptions::new(servers[0].url())
+        };
+        let count = std::sync::atomic::AtomicU32::new(0);
+        let open = || {
+            let bucket = BucketOptions {
+                name: format!("b{}", count.fetch_add(1, Relaxed)),
+                replicas: 3,
+                ..BucketOptions::default()
+            };
+            Arc::new(NatsKeyValue::open(&options, bucket).unwrap()) as Arc<dyn KeyValue>
+        };
+        let first = open();
+        retry_while_unavailable(async || first.set(&bucket(), "k", "v".into()).await).await;
+        conformance::key_value(open).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn server_writes_no_markers_into_a_replicated_bucket_because_they_could_erase_a_write() {
+        let servers = Nats::start_cluster_with_jetstream("", |_| String::new());
+        let client = bare(&servers[0]).await;
+        let config = json!({
+            "name": "KV_weft", "subjects": ["$KV.weft.>"], "max_msgs_per_subject": 1, "num_replicas": 3,
+            "allow_rollup_hdrs": true, "allow_msg_ttl": true, "subject_delete_marker_ttl": 20_000_000_000_u64,
+        });
+        let create = async || {
+            client
+                .request("$JS.API.STREAM.CREATE.KV_weft", config.to_string().into())
+                .await
+        };
+        eventually("the bucket exists", async || {
+            create()
+                .await
+                .is_ok_and(|reply| reply.payload.ends_with(b"true}"))
+        })
+        .await;
+        let store = open_at(servers[0].url());
+        retry_while_unavailable(async || store.set(&bucket(), "k", "v".into()).await).await;
+        store.delete(&bucket(), "k").await.unwrap();
+        let info = ask(&client, "STREAM.INFO.KV_weft", json!({})).await;
+        assert_eq!(info["config"].get("subject_delete_marker_ttl"), None);
+        let marker = json!({ "seq": info["state"]["last_seq"] });
+        let marker = ask(&client, "STREAM.MSG.GET.KV_weft", marker).await;
+        // These are the headers `KV-Operation: DEL`, without a TTL, in Base64.
+        assert_eq!(
+            marker["message"]["hdrs"],
+            "TkFUUy8xLjANCktWLU9wZXJhdGlvbjogREVMDQoNCg=="
+        );
     }
 }

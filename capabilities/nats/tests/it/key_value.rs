@@ -17,20 +17,6 @@ use super::{LONG, ask, bare, bucket, open, open_at, retry_while_unavailable};
 const LARGE: &str = "max_payload: 9MB";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn passes_the_conformance_suite() {
-    let server = Nats::start_with_jetstream(LARGE);
-    let count = AtomicU32::new(0);
-    conformance::key_value(|| {
-        let bucket = BucketOptions {
-            name: format!("bucket-{}", count.fetch_add(1, Ordering::Relaxed)),
-            ..BucketOptions::default()
-        };
-        Arc::new(NatsKeyValue::open(&NatsOptions::new(server.url()), bucket).unwrap())
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn lists_its_buckets_and_their_keys() {
     let server = Nats::start_with_jetstream("");
     conformance::key_value_buckets(&open(&NatsOptions::new(server.url()))).await;
@@ -184,35 +170,6 @@ async fn concurrently_started_nats_watches_respect_the_limit() {
     retry_while_unavailable(async || watch().await).await;
 }
 
-/// For a bucket with several replicas, only the leader is asked, by another request.
-#[tokio::test(flavor = "multi_thread")]
-async fn conformance_suite_passes_without_direct_access_to_the_stream() {
-    let server = Nats::start_with_jetstream(LARGE);
-    let client = bare(&server).await;
-    for n in 0..20 {
-        let config = serde_json::json!({
-            "name": format!("KV_bucket-{n}"),
-            "subjects": [format!("$KV.bucket-{n}.>")],
-            "max_msgs_per_subject": 1,
-            "storage": "memory",
-            "num_replicas": 1,
-            "allow_direct": false,
-        });
-        let made = ask(&client, &format!("STREAM.CREATE.KV_bucket-{n}"), config).await;
-        assert!(made.get("error").is_none(), "{made}");
-    }
-    let count = AtomicU32::new(0);
-    conformance::key_value(|| {
-        let bucket = BucketOptions {
-            name: format!("bucket-{}", count.fetch_add(1, Ordering::Relaxed)),
-            ..BucketOptions::default()
-        };
-        Arc::new(NatsKeyValue::open(&NatsOptions::new(server.url()), bucket).unwrap())
-    })
-    .await;
-    assert!(count.into_inner() <= 20, "a bucket was made by the backend");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn ttl_expires_keys_and_a_bucket_with_another_ttl_is_reported() {
     let server = Nats::start_with_jetstream("");
@@ -270,40 +227,6 @@ async fn keys_can_be_read_by_other_nats_clients() {
         .await;
     assert_eq!(swap.unwrap(), Swap::Done);
     assert_eq!(store.get(&bucket(), "item-1").await.unwrap().unwrap(), "another");
-}
-
-/// JetStream lists 100,000 subjects at once, and more in sections.
-#[tokio::test(flavor = "multi_thread")]
-async fn listing_returns_more_keys_than_one_server_page() {
-    const KEYS: usize = 100_300;
-    let server = Nats::start_with_jetstream("");
-    let options = NatsOptions {
-        timeout: LONG,
-        ..NatsOptions::new(server.url())
-    };
-    let store = open(&options);
-    store.set(&bucket(), "other", "v".into()).await.unwrap();
-    let client = bare(&server).await;
-    for n in 0..KEYS {
-        let subject = format!("$KV.weft.default.shop.many.{n:06}");
-        client.publish(subject, "".into()).await.unwrap();
-    }
-    let many = Bucket::scoped("default", "shop", "many");
-    let last = format!("{:06}", KEYS - 1);
-    retry_while_unavailable(async || {
-        if store.exists(&many, &last).await? {
-            Ok(())
-        } else {
-            Err(KeyValueError::Unavailable(String::new()))
-        }
-    })
-    .await;
-    for (after, first) in [(None, 0), (Some("050000"), 50_001), (Some("100289"), 100_290)] {
-        let page = store.list_keys(&many, after, 500).await.unwrap();
-        let expected: Vec<_> = (first..KEYS).take(500).map(|n| format!("{n:06}")).collect();
-        assert_eq!(page.keys, expected);
-        assert_eq!(page.cursor.is_some(), first + 500 < KEYS);
-    }
 }
 
 #[tokio::test]
@@ -616,5 +539,86 @@ async fn backup_tells_the_ttl_of_a_bucket_from_the_ttl_of_a_key() {
             matches!(left[..], [Some(own), None] if own.as_secs() <= 600),
             "{left:?}"
         );
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn passes_the_conformance_suite() {
+        let server = Nats::start_with_jetstream(LARGE);
+        let count = AtomicU32::new(0);
+        conformance::key_value(|| {
+            let bucket = BucketOptions {
+                name: format!("bucket-{}", count.fetch_add(1, Ordering::Relaxed)),
+                ..BucketOptions::default()
+            };
+            Arc::new(NatsKeyValue::open(&NatsOptions::new(server.url()), bucket).unwrap())
+        })
+        .await;
+    }
+
+    /// For a bucket with several replicas, only the leader is asked, by another request.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn conformance_suite_passes_without_direct_access_to_the_stream() {
+        let server = Nats::start_with_jetstream(LARGE);
+        let client = bare(&server).await;
+        for n in 0..20 {
+            let config = serde_json::json!({
+                "name": format!("KV_bucket-{n}"),
+                "subjects": [format!("$KV.bucket-{n}.>")],
+                "max_msgs_per_subject": 1,
+                "storage": "memory",
+                "num_replicas": 1,
+                "allow_direct": false,
+            });
+            let made = ask(&client, &format!("STREAM.CREATE.KV_bucket-{n}"), config).await;
+            assert!(made.get("error").is_none(), "{made}");
+        }
+        let count = AtomicU32::new(0);
+        conformance::key_value(|| {
+            let bucket = BucketOptions {
+                name: format!("bucket-{}", count.fetch_add(1, Ordering::Relaxed)),
+                ..BucketOptions::default()
+            };
+            Arc::new(NatsKeyValue::open(&NatsOptions::new(server.url()), bucket).unwrap())
+        })
+        .await;
+        assert!(count.into_inner() <= 20, "a bucket was made by the backend");
+    }
+
+    /// JetStream lists 100,000 subjects at once, and more in sections.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn listing_returns_more_keys_than_one_server_page() {
+        const KEYS: usize = 100_300;
+        let server = Nats::start_with_jetstream("");
+        let options = NatsOptions {
+            timeout: LONG,
+            ..NatsOptions::new(server.url())
+        };
+        let store = open(&options);
+        store.set(&bucket(), "other", "v".into()).await.unwrap();
+        let client = bare(&server).await;
+        for n in 0..KEYS {
+            let subject = format!("$KV.weft.default.shop.many.{n:06}");
+            client.publish(subject, "".into()).await.unwrap();
+        }
+        let many = Bucket::scoped("default", "shop", "many");
+        let last = format!("{:06}", KEYS - 1);
+        retry_while_unavailable(async || {
+            if store.exists(&many, &last).await? {
+                Ok(())
+            } else {
+                Err(KeyValueError::Unavailable(String::new()))
+            }
+        })
+        .await;
+        for (after, first) in [(None, 0), (Some("050000"), 50_001), (Some("100289"), 100_290)] {
+            let page = store.list_keys(&many, after, 500).await.unwrap();
+            let expected: Vec<_> = (first..KEYS).take(500).map(|n| format!("{n:06}")).collect();
+            assert_eq!(page.keys, expected);
+            assert_eq!(page.cursor.is_some(), first + 500 < KEYS);
+        }
     }
 }

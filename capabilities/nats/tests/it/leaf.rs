@@ -77,24 +77,6 @@ fn names(len: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_keys_are_listed_and_scanned() {
-    let network = Network::start(false, "");
-    let store = NatsKeyValue::open(&network.options(), BucketOptions::default()).unwrap();
-    // The keys take two pulls, and the smallest keys come last.
-    let keys = names(5_000);
-    fill(&store, &keys).await;
-    assert_eq!(
-        store.list_keys(&bucket(), None, 1_000).await.unwrap().keys,
-        keys[..1_000]
-    );
-    let scanned: Vec<_> = store.scan(Some(("default", "app"))).try_collect().await.unwrap();
-    let mut scanned: Vec<_> = scanned.into_iter().flat_map(|found| found.keys).collect();
-    scanned.sort();
-    assert_eq!(scanned, keys);
-    network.assert_connected();
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn user_without_consumers_gets_the_keys_that_fit_into_a_reply_and_otherwise_an_error() {
     let users = "no_auth_user: u\nauthorization { users: [{ user: u, password: p, \
                  permissions: { publish: { deny: [\"$JS.hub.API.CONSUMER.>\"] } } }] }";
@@ -109,27 +91,6 @@ async fn user_without_consumers_gets_the_keys_that_fit_into_a_reply_and_otherwis
     let error = store.list_keys(&bucket(), None, 1_000).await.unwrap_err();
     let error = weft_capabilities::error_chain(&error);
     assert!(error.contains("allow the NATS user"), "{error}");
-    network.assert_connected();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn large_value_is_read_from_a_replicated_bucket() {
-    let network = Network::start(true, "");
-    let options = BucketOptions {
-        replicas: 3,
-        ..BucketOptions::default()
-    };
-    let store = NatsKeyValue::open(&network.options(), options).unwrap();
-    fill(&store, &names(1)).await;
-    for n in 0..50 {
-        let value = bytes::Bytes::from(vec![n; PAYLOAD_MAX * 9 / 10]);
-        store.set(&bucket(), "large", value.clone()).await.unwrap();
-        assert_eq!(store.list_keys(&bucket(), None, 10).await.unwrap().keys.len(), 2);
-        assert_eq!(store.get(&bucket(), "large").await.unwrap(), Some(value));
-    }
-    store.delete(&bucket(), "large").await.unwrap();
-    assert_eq!(store.get(&bucket(), "large").await.unwrap(), None);
-    assert_eq!(store.increment(&bucket(), "new", 1).await.unwrap(), 1);
     network.assert_connected();
 }
 
@@ -182,4 +143,47 @@ async fn large_dead_letter_is_read() {
     let letter = broker.dead_letters().unwrap().next(&scope, &listen, 1).await;
     assert_eq!(letter.unwrap().unwrap().message, message);
     network.assert_connected();
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn many_keys_are_listed_and_scanned() {
+        let network = Network::start(false, "");
+        let store = NatsKeyValue::open(&network.options(), BucketOptions::default()).unwrap();
+        // The keys take two pulls, and the smallest keys come last.
+        let keys = names(5_000);
+        fill(&store, &keys).await;
+        assert_eq!(
+            store.list_keys(&bucket(), None, 1_000).await.unwrap().keys,
+            keys[..1_000]
+        );
+        let scanned: Vec<_> = store.scan(Some(("default", "app"))).try_collect().await.unwrap();
+        let mut scanned: Vec<_> = scanned.into_iter().flat_map(|found| found.keys).collect();
+        scanned.sort();
+        assert_eq!(scanned, keys);
+        network.assert_connected();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn large_value_is_read_from_a_replicated_bucket() {
+        let network = Network::start(true, "");
+        let options = BucketOptions {
+            replicas: 3,
+            ..BucketOptions::default()
+        };
+        let store = NatsKeyValue::open(&network.options(), options).unwrap();
+        fill(&store, &names(1)).await;
+        for n in 0..50 {
+            let value = bytes::Bytes::from(vec![n; PAYLOAD_MAX * 9 / 10]);
+            store.set(&bucket(), "large", value.clone()).await.unwrap();
+            assert_eq!(store.list_keys(&bucket(), None, 10).await.unwrap().keys.len(), 2);
+            assert_eq!(store.get(&bucket(), "large").await.unwrap(), Some(value));
+        }
+        store.delete(&bucket(), "large").await.unwrap();
+        assert_eq!(store.get(&bucket(), "large").await.unwrap(), None);
+        assert_eq!(store.increment(&bucket(), "new", 1).await.unwrap(), 1);
+        network.assert_connected();
+    }
 }

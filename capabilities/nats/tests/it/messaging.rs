@@ -73,25 +73,6 @@ async fn nats_messaging_passes_the_conformance_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jetstream_messaging_passes_the_conformance_suite() {
-    let servers = Mutex::new(Vec::new());
-    let stream = StreamOptions {
-        subjects: vec!["a.*".to_owned()],
-        // Messages in flight to a former member are redelivered after this.
-        ack_wait: Duration::from_secs(10),
-        ..StreamOptions::default()
-    };
-    conformance::messaging(async || {
-        let server = Nats::start_with_jetstream("");
-        let end = || Arc::new(kept_with(&server, stream.clone()));
-        let ends: (Arc<dyn Messaging>, Arc<dyn Messaging>) = (end(), end());
-        servers.lock().push(server);
-        ends
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn subscription_resumes_after_a_server_restart() {
     let mut server = Nats::start("");
     let (says, hears) = (core(&server), core(&server));
@@ -245,31 +226,6 @@ async fn unacknowledged_message_is_redelivered_but_not_while_it_is_handled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn message_handled_by_a_leaving_member_is_not_redelivered_after_a_reconnect() {
-    let server = Nats::start_with_jetstream("");
-    let stream = StreamOptions {
-        ack_wait: Duration::from_secs(3),
-        ..StreamOptions::default()
-    };
-    let proxy = Proxy::to(server.port());
-    let options = NatsOptions::new(format!("nats://127.0.0.1:{}", proxy.port()));
-    let (leaves, stays) = (
-        JetStreamMessaging::open(&options, stream.clone()).unwrap(),
-        kept_with(&server, stream),
-    );
-    let mut heard = leaves.subscribe(&scope(), in_group("a")).await.unwrap();
-    stays.publish(&scope(), Message::new("a", "b")).await.unwrap();
-    let handled = next(&mut heard).await;
-    let mut others = stays.subscribe(&scope(), in_group("a")).await.unwrap();
-    drop(heard);
-    // The connection of the delivery is gone, but the delivery is still being handled.
-    proxy.reset();
-    let again = timeout(Duration::from_secs(10), next(&mut others)).await;
-    assert!(again.is_err(), "what is being handled came again: {again:?}");
-    handled.ack().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn pending_request_fails_when_messaging_is_closed() {
     let server = Nats::start("");
     let messaging = core(&server);
@@ -403,4 +359,52 @@ async fn subscription_without_permission_is_denied() {
     messaging.subscribe(&scope(), in_group("a")).await.unwrap();
     let refused = messaging.subscribe(&scope(), in_group("b")).await.unwrap_err();
     assert!(matches!(refused, MessagingError::Denied { .. }), "{refused:?}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn jetstream_messaging_passes_the_conformance_suite() {
+        let servers = Mutex::new(Vec::new());
+        let stream = StreamOptions {
+            subjects: vec!["a.*".to_owned()],
+            // Messages in flight to a former member are redelivered after this.
+            ack_wait: Duration::from_secs(10),
+            ..StreamOptions::default()
+        };
+        conformance::messaging(async || {
+            let server = Nats::start_with_jetstream("");
+            let end = || Arc::new(kept_with(&server, stream.clone()));
+            let ends: (Arc<dyn Messaging>, Arc<dyn Messaging>) = (end(), end());
+            servers.lock().push(server);
+            ends
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn message_handled_by_a_leaving_member_is_not_redelivered_after_a_reconnect() {
+        let server = Nats::start_with_jetstream("");
+        let stream = StreamOptions {
+            ack_wait: Duration::from_secs(3),
+            ..StreamOptions::default()
+        };
+        let proxy = Proxy::to(server.port());
+        let options = NatsOptions::new(format!("nats://127.0.0.1:{}", proxy.port()));
+        let (leaves, stays) = (
+            JetStreamMessaging::open(&options, stream.clone()).unwrap(),
+            kept_with(&server, stream),
+        );
+        let mut heard = leaves.subscribe(&scope(), in_group("a")).await.unwrap();
+        stays.publish(&scope(), Message::new("a", "b")).await.unwrap();
+        let handled = next(&mut heard).await;
+        let mut others = stays.subscribe(&scope(), in_group("a")).await.unwrap();
+        drop(heard);
+        // The connection of the delivery is gone, but the delivery is still being handled.
+        proxy.reset();
+        let again = timeout(Duration::from_secs(10), next(&mut others)).await;
+        assert!(again.is_err(), "what is being handled came again: {again:?}");
+        handled.ack().await.unwrap();
+    }
 }

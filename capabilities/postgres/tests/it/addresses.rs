@@ -15,39 +15,6 @@ async fn is_encrypted(url: &str) -> Result<bool, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sslmode_says_what_is_encrypted_and_checked() {
-    let folder = tempfile::tempdir().unwrap();
-    let certificate = Certificate::for_name(folder.path(), "localhost");
-    let (server, plain) = (Postgres::start_with_tls(&certificate), Postgres::start());
-    let root = format!("sslrootcert={}", certificate.authority.display());
-    let (by_address, by_name) = (server.url(), server.url().replace("127.0.0.1", "localhost"));
-    let several = by_name.replace('@', &format!("@127.0.0.1:{},", weft_servers::free_port()));
-    for (url, parameters, expected) in [
-        (&by_name, "sslmode=disable".to_owned(), Some(false)),
-        (&by_name, "sslmode=prefer".to_owned(), Some(true)),
-        (&plain.url(), "sslmode=prefer".to_owned(), Some(false)),
-        (&plain.url(), "sslmode=require".to_owned(), None),
-        (&by_name, "sslmode=verify-ca".to_owned(), None),
-        (&by_address, format!("sslmode=verify-ca&{root}"), Some(true)),
-        (&by_address, format!("sslmode=verify-full&{root}"), None),
-        (&several, format!("sslmode=verify-full&{root}"), Some(true)),
-        (
-            &by_name,
-            format!("sslmode=require&channel_binding=require&{root}"),
-            Some(true),
-        ),
-        (
-            &plain.url(),
-            "sslmode=disable&channel_binding=require".to_owned(),
-            None,
-        ),
-    ] {
-        let found = is_encrypted(&format!("{url}?{parameters}")).await;
-        assert_eq!(found.clone().ok(), expected, "{url}?{parameters}: {found:?}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn client_certificate_is_presented() {
     let folder = tempfile::tempdir().unwrap();
     let files = Certificate::make(folder.path());
@@ -67,17 +34,54 @@ async fn client_certificate_is_presented() {
     assert_eq!(is_encrypted(&(url + &own)).await, Ok(true));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn server_is_reached_by_its_unix_socket() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o777)).unwrap();
-    let at = folder.path().display();
-    let server = Postgres::start_with(&[&format!("unix_socket_directories={at}")]);
-    let (user, password, port) = (Postgres::USER, Postgres::PASSWORD, server.port());
-    for url in [
-        format!("postgres://{user}:{password}@/weft?host={at}&port={port}"),
-        format!("host={at} port={port} user={user} password={password} dbname=weft sslmode=prefer"),
-    ] {
-        assert_eq!(is_encrypted(&url).await, Ok(false), "{url}");
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sslmode_says_what_is_encrypted_and_checked() {
+        let folder = tempfile::tempdir().unwrap();
+        let certificate = Certificate::for_name(folder.path(), "localhost");
+        let (server, plain) = (Postgres::start_with_tls(&certificate), Postgres::start());
+        let root = format!("sslrootcert={}", certificate.authority.display());
+        let (by_address, by_name) = (server.url(), server.url().replace("127.0.0.1", "localhost"));
+        let several = by_name.replace('@', &format!("@127.0.0.1:{},", weft_servers::free_port()));
+        for (url, parameters, expected) in [
+            (&by_name, "sslmode=disable".to_owned(), Some(false)),
+            (&by_name, "sslmode=prefer".to_owned(), Some(true)),
+            (&plain.url(), "sslmode=prefer".to_owned(), Some(false)),
+            (&plain.url(), "sslmode=require".to_owned(), None),
+            (&by_name, "sslmode=verify-ca".to_owned(), None),
+            (&by_address, format!("sslmode=verify-ca&{root}"), Some(true)),
+            (&by_address, format!("sslmode=verify-full&{root}"), None),
+            (&several, format!("sslmode=verify-full&{root}"), Some(true)),
+            (
+                &by_name,
+                format!("sslmode=require&channel_binding=require&{root}"),
+                Some(true),
+            ),
+            (
+                &plain.url(),
+                "sslmode=disable&channel_binding=require".to_owned(),
+                None,
+            ),
+        ] {
+            let found = is_encrypted(&format!("{url}?{parameters}")).await;
+            assert_eq!(found.clone().ok(), expected, "{url}?{parameters}: {found:?}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn server_is_reached_by_its_unix_socket() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o777)).unwrap();
+        let at = folder.path().display();
+        let server = Postgres::start_with(&[&format!("unix_socket_directories={at}")]);
+        let (user, password, port) = (Postgres::USER, Postgres::PASSWORD, server.port());
+        for url in [
+            format!("postgres://{user}:{password}@/weft?host={at}&port={port}"),
+            format!("host={at} port={port} user={user} password={password} dbname=weft sslmode=prefer"),
+        ] {
+            assert_eq!(is_encrypted(&url).await, Ok(false), "{url}");
+        }
     }
 }

@@ -64,45 +64,6 @@ async fn nothing_sleeps(admin: &PostgresSql) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_statement_is_cancelled_on_the_server_at_its_deadline_or_if_dropped() {
-    let server = Postgres::start();
-    let (admin, database) = (open(&server.url()), few(server.url(), 1));
-    run(&database, "CREATE TABLE t (i INTEGER)").await;
-    for statement in [
-        "SELECT pg_sleep(600)",
-        "INSERT INTO t SELECT 1 FROM pg_sleep(600)",
-    ] {
-        let deadline = Some(Instant::now() + Duration::from_millis(50));
-        let error = Sql::query(&database, statement, Vec::new(), deadline)
-            .await
-            .unwrap_err();
-        assert!(matches!(error, SqlError::DeadlineExceeded), "{error:?}");
-        nothing_sleeps(&admin).await;
-
-        let left = Sql::query(&database, statement, Vec::new(), None);
-        assert!(
-            tokio::time::timeout(Duration::from_millis(50), left)
-                .await
-                .is_err()
-        );
-        nothing_sleeps(&admin).await;
-
-        let mut transaction = database.begin(None).await.unwrap();
-        let left = transaction.query(statement, Vec::new());
-        assert!(
-            tokio::time::timeout(Duration::from_millis(50), left)
-                .await
-                .is_err()
-        );
-        nothing_sleeps(&admin).await;
-        let error = transaction.commit().await.unwrap_err();
-        assert!(matches!(error, SqlError::RolledBack { .. }), "{error:?}");
-    }
-    // The only connection is usable again.
-    assert_eq!(number(&database, "SELECT count(*) FROM t").await.unwrap(), 0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn call_waits_for_a_free_connection_until_its_deadline() {
     let server = Postgres::start();
     let database = few(server.url(), 2);
@@ -209,52 +170,6 @@ async fn transaction_with_a_failed_statement_cannot_be_committed() {
     assert_eq!(number(&database, "SELECT count(*) FROM t").await.unwrap(), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn loses_no_acknowledged_write_when_the_server_is_killed_under_load() {
-    let mut server = Postgres::start();
-    let database = Arc::new(few(server.url(), 4));
-    run(&*database, "CREATE TABLE t (task INTEGER, n INTEGER)").await;
-    let mut tasks = JoinSet::new();
-    for task in 0..6 {
-        let database = database.clone();
-        tasks.spawn(async move {
-            let mut acknowledged = Vec::new();
-            let mut n = 0;
-            while acknowledged.len() < 100 {
-                n += 1;
-                let row = vec![SqlValue::Integer(task), SqlValue::Integer(n)];
-                let insert = "INSERT INTO t VALUES ($1, $2)";
-                let written = match n % 2 {
-                    0 => Sql::execute(&*database, insert, row, None).await.map(drop),
-                    _ => in_a_transaction(&*database, insert, row).await,
-                };
-                match written {
-                    Ok(()) => acknowledged.push((task, n)),
-                    Err(
-                        SqlError::Unavailable { .. }
-                        | SqlError::MayHaveCommitted
-                        | SqlError::Busy
-                        | SqlError::RolledBack { .. },
-                    ) => tokio::time::sleep(Duration::from_millis(1)).await,
-                    Err(error) => panic!("{error:?}"),
-                }
-            }
-            acknowledged
-        });
-    }
-    for _ in 0..2 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        server.kill();
-        server.restart();
-        retry_while_unavailable(async || number(&*database, "SELECT count(*) FROM t").await).await;
-    }
-    let acknowledged = tokio::time::timeout(LONG, tasks.join_all()).await.unwrap();
-    for (task, n) in acknowledged.into_iter().flatten() {
-        let count = format!("SELECT count(*) FROM t WHERE task = {task} AND n = {n}");
-        assert_eq!(number(&*database, &count).await.unwrap(), 1, "{task} {n}");
-    }
-}
-
 async fn in_a_transaction(database: &dyn Sql, insert: &str, row: Vec<SqlValue>) -> Result<(), SqlError> {
     let mut transaction = database.begin(None).await?;
     transaction.execute(insert, row).await?;
@@ -309,44 +224,6 @@ fn url_at_all(ports: &[u16]) -> String {
     format!("postgres://{user}:{password}@{}/weft", hosts.join(","))
 }
 
-/// Regression test: an attempt to connect was cancelled when its caller gave up, which happened before two silent hosts
-/// had timed out. The attempt therefore never failed, each caller started it again, and all callers were told that the
-/// database was busy.
-#[tokio::test(flavor = "multi_thread")]
-async fn hosts_that_do_not_answer_are_unavailable_with_the_reason() {
-    let server = Postgres::start();
-    let (first, second) = (Proxy::to(server.port()), Proxy::to(server.port()));
-    first.cut();
-    second.cut();
-    let database = few(url_at_all(&[first.port(), second.port()]), 1);
-    let reason = async {
-        loop {
-            match number(&database, "SELECT 1").await {
-                Err(SqlError::Unavailable { message }) if message.contains("did not answer") => return,
-                Err(SqlError::Unavailable { .. }) => {}
-                other => panic!("{other:?}"),
-            }
-        }
-    };
-    tokio::time::timeout(LONG, reason)
-        .await
-        .expect("callers never get the reason");
-    second.heal();
-    retry_while_unavailable(async || number(&database, "SELECT 1").await).await;
-}
-
-/// Regression test: when two silent hosts preceded a working host, every caller gave up before it got a connection.
-#[tokio::test(flavor = "multi_thread")]
-async fn slow_new_connection_is_used_by_the_next_caller() {
-    let server = Postgres::start();
-    let (first, second) = (Proxy::to(server.port()), Proxy::to(server.port()));
-    first.cut();
-    second.cut();
-    let database = few(url_at_all(&[first.port(), second.port(), server.port()]), 1);
-    let one = retry_while_unavailable(async || number(&database, "SELECT 1").await).await;
-    assert_eq!(one, 1);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn requires_a_trusted_certificate() {
     let folder = tempfile::tempdir().unwrap();
@@ -379,40 +256,6 @@ async fn requires_a_trusted_certificate() {
     assert!(matches!(error, SqlError::Unavailable { .. }), "{error:?}");
 }
 
-/// Regression test: the CA file was silently ignored, and the connection was not encrypted.
-#[tokio::test]
-async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
-    let server = Postgres::start();
-    let options = |url: &str| PostgresOptions {
-        ca_file: Some("/nowhere/ca.pem".into()),
-        ..PostgresOptions::new(url)
-    };
-    for url in [
-        server.url().as_str(),
-        "postgres://u:${secret:password}@x/db?sslmode=prefer",
-        "host=x sslmode=disable target_session_attrs=primary",
-    ] {
-        let refused = options(url).check_ca_file().unwrap_err();
-        assert!(matches!(refused, OpenError::CaFileWithoutTls), "{refused:?}");
-        assert!(refused.to_string().contains("sslmode=require"), "{refused}");
-    }
-    // A deploy does not know the values of secrets yet.
-    for url in [
-        "postgres://u:${secret:password}@x/db?sslmode=require",
-        "${secret:url}",
-    ] {
-        options(url).check_ca_file().unwrap();
-    }
-    PostgresOptions::new(server.url()).check_ca_file().unwrap();
-
-    let database = PostgresSql::open(&options(&server.url())).unwrap();
-    assert_eq!(number(&database, "SELECT 1").await.unwrap(), 1);
-    let error = PostgresSql::open(&options("postgres://x/db?sslmode=require"))
-        .err()
-        .unwrap();
-    assert!(matches!(error, OpenError::Tls(_)), "{error:?}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_an_expired_certificate_and_accepts_a_renewed_one() {
     let folder = tempfile::tempdir().unwrap();
@@ -436,19 +279,6 @@ async fn reports_an_expired_certificate_and_accepts_a_renewed_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn result_value_over_the_limit_is_refused_before_it_is_read() {
-    let server = Postgres::start();
-    let database = few(server.url(), 1);
-    for _ in 0..3 {
-        let error = number(&database, "SELECT repeat('x', 50000000)")
-            .await
-            .unwrap_err();
-        assert!(matches!(error, SqlError::TooLarge { .. }), "{error:?}");
-        assert_eq!(number(&database, "SELECT 1").await.unwrap(), 1);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_statement_follows_a_schema_that_changes_under_it() {
     let server = Postgres::start();
     let database = open(&server.url());
@@ -462,19 +292,6 @@ async fn a_statement_follows_a_schema_that_changes_under_it() {
             assert_eq!(rows.rows[0].len(), columns);
         }
         run(&database, &format!("ALTER TABLE t ADD COLUMN b{columns} TEXT")).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn statement_without_database_permission_is_denied() {
-    let server = Postgres::start();
-    let admin = open(&server.url());
-    run(&admin, "CREATE TABLE t (i INTEGER)").await;
-    run(&admin, "CREATE ROLE guest LOGIN PASSWORD 'secret'").await;
-    let guest = open(&server.url().replace("weft:", "guest:"));
-    for statement in ["SELECT * FROM t", "SELECT pg_read_file('/etc/passwd')"] {
-        let error = Sql::query(&guest, statement, Vec::new(), None).await.unwrap_err();
-        assert!(matches!(error, SqlError::Denied { .. }), "{error:?}");
     }
 }
 
@@ -523,31 +340,218 @@ async fn takes_writes(server: &Postgres, takes: bool) {
     tasks.join_next().await.unwrap().unwrap().unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn writes_go_to_the_primary_even_after_a_failover() {
-    let (first, second) = (Postgres::start(), Postgres::start());
-    for server in [&first, &second] {
-        run(&open(&server.url()), "CREATE TABLE t (n INTEGER)").await;
-    }
-    takes_writes(&first, false).await;
-    let (one, two) = (first.port(), second.port());
-    let (user, password) = (Postgres::USER, Postgres::PASSWORD);
-    let url = format!(
-        "postgres://{user}:{password}@127.0.0.1:{one},127.0.0.1:{two}/weft?target_session_attrs=read-write"
-    );
-    let database = few(url, 2);
-    run(&database, "INSERT INTO t VALUES (1)").await;
+mod slow {
+    use super::*;
 
-    takes_writes(&second, false).await;
-    takes_writes(&first, true).await;
-    retry_while_unavailable(async || {
-        database
-            .execute("INSERT INTO t VALUES (2)", Vec::new(), None)
+    #[tokio::test(flavor = "multi_thread")]
+    async fn slow_statement_is_cancelled_on_the_server_at_its_deadline_or_if_dropped() {
+        let server = Postgres::start();
+        let (admin, database) = (open(&server.url()), few(server.url(), 1));
+        run(&database, "CREATE TABLE t (i INTEGER)").await;
+        for statement in [
+            "SELECT pg_sleep(600)",
+            "INSERT INTO t SELECT 1 FROM pg_sleep(600)",
+        ] {
+            let deadline = Some(Instant::now() + Duration::from_millis(50));
+            let error = Sql::query(&database, statement, Vec::new(), deadline)
+                .await
+                .unwrap_err();
+            assert!(matches!(error, SqlError::DeadlineExceeded), "{error:?}");
+            nothing_sleeps(&admin).await;
+
+            let left = Sql::query(&database, statement, Vec::new(), None);
+            assert!(
+                tokio::time::timeout(Duration::from_millis(50), left)
+                    .await
+                    .is_err()
+            );
+            nothing_sleeps(&admin).await;
+
+            let mut transaction = database.begin(None).await.unwrap();
+            let left = transaction.query(statement, Vec::new());
+            assert!(
+                tokio::time::timeout(Duration::from_millis(50), left)
+                    .await
+                    .is_err()
+            );
+            nothing_sleeps(&admin).await;
+            let error = transaction.commit().await.unwrap_err();
+            assert!(matches!(error, SqlError::RolledBack { .. }), "{error:?}");
+        }
+        // The only connection is usable again.
+        assert_eq!(number(&database, "SELECT count(*) FROM t").await.unwrap(), 0);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn loses_no_acknowledged_write_when_the_server_is_killed_under_load() {
+        let mut server = Postgres::start();
+        let database = Arc::new(few(server.url(), 4));
+        run(&*database, "CREATE TABLE t (task INTEGER, n INTEGER)").await;
+        let mut tasks = JoinSet::new();
+        for task in 0..6 {
+            let database = database.clone();
+            tasks.spawn(async move {
+                let mut acknowledged = Vec::new();
+                let mut n = 0;
+                while acknowledged.len() < 100 {
+                    n += 1;
+                    let row = vec![SqlValue::Integer(task), SqlValue::Integer(n)];
+                    let insert = "INSERT INTO t VALUES ($1, $2)";
+                    let written = match n % 2 {
+                        0 => Sql::execute(&*database, insert, row, None).await.map(drop),
+                        _ => in_a_transaction(&*database, insert, row).await,
+                    };
+                    match written {
+                        Ok(()) => acknowledged.push((task, n)),
+                        Err(
+                            SqlError::Unavailable { .. }
+                            | SqlError::MayHaveCommitted
+                            | SqlError::Busy
+                            | SqlError::RolledBack { .. },
+                        ) => tokio::time::sleep(Duration::from_millis(1)).await,
+                        Err(error) => panic!("{error:?}"),
+                    }
+                }
+                acknowledged
+            });
+        }
+        for _ in 0..2 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            server.kill();
+            server.restart();
+            retry_while_unavailable(async || number(&*database, "SELECT count(*) FROM t").await).await;
+        }
+        let acknowledged = tokio::time::timeout(LONG, tasks.join_all()).await.unwrap();
+        for (task, n) in acknowledged.into_iter().flatten() {
+            let count = format!("SELECT count(*) FROM t WHERE task = {task} AND n = {n}");
+            assert_eq!(number(&*database, &count).await.unwrap(), 1, "{task} {n}");
+        }
+    }
+
+    /// Regression test: an attempt to connect was cancelled when its caller gave up, which happened before two silent hosts
+    /// had timed out. The attempt therefore never failed, each caller started it again, and all callers were told that the
+    /// database was busy.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn hosts_that_do_not_answer_are_unavailable_with_the_reason() {
+        let server = Postgres::start();
+        let (first, second) = (Proxy::to(server.port()), Proxy::to(server.port()));
+        first.cut();
+        second.cut();
+        let database = few(url_at_all(&[first.port(), second.port()]), 1);
+        let reason = async {
+            loop {
+                match number(&database, "SELECT 1").await {
+                    Err(SqlError::Unavailable { message }) if message.contains("did not answer") => return,
+                    Err(SqlError::Unavailable { .. }) => {}
+                    other => panic!("{other:?}"),
+                }
+            }
+        };
+        tokio::time::timeout(LONG, reason)
             .await
-    })
-    .await;
-    for (server, n) in [(&first, 2), (&second, 1)] {
-        let sum = number(&open(&server.url()), "SELECT sum(n) FROM t").await;
-        assert_eq!(sum.unwrap(), n);
+            .expect("callers never get the reason");
+        second.heal();
+        retry_while_unavailable(async || number(&database, "SELECT 1").await).await;
+    }
+
+    /// Regression test: when two silent hosts preceded a working host, every caller gave up before it got a connection.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn slow_new_connection_is_used_by_the_next_caller() {
+        let server = Postgres::start();
+        let (first, second) = (Proxy::to(server.port()), Proxy::to(server.port()));
+        first.cut();
+        second.cut();
+        let database = few(url_at_all(&[first.port(), second.port(), server.port()]), 1);
+        let one = retry_while_unavailable(async || number(&database, "SELECT 1").await).await;
+        assert_eq!(one, 1);
+    }
+
+    /// Regression test: the CA file was silently ignored, and the connection was not encrypted.
+    #[tokio::test]
+    async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
+        let server = Postgres::start();
+        let options = |url: &str| PostgresOptions {
+            ca_file: Some("/nowhere/ca.pem".into()),
+            ..PostgresOptions::new(url)
+        };
+        for url in [
+            server.url().as_str(),
+            "postgres://u:${secret:password}@x/db?sslmode=prefer",
+            "host=x sslmode=disable target_session_attrs=primary",
+        ] {
+            let refused = options(url).check_ca_file().unwrap_err();
+            assert!(matches!(refused, OpenError::CaFileWithoutTls), "{refused:?}");
+            assert!(refused.to_string().contains("sslmode=require"), "{refused}");
+        }
+        // A deploy does not know the values of secrets yet.
+        for url in [
+            "postgres://u:${secret:password}@x/db?sslmode=require",
+            "${secret:url}",
+        ] {
+            options(url).check_ca_file().unwrap();
+        }
+        PostgresOptions::new(server.url()).check_ca_file().unwrap();
+
+        let database = PostgresSql::open(&options(&server.url())).unwrap();
+        assert_eq!(number(&database, "SELECT 1").await.unwrap(), 1);
+        let error = PostgresSql::open(&options("postgres://x/db?sslmode=require"))
+            .err()
+            .unwrap();
+        assert!(matches!(error, OpenError::Tls(_)), "{error:?}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn result_value_over_the_limit_is_refused_before_it_is_read() {
+        let server = Postgres::start();
+        let database = few(server.url(), 1);
+        for _ in 0..3 {
+            let error = number(&database, "SELECT repeat('x', 50000000)")
+                .await
+                .unwrap_err();
+            assert!(matches!(error, SqlError::TooLarge { .. }), "{error:?}");
+            assert_eq!(number(&database, "SELECT 1").await.unwrap(), 1);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn statement_without_database_permission_is_denied() {
+        let server = Postgres::start();
+        let admin = open(&server.url());
+        run(&admin, "CREATE TABLE t (i INTEGER)").await;
+        run(&admin, "CREATE ROLE guest LOGIN PASSWORD 'secret'").await;
+        let guest = open(&server.url().replace("weft:", "guest:"));
+        for statement in ["SELECT * FROM t", "SELECT pg_read_file('/etc/passwd')"] {
+            let error = Sql::query(&guest, statement, Vec::new(), None).await.unwrap_err();
+            assert!(matches!(error, SqlError::Denied { .. }), "{error:?}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn writes_go_to_the_primary_even_after_a_failover() {
+        let (first, second) = (Postgres::start(), Postgres::start());
+        for server in [&first, &second] {
+            run(&open(&server.url()), "CREATE TABLE t (n INTEGER)").await;
+        }
+        takes_writes(&first, false).await;
+        let (one, two) = (first.port(), second.port());
+        let (user, password) = (Postgres::USER, Postgres::PASSWORD);
+        let url = format!(
+            "postgres://{user}:{password}@127.0.0.1:{one},127.0.0.1:{two}/weft?target_session_attrs=read-write"
+        );
+        let database = few(url, 2);
+        run(&database, "INSERT INTO t VALUES (1)").await;
+
+        takes_writes(&second, false).await;
+        takes_writes(&first, true).await;
+        retry_while_unavailable(async || {
+            database
+                .execute("INSERT INTO t VALUES (2)", Vec::new(), None)
+                .await
+        })
+        .await;
+        for (server, n) in [(&first, 2), (&second, 1)] {
+            let sum = number(&open(&server.url()), "SELECT sum(n) FROM t").await;
+            assert_eq!(sum.unwrap(), n);
+        }
     }
 }

@@ -144,68 +144,6 @@ async fn session_state_never_reaches_the_next_user_of_a_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_code_leaves_nothing_for_the_next_user() {
-    let server = Postgres::start();
-    let pooler = PgBouncer::start(&server, "pool_mode = transaction\ndefault_pool_size = 1");
-    let trigger = |body: &str| {
-        format!(
-            "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$;
-             CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()"
-        )
-    };
-    let (call, insert) = (
-        "set_config('DateStyle', 'German', false)",
-        "INSERT INTO t DEFAULT VALUES",
-    );
-    let cases = [
-        (trigger("SET DateStyle = German"), insert),
-        (trigger("-- a comment\n set session DateStyle = German"), insert),
-        (trigger(&format!("PERFORM {call}")), insert),
-        (trigger("EXECUTE 'SE' || 'T DateStyle = German'"), insert),
-        (
-            "CREATE VIEW v AS TABLE pg_settings".to_owned(),
-            "UPDATE v SET setting = 'German' WHERE name = 'DateStyle'",
-        ),
-        (
-            format!("CREATE FUNCTION upper(int, text DEFAULT {call}) RETURNS text LANGUAGE sql RETURN $2"),
-            "SELECT upper(1)",
-        ),
-        (format!("CREATE VIEW v AS SELECT {call}"), "SELECT * FROM v"),
-        (format!("ALTER TABLE t ALTER note SET DEFAULT {call}"), insert),
-        (format!("ALTER TABLE t ADD CHECK ({call} <> '')"), insert),
-        (
-            format!("CREATE FUNCTION lower(int) RETURNS text LANGUAGE sql RETURN {call}"),
-            "SELECT lower(1)",
-        ),
-    ];
-    let options = PostgresOptions {
-        connections: 1,
-        ..PostgresOptions::new(server.url_at(pooler.port()))
-    };
-    for database in [of_one_connection(&server), PostgresSql::open(&options).unwrap()] {
-        for (code, statement) in &cases {
-            migrate(
-                &database,
-                "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE TABLE t (note text)",
-            )
-            .await;
-            let before = ask(&database, "SHOW DateStyle").await;
-            migrate(&database, code).await;
-            run(&database, statement).await;
-            assert_eq!(ask(&database, "SHOW DateStyle").await, before, "{code}");
-            let mut transaction = database.begin(None).await.unwrap();
-            transaction.execute(statement, Vec::new()).await.unwrap();
-            transaction.commit().await.unwrap();
-            assert_eq!(
-                ask(&database, "SHOW DateStyle").await,
-                before,
-                "{code} in a transaction"
-            );
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn plain_statement_is_followed_by_a_reset_only_if_stored_code_uses_the_session() {
     let server = Postgres::start();
     let (database, admin) = (of_one_connection(&server), open(&server.url()));
@@ -378,51 +316,123 @@ async fn replaced_prepared_statement_is_never_run() {
     assert_ne!(ask(&database, "SELECT pg_backend_pid()").await, process);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
-    const BACKLOG: i64 = 20_000;
-    let server = Postgres::start_with(&["autovacuum=off"]);
-    let database = of_one_connection(&server);
-    let jobs = Jobs {
-        database: &database,
-        table: JobsTable::prepare(&database, Dialect::Postgres, "app")
-            .await
-            .unwrap()
-            .into(),
-        app: "app",
-        actor: "actor",
-    };
-    let add = async |count: i64| {
-        let insert = format!(
-            "INSERT INTO weft_jobs SELECT gen_random_uuid(), 'app', 'actor', '', '', '', '', NULL, '', 'waiting', 0, n, 0 \
-             FROM generate_series(1, {count}) n"
-        );
-        run(&database, &insert).await
-    };
-    // Each statement about single jobs runs often enough for Postgres to keep its plan.
-    let work = async || {
-        for _ in 0..10 {
-            let claimed = jobs.claim(2, None).await.unwrap();
-            jobs.renew(&[&claimed[0]]).await.unwrap();
-            jobs.args(&claimed[0].id).await.unwrap().unwrap();
-            jobs.release(&claimed[0], Release::Dead, "").await.unwrap();
-            jobs.finish(&[&claimed[1]]).await.unwrap();
-        }
-    };
-    add(20).await;
-    run(&database, "ANALYZE weft_jobs").await;
-    work().await;
-    add(BACKLOG).await;
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    work().await;
+mod slow {
+    use super::*;
 
-    // The server publishes its statistics with a delay.
-    let statistic = "SELECT CASE WHEN n_tup_del = 20 THEN seq_tup_read END FROM pg_stat_user_tables";
-    let scanned = loop {
-        match ask(&database, statistic).await {
-            SqlValue::Integer(scanned) => break scanned,
-            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+    #[tokio::test(flavor = "multi_thread")]
+    async fn backlog_of_jobs_is_not_scanned_with_the_plans_of_an_empty_table() {
+        const BACKLOG: i64 = 20_000;
+        let server = Postgres::start_with(&["autovacuum=off"]);
+        let database = of_one_connection(&server);
+        let jobs = Jobs {
+            database: &database,
+            table: JobsTable::prepare(&database, Dialect::Postgres, "app")
+                .await
+                .unwrap()
+                .into(),
+            app: "app",
+            actor: "actor",
+        };
+        let add = async |count: i64| {
+            let insert = format!(
+                "INSERT INTO weft_jobs SELECT gen_random_uuid(), 'app', 'actor', '', '', '', '', NULL, '', 'waiting', 0, n, 0 \
+             FROM generate_series(1, {count}) n"
+            );
+            run(&database, &insert).await
+        };
+        // Each statement about single jobs runs often enough for Postgres to keep its plan.
+        let work = async || {
+            for _ in 0..10 {
+                let claimed = jobs.claim(2, None).await.unwrap();
+                jobs.renew(&[&claimed[0]]).await.unwrap();
+                jobs.args(&claimed[0].id).await.unwrap().unwrap();
+                jobs.release(&claimed[0], Release::Dead, "").await.unwrap();
+                jobs.finish(&[&claimed[1]]).await.unwrap();
+            }
+        };
+        add(20).await;
+        run(&database, "ANALYZE weft_jobs").await;
+        work().await;
+        add(BACKLOG).await;
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        work().await;
+
+        // The server publishes its statistics with a delay.
+        let statistic = "SELECT CASE WHEN n_tup_del = 20 THEN seq_tup_read END FROM pg_stat_user_tables";
+        let scanned = loop {
+            match ask(&database, statistic).await {
+                SqlValue::Integer(scanned) => break scanned,
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        };
+        assert!(scanned < BACKLOG, "{scanned} rows were read without an index");
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn stored_code_leaves_nothing_for_the_next_user() {
+        let server = Postgres::start();
+        let pooler = PgBouncer::start(&server, "pool_mode = transaction\ndefault_pool_size = 1");
+        let trigger = |body: &str| {
+            format!(
+                "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$;
+             CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()"
+            )
+        };
+        let (call, insert) = (
+            "set_config('DateStyle', 'German', false)",
+            "INSERT INTO t DEFAULT VALUES",
+        );
+        let cases = [
+            (trigger("SET DateStyle = German"), insert),
+            (trigger("-- a comment\n set session DateStyle = German"), insert),
+            (trigger(&format!("PERFORM {call}")), insert),
+            (trigger("EXECUTE 'SE' || 'T DateStyle = German'"), insert),
+            (
+                "CREATE VIEW v AS TABLE pg_settings".to_owned(),
+                "UPDATE v SET setting = 'German' WHERE name = 'DateStyle'",
+            ),
+            (
+                format!(
+                    "CREATE FUNCTION upper(int, text DEFAULT {call}) RETURNS text LANGUAGE sql RETURN $2"
+                ),
+                "SELECT upper(1)",
+            ),
+            (format!("CREATE VIEW v AS SELECT {call}"), "SELECT * FROM v"),
+            (format!("ALTER TABLE t ALTER note SET DEFAULT {call}"), insert),
+            (format!("ALTER TABLE t ADD CHECK ({call} <> '')"), insert),
+            (
+                format!("CREATE FUNCTION lower(int) RETURNS text LANGUAGE sql RETURN {call}"),
+                "SELECT lower(1)",
+            ),
+        ];
+        let options = PostgresOptions {
+            connections: 1,
+            ..PostgresOptions::new(server.url_at(pooler.port()))
+        };
+        for database in [of_one_connection(&server), PostgresSql::open(&options).unwrap()] {
+            for (code, statement) in &cases {
+                migrate(
+                    &database,
+                    "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE TABLE t (note text)",
+                )
+                .await;
+                let before = ask(&database, "SHOW DateStyle").await;
+                migrate(&database, code).await;
+                run(&database, statement).await;
+                assert_eq!(ask(&database, "SHOW DateStyle").await, before, "{code}");
+                let mut transaction = database.begin(None).await.unwrap();
+                transaction.execute(statement, Vec::new()).await.unwrap();
+                transaction.commit().await.unwrap();
+                assert_eq!(
+                    ask(&database, "SHOW DateStyle").await,
+                    before,
+                    "{code} in a transaction"
+                );
+            }
         }
-    };
-    assert!(scanned < BACKLOG, "{scanned} rows were read without an index");
+    }
 }

@@ -65,36 +65,44 @@ async fn conforms(program: impl Fn() -> Command) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mqtt_provider_passes_the_conformance_suite_on_mosquitto() {
-    let brokers = RefCell::new(Vec::new());
-    conforms(|| {
-        let port = free_port();
-        brokers.borrow_mut().push(Mosquitto::start(port));
-        let mut command = Command::new(
-            std::env::current_exe()
-                .unwrap()
-                .with_file_name("../examples/mqtt"),
-        );
-        command
-            .env("MQTT_HOST", "127.0.0.1")
-            .env("MQTT_PORT", port.to_string());
-        command
-    })
-    .await;
+mod services {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mqtt_provider_passes_the_conformance_suite_on_mosquitto() {
+        let brokers = RefCell::new(Vec::new());
+        conforms(|| {
+            let port = free_port();
+            brokers.borrow_mut().push(Mosquitto::start(port));
+            let mut command = Command::new(
+                std::env::current_exe()
+                    .unwrap()
+                    .with_file_name("../examples/mqtt"),
+            );
+            command
+                .env("MQTT_HOST", "127.0.0.1")
+                .env("MQTT_PORT", port.to_string());
+            command
+        })
+        .await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn broker_in_python_passes_the_conformance_suite() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    conforms(|| {
-        let mut command = Command::new(weft_servers::python("provider"));
-        // Compiled files in the SDK's folder would cause a new build of `weft`.
-        command
-            .arg("-B")
-            .arg(folder.join("tests/programs/broker.py"))
-            .env("PYTHONPATH", folder.join("../../actors/sdk/provider"));
-        command
-    })
-    .await;
+mod languages {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn broker_in_python_passes_the_conformance_suite() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+        conforms(|| {
+            let mut command = Command::new(weft_servers::python("provider"));
+            // Compiled files in the SDK's folder would cause a new build of `weft`.
+            command
+                .arg("-B")
+                .arg(folder.join("tests/programs/broker.py"))
+                .env("PYTHONPATH", folder.join("../../actors/sdk/provider"));
+            command
+        })
+        .await;
+    }
 }

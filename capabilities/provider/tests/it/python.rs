@@ -44,33 +44,6 @@ impl Drop for Example {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn python_provider_passes_the_conformance_suite_with_minimal_nats_permissions() {
-    let nats = server();
-    let names: Vec<_> = (0..STORES).map(name).collect();
-    let mut example = Example::start(&nats, &names);
-    assert!(example.line().starts_with("serving default/test/p0"));
-    Host::join(&nats).await.conforms().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn provider_without_the_functions_for_expiry_says_so_and_stores_nothing() {
-    let nats = server();
-    let mut example = Example::start(&nats, &[name(0)]);
-    assert!(example.line().starts_with("serving"));
-    let (store, bucket) = (
-        Host::join(&nats).await.store(0),
-        Bucket::scoped("default", "test", ""),
-    );
-    let update = KeyUpdate::Set {
-        value: "a".into(),
-        ttl: Duration::from_mins(1),
-    };
-    let error = store.update(&bucket, "key", update).await.unwrap_err();
-    assert!(error.to_string().contains(CANNOT_EXPIRE), "{error}");
-    assert!(!store.exists(&bucket, "key").await.unwrap());
-}
-
 /// A script that calls the example without a server, with a clock that the test controls.
 const DUPLICATES: &str = r#"
 import time
@@ -97,29 +70,60 @@ now = 61.0
 assert runs(b"d", 1_000) and served.seen == {b"d" * 16}, "ids are kept for ever"
 "#;
 
-/// Regression test: the example forgot each id after 11 s, although callers may wait longer, so a late duplicate ran
-/// again.
-#[test]
-fn python_provider_drops_duplicate_requests_within_their_ttl() {
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
-    let run = Command::new(weft_servers::python("provider"))
-        .args(["-B", "-c", DUPLICATES])
-        .env("PYTHONPATH", examples)
-        .output()
-        .unwrap();
-    assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
-}
+mod languages {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn python_provider_without_permission_exits_with_an_error() {
-    let nats = server();
-    let example = Example::start(&nats, &["default/test/orders".to_owned()]);
-    let mut example = example;
-    let status = example.0.wait().unwrap();
-    let mut text = String::new();
-    std::io::Read::read_to_string(example.0.stderr.as_mut().unwrap(), &mut text).unwrap();
-    assert!(
-        !status.success() && text.to_lowercase().contains("permissions violation"),
-        "{text}"
-    );
+    #[tokio::test(flavor = "multi_thread")]
+    async fn python_provider_passes_the_conformance_suite_with_minimal_nats_permissions() {
+        let nats = server();
+        let names: Vec<_> = (0..STORES).map(name).collect();
+        let mut example = Example::start(&nats, &names);
+        assert!(example.line().starts_with("serving default/test/p0"));
+        Host::join(&nats).await.conforms().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn provider_without_the_functions_for_expiry_says_so_and_stores_nothing() {
+        let nats = server();
+        let mut example = Example::start(&nats, &[name(0)]);
+        assert!(example.line().starts_with("serving"));
+        let (store, bucket) = (
+            Host::join(&nats).await.store(0),
+            Bucket::scoped("default", "test", ""),
+        );
+        let update = KeyUpdate::Set {
+            value: "a".into(),
+            ttl: Duration::from_mins(1),
+        };
+        let error = store.update(&bucket, "key", update).await.unwrap_err();
+        assert!(error.to_string().contains(CANNOT_EXPIRE), "{error}");
+        assert!(!store.exists(&bucket, "key").await.unwrap());
+    }
+
+    /// Regression test: the example forgot each id after 11 s, although callers may wait longer, so a late duplicate ran
+    /// again.
+    #[test]
+    fn python_provider_drops_duplicate_requests_within_their_ttl() {
+        let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
+        let run = Command::new(weft_servers::python("provider"))
+            .args(["-B", "-c", DUPLICATES])
+            .env("PYTHONPATH", examples)
+            .output()
+            .unwrap();
+        assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn python_provider_without_permission_exits_with_an_error() {
+        let nats = server();
+        let example = Example::start(&nats, &["default/test/orders".to_owned()]);
+        let mut example = example;
+        let status = example.0.wait().unwrap();
+        let mut text = String::new();
+        std::io::Read::read_to_string(example.0.stderr.as_mut().unwrap(), &mut text).unwrap();
+        assert!(
+            !status.success() && text.to_lowercase().contains("permissions violation"),
+            "{text}"
+        );
+    }
 }

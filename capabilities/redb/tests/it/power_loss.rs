@@ -46,34 +46,38 @@ async fn run(disk: &Disk) -> (u64, i64) {
     (batch_answered, sum_answered)
 }
 
-#[tokio::test]
-async fn power_loss_at_any_step_loses_no_acknowledged_write_and_leaves_none_partial() {
-    // Creating the file is not tested here: it gets its name only when it is complete.
-    let made = Disk::default();
-    open(&made).unwrap().close().await;
-    let whole = Disk::with_image(made.image());
-    assert_eq!(run(&whole).await, (BATCHES, 3 * i64::try_from(BATCHES).unwrap()));
-    let steps = whole.steps();
-    assert!(steps > 20, "{steps} steps are no run");
-    for step in 0..steps {
-        let disk = Disk::with_image(made.image());
-        disk.cut_power_at(step);
-        let (batch, sum) = run(&disk).await;
-        let seeds = (0..4).map(|seed| Unsynced::Some(step * 4 + seed));
-        for unsynced in [Unsynced::Lost, Unsynced::Kept].into_iter().chain(seeds) {
-            let at = format!("power lost at step {step} of {steps}, {unsynced:?}");
-            let after = disk.restart(unsynced);
-            let store = open(&after).unwrap_or_else(|| panic!("{at}: the store does not open"));
-            let keys: Vec<_> = (0..KEYS).map(|key| key.to_string()).collect();
-            let found = store.get_many(&bucket(), &keys).await.unwrap();
-            let written = (batch..=BATCHES).map(|batch| (batch > 0).then(|| value(batch)));
-            let whole = written
-                .into_iter()
-                .any(|value| found.iter().all(|found| *found == value));
-            assert!(whole, "{at}: batch {batch} is missing");
-            // The store accepts writes and continues from the recovered sum.
-            let next = store.increment(&bucket(), "sum", 0).await.unwrap();
-            assert!(next >= sum, "{at}: the sum {sum} became {next}");
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn power_loss_at_any_step_loses_no_acknowledged_write_and_leaves_none_partial() {
+        // Creating the file is not tested here: it gets its name only when it is complete.
+        let made = Disk::default();
+        open(&made).unwrap().close().await;
+        let whole = Disk::with_image(made.image());
+        assert_eq!(run(&whole).await, (BATCHES, 3 * i64::try_from(BATCHES).unwrap()));
+        let steps = whole.steps();
+        assert!(steps > 20, "{steps} steps are no run");
+        for step in 0..steps {
+            let disk = Disk::with_image(made.image());
+            disk.cut_power_at(step);
+            let (batch, sum) = run(&disk).await;
+            let seeds = (0..4).map(|seed| Unsynced::Some(step * 4 + seed));
+            for unsynced in [Unsynced::Lost, Unsynced::Kept].into_iter().chain(seeds) {
+                let at = format!("power lost at step {step} of {steps}, {unsynced:?}");
+                let after = disk.restart(unsynced);
+                let store = open(&after).unwrap_or_else(|| panic!("{at}: the store does not open"));
+                let keys: Vec<_> = (0..KEYS).map(|key| key.to_string()).collect();
+                let found = store.get_many(&bucket(), &keys).await.unwrap();
+                let written = (batch..=BATCHES).map(|batch| (batch > 0).then(|| value(batch)));
+                let whole = written
+                    .into_iter()
+                    .any(|value| found.iter().all(|found| *found == value));
+                assert!(whole, "{at}: batch {batch} is missing");
+                // The store accepts writes and continues from the recovered sum.
+                let next = store.increment(&bucket(), "sum", 0).await.unwrap();
+                assert!(next >= sum, "{at}: the sum {sum} became {next}");
+            }
         }
     }
 }

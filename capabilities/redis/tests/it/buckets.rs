@@ -18,18 +18,6 @@ async fn redis_lists_the_buckets_of_an_app_among_foreign_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redis_listing_has_each_of_thousands_of_buckets_once() {
-    let server = Redis::start();
-    let store = RedisKeyValue::open(&RedisOptions::new(server.url())).unwrap();
-    for n in 0..3_000 {
-        let bucket = Bucket::scoped("default", "shop", &n.to_string());
-        store.set(&bucket, "k", "v".into()).await.unwrap();
-    }
-    let told = store.buckets(Some(("default", "shop"))).await.unwrap();
-    assert_eq!(told.len(), 3_000);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn redis_reports_its_memory_and_its_limit() {
     let server = Redis::start_with(&["--maxmemory", "50000000"]);
     let store = RedisKeyValue::open(&RedisOptions::new(server.url())).unwrap();
@@ -109,5 +97,21 @@ async fn endless_redis_scan_ends_with_an_error() {
     tokio::select! {
         () = endless(listener) => {}
         ended = tokio::time::timeout(Duration::from_secs(60), listing) => ended.expect("the listing never ends"),
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn redis_listing_has_each_of_thousands_of_buckets_once() {
+        let server = Redis::start();
+        let store = RedisKeyValue::open(&RedisOptions::new(server.url())).unwrap();
+        for n in 0..3_000 {
+            let bucket = Bucket::scoped("default", "shop", &n.to_string());
+            store.set(&bucket, "k", "v".into()).await.unwrap();
+        }
+        let told = store.buckets(Some(("default", "shop"))).await.unwrap();
+        assert_eq!(told.len(), 3_000);
     }
 }

@@ -67,37 +67,6 @@ async fn expires_single_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_keys_leave_the_index_without_a_listing() {
-    let server = Redis::start();
-    let (store, bucket) = (open(server.url()), Bucket::shared("b"));
-    let set = async |key: &str, ttl| {
-        let update = weft_capabilities::KeyUpdate::Set {
-            value: "v".into(),
-            ttl,
-        };
-        store.update(&bucket, key, update).await.unwrap();
-    };
-    for key in 0..1_100 {
-        set(&key.to_string(), Duration::from_millis(500)).await;
-    }
-    set("live", Duration::from_secs(3_600)).await;
-    let mut bare = redis::Client::open(server.url())
-        .unwrap()
-        .get_connection()
-        .unwrap();
-    weft_servers::eventually("only the live key is left", async || {
-        ["k", "e"].iter().all(|set| {
-            redis::cmd("ZCARD")
-                .arg(format!("weft:{{//b}}:{set}"))
-                .query::<u64>(&mut bare)
-                .unwrap()
-                == 1
-        })
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn keys_with_the_ttl_of_the_store_leave_nothing_however_they_were_written() {
     let server = Redis::start();
     let options = RedisOptions {
@@ -253,57 +222,6 @@ async fn concurrently_started_redis_watches_respect_the_limit() {
     }
     drop(watches);
     retry_while_unavailable(async || store.watch(&bucket, Watch::new("", "g")).await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn redis_cluster_passes_the_conformance_suite() {
-    let servers = Redis::start_cluster();
-    let options = RedisOptions {
-        urls: servers.iter().map(Redis::url).collect(),
-        deployment: Deployment::Cluster,
-        ..RedisOptions::new("")
-    };
-    conformance::key_value(|| {
-        for server in &servers {
-            server.cli(&["flushall"]);
-        }
-        Arc::new(RedisKeyValue::open(&options).unwrap())
-    })
-    .await;
-    let store = RedisKeyValue::open(&options).unwrap();
-    for n in 0..30 {
-        let bucket = Bucket::shared(&n.to_string());
-        store.set(&bucket, "k", "v".into()).await.unwrap();
-    }
-    for server in &servers {
-        assert_ne!(server.cli(&["dbsize"]).trim(), "0", "a server stores no bucket");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn follows_the_sentinels_to_the_server_that_takes_over() {
-    let mut first = Redis::start();
-    let second = Redis::start_replica(first.port());
-    let sentinel = Redis::start_sentinel("shop", first.port(), "");
-    let options = RedisOptions {
-        urls: vec![sentinel.url()],
-        deployment: Deployment::Sentinel {
-            service: "shop".to_owned(),
-        },
-        ..RedisOptions::new("")
-    };
-    weft_servers::wait_for("the sentinel knows the replica", || {
-        sentinel
-            .cli(&["sentinel", "replicas", "shop"])
-            .contains(&second.port().to_string())
-    });
-    let store = RedisKeyValue::open(&options).unwrap();
-    store.set(&bucket(), "k", "v".into()).await.unwrap();
-    weft_servers::wait_for("the replica has it", || second.cli(&["dbsize"]).trim() == "2");
-    first.kill();
-    retry_while_unavailable(async || store.set(&bucket(), "after", "w".into()).await).await;
-    assert_eq!(store.get(&bucket(), "k").await.unwrap().unwrap(), "v");
-    assert!(second.cli(&["role"]).starts_with("master"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -580,32 +498,118 @@ async fn error_for_an_invalid_redis_url_does_not_print_it() {
     ));
 }
 
-/// Regression test: the CA file was silently ignored, and the connection was not encrypted.
-#[tokio::test]
-async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
-    let server = Redis::start();
-    let options = |urls: &[&str]| RedisOptions {
-        urls: urls.iter().map(|url| (*url).to_owned()).collect(),
-        ca_file: Some("/nowhere/ca.pem".into()),
-        ..RedisOptions::new("")
-    };
-    for plain in [&[server.url().as_str()][..], &["redis://:secret@x", "redis://y"]] {
-        let refused = options(plain).check_ca_file().unwrap_err();
-        assert!(matches!(refused, OpenError::CaFileWithoutTls), "{refused:?}");
-        assert!(refused.to_string().contains("rediss://"), "{refused}");
-    }
-    // A deploy does not know the values of secrets yet.
-    for other in [
-        &["rediss://x"][..],
-        &["rediss://:${secret:password}@x"],
-        &["${secret:url}"],
-    ] {
-        options(other).check_ca_file().unwrap();
-    }
-    RedisOptions::new("redis://x").check_ca_file().unwrap();
+mod slow {
+    use super::*;
 
-    let store = RedisKeyValue::open(&options(&[server.url().as_str()])).unwrap();
-    store.set(&bucket(), "k", "v".into()).await.unwrap();
-    let error = RedisKeyValue::open(&options(&["rediss://x"])).err().unwrap();
-    assert!(matches!(error, OpenError::Tls(_)), "{error:?}");
+    #[tokio::test(flavor = "multi_thread")]
+    async fn expired_keys_leave_the_index_without_a_listing() {
+        let server = Redis::start();
+        let (store, bucket) = (open(server.url()), Bucket::shared("b"));
+        let set = async |key: &str, ttl| {
+            let update = weft_capabilities::KeyUpdate::Set {
+                value: "v".into(),
+                ttl,
+            };
+            store.update(&bucket, key, update).await.unwrap();
+        };
+        for key in 0..1_100 {
+            set(&key.to_string(), Duration::from_millis(500)).await;
+        }
+        set("live", Duration::from_secs(3_600)).await;
+        let mut bare = redis::Client::open(server.url())
+            .unwrap()
+            .get_connection()
+            .unwrap();
+        weft_servers::eventually("only the live key is left", async || {
+            ["k", "e"].iter().all(|set| {
+                redis::cmd("ZCARD")
+                    .arg(format!("weft:{{//b}}:{set}"))
+                    .query::<u64>(&mut bare)
+                    .unwrap()
+                    == 1
+            })
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn redis_cluster_passes_the_conformance_suite() {
+        let servers = Redis::start_cluster();
+        let options = RedisOptions {
+            urls: servers.iter().map(Redis::url).collect(),
+            deployment: Deployment::Cluster,
+            ..RedisOptions::new("")
+        };
+        conformance::key_value(|| {
+            for server in &servers {
+                server.cli(&["flushall"]);
+            }
+            Arc::new(RedisKeyValue::open(&options).unwrap())
+        })
+        .await;
+        let store = RedisKeyValue::open(&options).unwrap();
+        for n in 0..30 {
+            let bucket = Bucket::shared(&n.to_string());
+            store.set(&bucket, "k", "v".into()).await.unwrap();
+        }
+        for server in &servers {
+            assert_ne!(server.cli(&["dbsize"]).trim(), "0", "a server stores no bucket");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn follows_the_sentinels_to_the_server_that_takes_over() {
+        let mut first = Redis::start();
+        let second = Redis::start_replica(first.port());
+        let sentinel = Redis::start_sentinel("shop", first.port(), "");
+        let options = RedisOptions {
+            urls: vec![sentinel.url()],
+            deployment: Deployment::Sentinel {
+                service: "shop".to_owned(),
+            },
+            ..RedisOptions::new("")
+        };
+        weft_servers::wait_for("the sentinel knows the replica", || {
+            sentinel
+                .cli(&["sentinel", "replicas", "shop"])
+                .contains(&second.port().to_string())
+        });
+        let store = RedisKeyValue::open(&options).unwrap();
+        store.set(&bucket(), "k", "v".into()).await.unwrap();
+        weft_servers::wait_for("the replica has it", || second.cli(&["dbsize"]).trim() == "2");
+        first.kill();
+        retry_while_unavailable(async || store.set(&bucket(), "after", "w".into()).await).await;
+        assert_eq!(store.get(&bucket(), "k").await.unwrap().unwrap(), "v");
+        assert!(second.cli(&["role"]).starts_with("master"));
+    }
+
+    /// Regression test: the CA file was silently ignored, and the connection was not encrypted.
+    #[tokio::test]
+    async fn a_ca_file_without_tls_is_refused_for_a_new_configuration_and_does_not_stop_an_existing_one() {
+        let server = Redis::start();
+        let options = |urls: &[&str]| RedisOptions {
+            urls: urls.iter().map(|url| (*url).to_owned()).collect(),
+            ca_file: Some("/nowhere/ca.pem".into()),
+            ..RedisOptions::new("")
+        };
+        for plain in [&[server.url().as_str()][..], &["redis://:secret@x", "redis://y"]] {
+            let refused = options(plain).check_ca_file().unwrap_err();
+            assert!(matches!(refused, OpenError::CaFileWithoutTls), "{refused:?}");
+            assert!(refused.to_string().contains("rediss://"), "{refused}");
+        }
+        // A deploy does not know the values of secrets yet.
+        for other in [
+            &["rediss://x"][..],
+            &["rediss://:${secret:password}@x"],
+            &["${secret:url}"],
+        ] {
+            options(other).check_ca_file().unwrap();
+        }
+        RedisOptions::new("redis://x").check_ca_file().unwrap();
+
+        let store = RedisKeyValue::open(&options(&[server.url().as_str()])).unwrap();
+        store.set(&bucket(), "k", "v".into()).await.unwrap();
+        let error = RedisKeyValue::open(&options(&["rediss://x"])).err().unwrap();
+        assert!(matches!(error, OpenError::Tls(_)), "{error:?}");
+    }
 }

@@ -380,36 +380,40 @@ async fn out_of_order_chunk_ends_the_remote_write() {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
+mod slow {
+    use super::*;
 
-    /// Random arguments and random answers are errors, unless they happen to have the types in the WIT.
-    #[test]
-    fn malformed_blob_store_requests_are_errors(args in proptest::collection::vec(any::<u8>(), 0..200), at in 0..16_usize) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let names = [
-                "create-container", "delete-container", "container-info", "list-objects", "clear", "object-info",
-                "delete-objects", "copy-object", "move-object", "read", "read-on", "put", "write", "write-on", "commit",
-                "let-go",
-            ];
-            let provided = Provided::new(memory(), "r", 1 << 20);
-            let wit = Wit::read();
-            let called = provided.call(invocation(BLOB_STORE, names[at], args.clone().into())).await;
-            assert!(called.is_err() || is_valid(&wit.function(BLOB_STORE, names[at]).0, &args), "{}", names[at]);
-            let is_answer = |function| is_valid(&wit.function(BLOB_STORE, function).1, &args);
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-            let hub = Hub::new();
-            let (subjects, address) = (Subjects::new("one").unwrap(), Address::new("h", 1).unwrap());
-            let service = Arc::new(Always(args.clone().into()));
-            let server = Server::new(address.clone(), MonotonicClock::starting_at(1), service, None);
-            let transport = hub.join();
-            let _served = server.serve(&transport, &subjects, "default").await.unwrap();
-            let remote = User::start(hub.join()).remote("p");
-            remote.set_host(&address).unwrap();
-            let store = RemoteBlobStore::new(remote);
-            assert!(store.object_info(&object("o")).await.is_err() || is_answer("object-info"));
-            assert!(store.read(&object("o"), 0..10).await.is_err() || is_answer("read"));
-        });
+        /// Random arguments and random answers are errors, unless they happen to have the types in the WIT.
+        #[test]
+        fn malformed_blob_store_requests_are_errors(args in proptest::collection::vec(any::<u8>(), 0..200), at in 0..16_usize) {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                let names = [
+                    "create-container", "delete-container", "container-info", "list-objects", "clear", "object-info",
+                    "delete-objects", "copy-object", "move-object", "read", "read-on", "put", "write", "write-on", "commit",
+                    "let-go",
+                ];
+                let provided = Provided::new(memory(), "r", 1 << 20);
+                let wit = Wit::read();
+                let called = provided.call(invocation(BLOB_STORE, names[at], args.clone().into())).await;
+                assert!(called.is_err() || is_valid(&wit.function(BLOB_STORE, names[at]).0, &args), "{}", names[at]);
+                let is_answer = |function| is_valid(&wit.function(BLOB_STORE, function).1, &args);
+
+                let hub = Hub::new();
+                let (subjects, address) = (Subjects::new("one").unwrap(), Address::new("h", 1).unwrap());
+                let service = Arc::new(Always(args.clone().into()));
+                let server = Server::new(address.clone(), MonotonicClock::starting_at(1), service, None);
+                let transport = hub.join();
+                let _served = server.serve(&transport, &subjects, "default").await.unwrap();
+                let remote = User::start(hub.join()).remote("p");
+                remote.set_host(&address).unwrap();
+                let store = RemoteBlobStore::new(remote);
+                assert!(store.object_info(&object("o")).await.is_err() || is_answer("object-info"));
+                assert!(store.read(&object("o"), 0..10).await.is_err() || is_answer("read"));
+            });
+        }
     }
 }

@@ -81,22 +81,6 @@ async fn remote_watch_delivers_changes_over_nats_with_small_messages() {
     conformance::key_watches(|| pair.key_value(Arc::new(MemoryKeyValue::default()))).await;
 }
 
-/// With the smallest messages that a lattice is likely to allow.
-#[tokio::test(flavor = "multi_thread")]
-async fn remote_redb_passes_the_conformance_suite_over_nats_with_small_messages() {
-    redb_conforms(Pair::on_nats("max_payload: 65536").await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn remote_sqlite_passes_the_conformance_suite_in_process() {
-    sqlite_conforms(Pair::in_memory().await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn remote_sqlite_passes_the_conformance_suite_over_nats() {
-    sqlite_conforms(Pair::on_nats("").await).await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_memory_blob_store_passes_the_conformance_suite_in_process() {
     let pair = Pair::in_memory().await;
@@ -107,12 +91,32 @@ async fn remote_memory_blob_store_passes_the_conformance_suite_in_process() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn remote_blob_store_in_files_passes_the_conformance_suite_over_nats() {
-    files_conform(Pair::on_nats("").await).await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn remote_blob_store_in_files_passes_the_suite_over_nats_with_small_messages() {
-    files_conform(Pair::on_nats("max_payload: 65536").await).await;
+    /// With the smallest messages that a lattice is likely to allow.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn remote_redb_passes_the_conformance_suite_over_nats_with_small_messages() {
+        redb_conforms(Pair::on_nats("max_payload: 65536").await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn remote_sqlite_passes_the_conformance_suite_in_process() {
+        sqlite_conforms(Pair::in_memory().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn remote_sqlite_passes_the_conformance_suite_over_nats() {
+        sqlite_conforms(Pair::on_nats("").await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn remote_blob_store_in_files_passes_the_conformance_suite_over_nats() {
+        files_conform(Pair::on_nats("").await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn remote_blob_store_in_files_passes_the_suite_over_nats_with_small_messages() {
+        files_conform(Pair::on_nats("max_payload: 65536").await).await;
+    }
 }

@@ -114,32 +114,6 @@ async fn calls_follow_a_provider_to_the_next_run_of_its_host() {
 }
 
 #[tokio::test]
-async fn lost_reply_is_reported_as_possibly_executed() {
-    let mut table = Table::new(Pair::on_nats("").await).await;
-    let mut transaction = table.remote.begin(None).await.unwrap();
-    transaction.execute(INSERT, Vec::new()).await.unwrap();
-    let mut held = Sql::begin(&*table.local, None);
-    // The open transaction blocks this write until the server is gone, and its answer with it.
-    let waits = async {
-        assert!(futures::poll!(&mut held).is_pending());
-        let update = table.remote.execute(INSERT, Vec::new(), None).await;
-        assert!(matches!(update, Err(SqlError::MayHaveCommitted)), "{update:?}");
-    };
-    let mut nats = table.pair.nats.take().unwrap();
-    let provided = table.provided.clone();
-    let killed = async {
-        while provided.stats().calls < 3 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        nats.kill();
-    };
-    futures::future::join(waits, killed).await;
-    let error = transaction.commit().await.unwrap_err();
-    // The commit was not sent at all.
-    assert!(matches!(error, SqlError::Unavailable { .. }), "{error:?}");
-}
-
-#[tokio::test]
 async fn remote_transaction_is_rolled_back_when_its_caller_host_is_gone() {
     let table = Table::new(Pair::in_memory().await).await;
     let mut transaction = table.remote.begin(None).await.unwrap();
@@ -296,4 +270,34 @@ async fn statement_to_an_unresponsive_host_ends_at_its_deadline() {
         matches!(error, SqlError::DeadlineExceeded | SqlError::Busy),
         "{error:?}"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn lost_reply_is_reported_as_possibly_executed() {
+        let mut table = Table::new(Pair::on_nats("").await).await;
+        let mut transaction = table.remote.begin(None).await.unwrap();
+        transaction.execute(INSERT, Vec::new()).await.unwrap();
+        let mut held = Sql::begin(&*table.local, None);
+        // The open transaction blocks this write until the server is gone, and its answer with it.
+        let waits = async {
+            assert!(futures::poll!(&mut held).is_pending());
+            let update = table.remote.execute(INSERT, Vec::new(), None).await;
+            assert!(matches!(update, Err(SqlError::MayHaveCommitted)), "{update:?}");
+        };
+        let mut nats = table.pair.nats.take().unwrap();
+        let provided = table.provided.clone();
+        let killed = async {
+            while provided.stats().calls < 3 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            nats.kill();
+        };
+        futures::future::join(waits, killed).await;
+        let error = transaction.commit().await.unwrap_err();
+        // The commit was not sent at all.
+        assert!(matches!(error, SqlError::Unavailable { .. }), "{error:?}");
+    }
 }

@@ -515,41 +515,6 @@ async fn call_outside_the_interface_is_refused_as_not_started() {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
-
-    /// Random arguments and random answers are errors, unless they happen to have the types in the WIT.
-    #[test]
-    fn malformed_requests_are_errors(args in proptest::collection::vec(any::<u8>(), 0..200), at in 0..24_usize) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let names = [
-                "get", "set", "delete", "exists", "list-keys", "increment", "compare-and-swap", "get-many", "set-many",
-                "delete-many", "open", "write", "run", "read",
-            ];
-            let function = names[at % names.len()];
-            let interface = if at % names.len() < 10 { KEY_VALUE } else { weft_remote::PARTS };
-            let provided = Provided::new(Backend::KeyValue(Arc::new(MemoryKeyValue::default())), "r", 1 << 20);
-            let wit = Wit::read();
-            let called = provided.call(invocation(interface, function, args.clone().into())).await;
-            assert!(called.is_err() || is_valid(&wit.function(interface, function).0, &args), "{function}");
-            let is_answer = |function| is_valid(&wit.function(KEY_VALUE, function).1, &args);
-
-            let hub = Hub::new();
-            let (subjects, address) = (Subjects::new("one").unwrap(), Address::new("h", 1).unwrap());
-            let service = Arc::new(Always(args.clone().into()));
-            let server = Server::new(address.clone(), MonotonicClock::starting_at(1), service, None);
-            let transport = hub.join();
-            let _served = server.serve(&transport, &subjects, "default").await.unwrap();
-            let remote = User::start(hub.join()).remote("p");
-            remote.set_host(&address).unwrap();
-            let store = RemoteKeyValue::new(remote);
-            assert!(store.get(&bucket(), "k").await.is_err() || is_answer("get"));
-            assert!(store.get_many(&bucket(), &["k".to_owned()]).await.is_err() || is_answer("get-many"));
-        });
-    }
-}
-
 /// Answers every call with the same bytes.
 pub(crate) struct Always(pub(crate) Bytes);
 
@@ -561,5 +526,44 @@ impl Service for Always {
 
     fn load(&self) -> u32 {
         0
+    }
+}
+
+mod slow {
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
+
+        /// Random arguments and random answers are errors, unless they happen to have the types in the WIT.
+        #[test]
+        fn malformed_requests_are_errors(args in proptest::collection::vec(any::<u8>(), 0..200), at in 0..24_usize) {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                let names = [
+                    "get", "set", "delete", "exists", "list-keys", "increment", "compare-and-swap", "get-many", "set-many",
+                    "delete-many", "open", "write", "run", "read",
+                ];
+                let function = names[at % names.len()];
+                let interface = if at % names.len() < 10 { KEY_VALUE } else { weft_remote::PARTS };
+                let provided = Provided::new(Backend::KeyValue(Arc::new(MemoryKeyValue::default())), "r", 1 << 20);
+                let wit = Wit::read();
+                let called = provided.call(invocation(interface, function, args.clone().into())).await;
+                assert!(called.is_err() || is_valid(&wit.function(interface, function).0, &args), "{function}");
+                let is_answer = |function| is_valid(&wit.function(KEY_VALUE, function).1, &args);
+
+                let hub = Hub::new();
+                let (subjects, address) = (Subjects::new("one").unwrap(), Address::new("h", 1).unwrap());
+                let service = Arc::new(Always(args.clone().into()));
+                let server = Server::new(address.clone(), MonotonicClock::starting_at(1), service, None);
+                let transport = hub.join();
+                let _served = server.serve(&transport, &subjects, "default").await.unwrap();
+                let remote = User::start(hub.join()).remote("p");
+                remote.set_host(&address).unwrap();
+                let store = RemoteKeyValue::new(remote);
+                assert!(store.get(&bucket(), "k").await.is_err() || is_answer("get"));
+                assert!(store.get_many(&bucket(), &["k".to_owned()]).await.is_err() || is_answer("get-many"));
+            });
+        }
     }
 }

@@ -126,44 +126,48 @@ async fn fill(disk: &Path) {
     assert_eq!(numbers(&database).await, answered);
 }
 
-#[tokio::test]
-async fn sqlite_database_on_a_full_disk_stays_readable_and_recovers() {
-    if let Some(disk) = std::env::var_os(DISK) {
-        return fill(Path::new(&disk)).await;
-    }
-    let folder = tempfile::tempdir().unwrap();
-    // In separate namespaces, so that this needs no privileges and leaves nothing behind.
-    let own = |command: &[&str]| {
-        let mut unshare = Command::new("unshare");
-        unshare
-            .args(["--user", "--map-root-user", "--mount"])
-            .args(command);
-        unshare
-    };
-    let mount = "mount -t tmpfs -o size=20m none \"$0\"";
-    let may_mount = own(&["sh", "-c", mount]).arg(folder.path()).status();
-    let mut child = if may_mount.is_ok_and(|status| status.success()) {
-        own(&["sh", "-c", &format!("{mount} && exec \"$@\"")])
-    } else {
-        // The signal would end the process before the write fails.
-        let mut child = Command::new("sh");
-        child.args(["-c", "trap '' XFSZ; exec \"$@\""]).env(BOUNDED, "1");
+mod kernel {
+    use super::*;
+
+    #[tokio::test]
+    async fn sqlite_database_on_a_full_disk_stays_readable_and_recovers() {
+        if let Some(disk) = std::env::var_os(DISK) {
+            return fill(Path::new(&disk)).await;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        // In separate namespaces, so that this needs no privileges and leaves nothing behind.
+        let own = |command: &[&str]| {
+            let mut unshare = Command::new("unshare");
+            unshare
+                .args(["--user", "--map-root-user", "--mount"])
+                .args(command);
+            unshare
+        };
+        let mount = "mount -t tmpfs -o size=20m none \"$0\"";
+        let may_mount = own(&["sh", "-c", mount]).arg(folder.path()).status();
+        let mut child = if may_mount.is_ok_and(|status| status.success()) {
+            own(&["sh", "-c", &format!("{mount} && exec \"$@\"")])
+        } else {
+            // The signal would end the process before the write fails.
+            let mut child = Command::new("sh");
+            child.args(["-c", "trap '' XFSZ; exec \"$@\""]).env(BOUNDED, "1");
+            child
+        };
         child
-    };
-    child
-        .arg(folder.path())
-        .arg(std::env::current_exe().unwrap())
-        .args([
-            "full::sqlite_database_on_a_full_disk_stays_readable_and_recovers",
-            "--exact",
-            "--nocapture",
-        ])
-        .env(DISK, folder.path());
-    let output = child.output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && text.contains("1 passed"),
-        "{text}{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+            .arg(folder.path())
+            .arg(std::env::current_exe().unwrap())
+            .args([
+                "full::kernel::sqlite_database_on_a_full_disk_stays_readable_and_recovers",
+                "--exact",
+                "--nocapture",
+            ])
+            .env(DISK, folder.path());
+        let output = child.output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success() && text.contains("1 passed"),
+            "{text}{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
 }

@@ -229,66 +229,6 @@ async fn violation_of_a_deferred_key_leaves_no_transaction_open() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn too_deeply_nested_statement_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let database = open(&folder.path().join("a.sqlite")).unwrap();
-    let nest = |open: &str, middle: &str, close: &str, depth: usize| {
-        format!("SELECT {}{middle}{}", open.repeat(depth), close.repeat(depth))
-    };
-    for depth in [50, 190, 2_000] {
-        for statement in [
-            nest("(", "1", ")", depth),
-            nest("-", "1", "", depth),
-            nest("(SELECT ", "1", ")", depth),
-            nest("* FROM (SELECT ", "1", ")", depth),
-            nest("1 UNION ALL SELECT ", "1", "", depth),
-            nest("abs(", "1", ")", depth),
-        ] {
-            // The statement may be refused or not, but the process must survive.
-            drop(ask(&database, &statement).await);
-        }
-    }
-    run(&database, "CREATE VIEW v0 AS SELECT 1 AS a").await.unwrap();
-    let mut views = 0;
-    for view in 1..2_500 {
-        let create = format!("CREATE VIEW v{view} AS SELECT a FROM v{}", view - 1);
-        if run(&database, &create).await.is_err() {
-            break;
-        }
-        views = view;
-        if view % 250 == 0 {
-            drop(ask(&database, &format!("SELECT a FROM v{view}")).await);
-        }
-    }
-    drop(ask(&database, &format!("SELECT a FROM v{views}")).await);
-    assert!(views < 2_499, "the number of nested views is unlimited");
-    assert_eq!(
-        ask(&database, "SELECT 1").await.unwrap(),
-        [[SqlValue::Integer(1)]]
-    );
-}
-
-#[tokio::test]
-async fn long_query_moves_off_its_callers_thread() {
-    let folder = tempfile::tempdir().unwrap();
-    let database = open(&folder.path().join("a.sqlite")).unwrap();
-    // Short at first, because of its parameter, and so prepared; long at last.
-    let count =
-        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < $1) SELECT count(*) FROM n";
-    for to in [10, 10, 3_000_000] {
-        let mut query = Box::pin(Sql::query(&database, count, vec![SqlValue::Integer(to)], None));
-        let at_once = futures::poll!(&mut query).is_ready();
-        assert!(
-            !at_once || to == 10,
-            "the long read ran on its caller's thread to the end"
-        );
-        if !at_once {
-            assert_eq!(query.await.unwrap().rows, [[SqlValue::Integer(to)]]);
-        }
-    }
-}
-
 #[test]
 fn says_what_is_wrong_with_a_file() {
     let folder = tempfile::tempdir().unwrap();
@@ -423,5 +363,68 @@ async fn last_row_id_is_that_of_the_transaction_and_an_error_outside() {
             .await
             .unwrap();
         assert_eq!(found.rows, [[SqlValue::Integer(id)]]);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn too_deeply_nested_statement_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = open(&folder.path().join("a.sqlite")).unwrap();
+        let nest = |open: &str, middle: &str, close: &str, depth: usize| {
+            format!("SELECT {}{middle}{}", open.repeat(depth), close.repeat(depth))
+        };
+        for depth in [50, 190, 2_000] {
+            for statement in [
+                nest("(", "1", ")", depth),
+                nest("-", "1", "", depth),
+                nest("(SELECT ", "1", ")", depth),
+                nest("* FROM (SELECT ", "1", ")", depth),
+                nest("1 UNION ALL SELECT ", "1", "", depth),
+                nest("abs(", "1", ")", depth),
+            ] {
+                // The statement may be refused or not, but the process must survive.
+                drop(ask(&database, &statement).await);
+            }
+        }
+        run(&database, "CREATE VIEW v0 AS SELECT 1 AS a").await.unwrap();
+        let mut views = 0;
+        for view in 1..2_500 {
+            let create = format!("CREATE VIEW v{view} AS SELECT a FROM v{}", view - 1);
+            if run(&database, &create).await.is_err() {
+                break;
+            }
+            views = view;
+            if view % 250 == 0 {
+                drop(ask(&database, &format!("SELECT a FROM v{view}")).await);
+            }
+        }
+        drop(ask(&database, &format!("SELECT a FROM v{views}")).await);
+        assert!(views < 2_499, "the number of nested views is unlimited");
+        assert_eq!(
+            ask(&database, "SELECT 1").await.unwrap(),
+            [[SqlValue::Integer(1)]]
+        );
+    }
+
+    #[tokio::test]
+    async fn long_query_moves_off_its_callers_thread() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = open(&folder.path().join("a.sqlite")).unwrap();
+        // Short at first, because of its parameter, and so prepared; long at last.
+        let count = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < $1) SELECT count(*) FROM n";
+        for to in [10, 10, 3_000_000] {
+            let mut query = Box::pin(Sql::query(&database, count, vec![SqlValue::Integer(to)], None));
+            let at_once = futures::poll!(&mut query).is_ready();
+            assert!(
+                !at_once || to == 10,
+                "the long read ran on its caller's thread to the end"
+            );
+            if !at_once {
+                assert_eq!(query.await.unwrap().rows, [[SqlValue::Integer(to)]]);
+            }
+        }
     }
 }

@@ -353,38 +353,6 @@ async fn host_refuses_another_name_than_its_data_folder_has() {
 }
 
 #[tokio::test]
-async fn host_without_a_name_generates_one_and_keeps_it() {
-    let nats = Nats::start("");
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), format!("nats: {}\ncontroller: true\n", nats.url())).unwrap();
-    let data = Arc::new(tempfile::tempdir().unwrap());
-    let name = async |host: &Weft| hosts_of(host).await[0]["host"].as_str().unwrap().to_owned();
-    let host = Weft::host_by(file.path(), &[], data);
-    let first = name(&host).await;
-    assert!(first.parse::<weft_compose::HostName>().is_ok(), "{first}");
-    let again = Weft::host_by(file.path(), &[], host.stop());
-    assert_eq!(name(&again).await, first);
-}
-
-#[tokio::test]
-async fn placement_on_missing_hosts_is_a_condition() {
-    let lattice = Lattice::of(2).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    lattice.cli(&["actor", "place", "hello", "--host", "h3"]);
-    for host in &lattice.hosts {
-        let told = [
-            "hello/hello",
-            "none of the hosts that the actor is placed on (h3)",
-        ];
-        conditions(host, &told, true).await;
-    }
-    assert_eq!(lattice.hosts[1].get("/").await.status, 503);
-    lattice.cli(&["actor", "place", "hello", "--host", "h2"]);
-    lattice.settle().await;
-    assert_eq!(lattice.hosts[0].get("/").await.status, 200);
-}
-
-#[tokio::test]
 async fn host_reads_settings_from_a_file_and_flags_override_it() {
     let nats = Nats::start("");
     let folder = tempfile::tempdir().unwrap();
@@ -460,4 +428,40 @@ providers:
         .find(|import| import["capability"].is_null())
         .unwrap();
     assert!(other["providers"].is_null(), "{other}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn host_without_a_name_generates_one_and_keeps_it() {
+        let nats = Nats::start("");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), format!("nats: {}\ncontroller: true\n", nats.url())).unwrap();
+        let data = Arc::new(tempfile::tempdir().unwrap());
+        let name = async |host: &Weft| hosts_of(host).await[0]["host"].as_str().unwrap().to_owned();
+        let host = Weft::host_by(file.path(), &[], data);
+        let first = name(&host).await;
+        assert!(first.parse::<weft_compose::HostName>().is_ok(), "{first}");
+        let again = Weft::host_by(file.path(), &[], host.stop());
+        assert_eq!(name(&again).await, first);
+    }
+
+    #[tokio::test]
+    async fn placement_on_missing_hosts_is_a_condition() {
+        let lattice = Lattice::of(2).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        lattice.cli(&["actor", "place", "hello", "--host", "h3"]);
+        for host in &lattice.hosts {
+            let told = [
+                "hello/hello",
+                "none of the hosts that the actor is placed on (h3)",
+            ];
+            conditions(host, &told, true).await;
+        }
+        assert_eq!(lattice.hosts[1].get("/").await.status, 503);
+        lattice.cli(&["actor", "place", "hello", "--host", "h2"]);
+        lattice.settle().await;
+        assert_eq!(lattice.hosts[0].get("/").await.status, 200);
+    }
 }

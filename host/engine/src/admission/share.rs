@@ -219,33 +219,37 @@ mod tests {
         }
     }
 
-    /// Threads take and release slots while reservations change: at the end all slots are free.
-    #[test]
-    fn concurrent_threads_lose_no_slot() {
-        const ROUNDS: usize = 20_000;
-        let common = Arc::new(CommonSlots::new(8));
-        let parts = Arc::new([AppShare::default(), AppShare::default()]);
-        std::thread::scope(|scope| {
-            for thread in 0..4 {
-                let (common, parts) = (common.clone(), parts.clone());
-                scope.spawn(move || {
-                    let part = &parts[thread % 2];
-                    for round in 0..ROUNDS {
-                        if part.take(&common, true) != Taken::No {
-                            if round % 8 == 0 {
-                                std::thread::yield_now();
+    mod slow {
+        use super::*;
+
+        /// Threads take and release slots while reservations change: at the end all slots are free.
+        #[test]
+        fn concurrent_threads_lose_no_slot() {
+            const ROUNDS: usize = 20_000;
+            let common = Arc::new(CommonSlots::new(8));
+            let parts = Arc::new([AppShare::default(), AppShare::default()]);
+            std::thread::scope(|scope| {
+                for thread in 0..4 {
+                    let (common, parts) = (common.clone(), parts.clone());
+                    scope.spawn(move || {
+                        let part = &parts[thread % 2];
+                        for round in 0..ROUNDS {
+                            if part.take(&common, true) != Taken::No {
+                                if round % 8 == 0 {
+                                    std::thread::yield_now();
+                                }
+                                part.free(&common);
                             }
-                            part.free(&common);
                         }
-                    }
-                });
-            }
-            for round in 0..ROUNDS / 10 {
-                parts[round % 2].reserve(&common, u32::try_from(round % 5).unwrap());
-            }
-        });
-        parts.iter().for_each(|part| part.reserve(&common, 0));
-        assert_eq!((parts[0].used(), parts[1].used()), (0, 0));
-        assert_eq!(common.free(), 8);
+                    });
+                }
+                for round in 0..ROUNDS / 10 {
+                    parts[round % 2].reserve(&common, u32::try_from(round % 5).unwrap());
+                }
+            });
+            parts.iter().for_each(|part| part.reserve(&common, 0));
+            assert_eq!((parts[0].used(), parts[1].used()), (0, 0));
+            assert_eq!(common.free(), 8);
+        }
     }
 }

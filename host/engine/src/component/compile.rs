@@ -473,14 +473,6 @@ mod tests {
         );
     }
 
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn compile_process_without_processor_time_is_started_again_at_normal_priority() {
-        compiled_by(&format!("[ -n \"${NORMAL_PRIORITY}\" ] || exec sleep 1000"))
-            .await
-            .unwrap();
-    }
-
     #[tokio::test]
     async fn error_names_the_exit_status_and_output_of_the_compile_process() {
         let killed = compiled_by("kill -KILL $$").await.unwrap_err();
@@ -507,5 +499,17 @@ mod tests {
             .await
             .unwrap_err();
         assert!(error.to_string().len() < 2 * STDERR_LEN_MAX as usize, "{error}");
+    }
+
+    mod slow {
+        use super::*;
+
+        #[cfg(target_os = "linux")]
+        #[tokio::test]
+        async fn compile_process_without_processor_time_is_started_again_at_normal_priority() {
+            compiled_by(&format!("[ -n \"${NORMAL_PRIORITY}\" ] || exec sleep 1000"))
+                .await
+                .unwrap();
+        }
     }
 }

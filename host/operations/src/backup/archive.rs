@@ -243,25 +243,6 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_byte_and_no_cut_gives_other_data() {
-        let (header, bytes) = backup_of_folder();
-        let expected = (header, vec![7; 700]);
-        assert_eq!(unpacked(&bytes).unwrap(), expected);
-        // The archive ends with the checksum, its padding, and two empty blocks.
-        let checksum_end = bytes.len() - 3 * 512 + 64;
-        for at in (0..checksum_end).step_by(7) {
-            assert!(unpacked(&bytes[..at]).is_err(), "cut at {at}");
-            let mut changed = bytes.clone();
-            changed[at] ^= 0x21;
-            // A byte of padding may change without effect.
-            assert!(
-                unpacked(&changed).ok().is_none_or(|found| found == expected),
-                "changed at {at}"
-            );
-        }
-    }
-
-    #[test]
     fn entry_outside_of_the_data_or_a_link_is_rejected() {
         let (_, bytes) = backup_of_folder();
         for (name, kind) in [
@@ -276,6 +257,29 @@ mod tests {
             entry.set_cksum();
             let error = unpacked(&[&bytes[..1024], entry.as_bytes()].concat()).unwrap_err();
             assert!(error.to_string().contains("does not belong"), "{name}: {error}");
+        }
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn no_changed_byte_and_no_cut_gives_other_data() {
+            let (header, bytes) = backup_of_folder();
+            let expected = (header, vec![7; 700]);
+            assert_eq!(unpacked(&bytes).unwrap(), expected);
+            // The archive ends with the checksum, its padding, and two empty blocks.
+            let checksum_end = bytes.len() - 3 * 512 + 64;
+            for at in (0..checksum_end).step_by(7) {
+                assert!(unpacked(&bytes[..at]).is_err(), "cut at {at}");
+                let mut changed = bytes.clone();
+                changed[at] ^= 0x21;
+                // A byte of padding may change without effect.
+                assert!(
+                    unpacked(&changed).ok().is_none_or(|found| found == expected),
+                    "changed at {at}"
+                );
+            }
         }
     }
 }

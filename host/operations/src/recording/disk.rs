@@ -249,43 +249,47 @@ mod tests {
         .unwrap();
     }
 
-    #[test]
-    fn recordings_survive_a_restart_unless_they_are_old_damaged_displaced_or_of_a_deleted_app() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = Disk::new(folder.path().to_owned());
-        write(&disk, "failure", "a/b", true, AGE_MAX / 2);
-        write(&disk, "expired", "a/b", true, AGE_MAX * 2);
-        write(&disk, "damaged", "a/b", true, Duration::ZERO);
-        write(&disk, "deleted", "a/gone", true, Duration::ZERO);
-        (0..=SHELF_LEN_MAX)
-            .for_each(|number| write(&disk, &number.to_string(), "a/b", false, Duration::ZERO));
-        assert!(disk.read("expired", &[&keys(&disk)]).is_err());
-        let without_key = disk.read("failure", &[&Keyring::default()]);
-        assert_eq!(without_key.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-        assert!(
-            !fs::read_to_string(disk.path("failure"))
-                .unwrap()
-                .contains("invocations")
-        );
-        let text = fs::read(disk.path("damaged")).unwrap();
-        fs::write(disk.path("damaged"), &text[..text.len() - 5]).unwrap();
+    mod slow {
+        use super::*;
 
-        let disk = Disk::new(folder.path().to_owned());
-        disk.load();
-        disk.sweep(|summary| summary.app == "a/gone");
-        for (id, exists) in [
-            ("failure", true),
-            ("1", true),
-            ("0", false),
-            ("expired", false),
-            ("damaged", false),
-            ("deleted", false),
-        ] {
-            assert_eq!(
-                (disk.read(id, &[&keys(&disk)]).is_ok(), disk.path(id).exists()),
-                (exists, exists),
-                "{id}"
+        #[test]
+        fn recordings_survive_a_restart_unless_they_are_old_damaged_displaced_or_of_a_deleted_app() {
+            let folder = tempfile::tempdir().unwrap();
+            let disk = Disk::new(folder.path().to_owned());
+            write(&disk, "failure", "a/b", true, AGE_MAX / 2);
+            write(&disk, "expired", "a/b", true, AGE_MAX * 2);
+            write(&disk, "damaged", "a/b", true, Duration::ZERO);
+            write(&disk, "deleted", "a/gone", true, Duration::ZERO);
+            (0..=SHELF_LEN_MAX)
+                .for_each(|number| write(&disk, &number.to_string(), "a/b", false, Duration::ZERO));
+            assert!(disk.read("expired", &[&keys(&disk)]).is_err());
+            let without_key = disk.read("failure", &[&Keyring::default()]);
+            assert_eq!(without_key.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+            assert!(
+                !fs::read_to_string(disk.path("failure"))
+                    .unwrap()
+                    .contains("invocations")
             );
+            let text = fs::read(disk.path("damaged")).unwrap();
+            fs::write(disk.path("damaged"), &text[..text.len() - 5]).unwrap();
+
+            let disk = Disk::new(folder.path().to_owned());
+            disk.load();
+            disk.sweep(|summary| summary.app == "a/gone");
+            for (id, exists) in [
+                ("failure", true),
+                ("1", true),
+                ("0", false),
+                ("expired", false),
+                ("damaged", false),
+                ("deleted", false),
+            ] {
+                assert_eq!(
+                    (disk.read(id, &[&keys(&disk)]).is_ok(), disk.path(id).exists()),
+                    (exists, exists),
+                    "{id}"
+                );
+            }
         }
     }
 }

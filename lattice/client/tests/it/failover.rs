@@ -123,34 +123,6 @@ async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn equal_messages_are_no_duplicates_and_a_held_connection_stays_for_its_reply() {
-    let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
-    let (moving, peer) = (
-        connect(settings(&leaving.url())).await.0,
-        connect(settings(&second.url())).await.0,
-    );
-    let mut ticks = moving.subscribe("ticks", None).await.unwrap();
-    until_reached(&peer, &moving).await;
-    for _ in 0..50 {
-        publish(&peer, "ticks", "7").await.unwrap();
-    }
-    until_reached(&peer, &moving).await;
-    let old = moving.current();
-    leave(&leaving, &moving, &peer).await;
-    // Through the overlap and the window of duplicates, and for as long as a slow call takes.
-    for _ in 0..100 {
-        publish(&peer, "ticks", "7").await.unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    publish(&peer, "ticks", "8").await.unwrap();
-    assert_eq!(
-        numbers(&mut ticks, 151).await,
-        [[7; 150].as_slice(), &[8]].concat()
-    );
-    assert!(old.is_connected());
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn announced_server_is_accepted_with_a_certificate_for_the_configured_name() {
     let folder = tempfile::tempdir().unwrap();
     let files = Certificate::for_name(folder.path(), "localhost");
@@ -176,4 +148,36 @@ async fn announced_server_is_accepted_with_a_certificate_for_the_configured_name
     };
     tokio::time::timeout(LONG, is_back).await.unwrap();
     until_reached(&client, &client).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn equal_messages_are_no_duplicates_and_a_held_connection_stays_for_its_reply() {
+        let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
+        let (moving, peer) = (
+            connect(settings(&leaving.url())).await.0,
+            connect(settings(&second.url())).await.0,
+        );
+        let mut ticks = moving.subscribe("ticks", None).await.unwrap();
+        until_reached(&peer, &moving).await;
+        for _ in 0..50 {
+            publish(&peer, "ticks", "7").await.unwrap();
+        }
+        until_reached(&peer, &moving).await;
+        let old = moving.current();
+        leave(&leaving, &moving, &peer).await;
+        // Through the overlap and the window of duplicates, and for as long as a slow call takes.
+        for _ in 0..100 {
+            publish(&peer, "ticks", "7").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        publish(&peer, "ticks", "8").await.unwrap();
+        assert_eq!(
+            numbers(&mut ticks, 151).await,
+            [[7; 150].as_slice(), &[8]].concat()
+        );
+        assert!(old.is_connected());
+    }
 }

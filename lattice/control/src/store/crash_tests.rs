@@ -87,52 +87,6 @@ fn fresh() -> Vec<u8> {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_and_nothing_is_half_there_wherever_the_power_goes() {
-    let (work, image) = (work(), fresh());
-    let tables = tables(&work);
-    let whole = Disk::with_image(image.clone());
-    let store = store_on(&whole).unwrap();
-    assert_eq!(run(&store, &work), work.len());
-    drop(store);
-
-    let steps = whole.steps();
-    assert!(steps > 30, "only {steps} steps: is every commit synced?");
-    for step in 0..steps {
-        let disk = Disk::with_image(image.clone());
-        disk.cut_power_at(step);
-        let acknowledged = store_on(&disk).map_or(0, |store| run(&store, &work));
-        for unsynced in [
-            Unsynced::Lost,
-            Unsynced::Kept,
-            Unsynced::Some(step),
-            Unsynced::Some(!step),
-        ] {
-            let context = format!("power cut at step {step}, {unsynced:?}");
-            // The power fails once more while the store recovers.
-            let disk = disk.restart(unsynced);
-            disk.cut_power_at(step % 7);
-            drop(store_on(&disk));
-            let store =
-                store_on(&disk.restart(unsynced)).unwrap_or_else(|error| panic!("{context}: {error:?}"));
-
-            let (table, index) = read(&store);
-            let there = usize::try_from(index.0).unwrap();
-            assert!(
-                there >= acknowledged,
-                "{context}: {acknowledged} acknowledged, {there} there"
-            );
-            assert_eq!(table, tables[there], "{context}");
-            // A sender without a result retries. No transaction is applied twice.
-            for (at, transaction) in work.iter().enumerate() {
-                let answer = block_on(store.commit(transaction.clone())).unwrap();
-                assert_eq!(answer, Index(at as u64 + 1), "{context}");
-            }
-            assert_eq!(read(&store).0, tables[work.len()], "{context}");
-        }
-    }
-}
-
-#[test]
 fn a_commit_is_acknowledged_and_seen_only_after_the_sync() {
     let disk = Disk::with_image(fresh());
     let store = store_on(&disk).unwrap();
@@ -203,4 +157,54 @@ fn fails_and_goes_on(step: u64) -> bool {
         Err(error) => panic!("{error}"),
     }
     first_answer.is_ok()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn nothing_acknowledged_is_lost_and_nothing_is_half_there_wherever_the_power_goes() {
+        let (work, image) = (work(), fresh());
+        let tables = tables(&work);
+        let whole = Disk::with_image(image.clone());
+        let store = store_on(&whole).unwrap();
+        assert_eq!(run(&store, &work), work.len());
+        drop(store);
+
+        let steps = whole.steps();
+        assert!(steps > 30, "only {steps} steps: is every commit synced?");
+        for step in 0..steps {
+            let disk = Disk::with_image(image.clone());
+            disk.cut_power_at(step);
+            let acknowledged = store_on(&disk).map_or(0, |store| run(&store, &work));
+            for unsynced in [
+                Unsynced::Lost,
+                Unsynced::Kept,
+                Unsynced::Some(step),
+                Unsynced::Some(!step),
+            ] {
+                let context = format!("power cut at step {step}, {unsynced:?}");
+                // The power fails once more while the store recovers.
+                let disk = disk.restart(unsynced);
+                disk.cut_power_at(step % 7);
+                drop(store_on(&disk));
+                let store =
+                    store_on(&disk.restart(unsynced)).unwrap_or_else(|error| panic!("{context}: {error:?}"));
+
+                let (table, index) = read(&store);
+                let there = usize::try_from(index.0).unwrap();
+                assert!(
+                    there >= acknowledged,
+                    "{context}: {acknowledged} acknowledged, {there} there"
+                );
+                assert_eq!(table, tables[there], "{context}");
+                // A sender without a result retries. No transaction is applied twice.
+                for (at, transaction) in work.iter().enumerate() {
+                    let answer = block_on(store.commit(transaction.clone())).unwrap();
+                    assert_eq!(answer, Index(at as u64 + 1), "{context}");
+                }
+                assert_eq!(read(&store).0, tables[work.len()], "{context}");
+            }
+        }
+    }
 }

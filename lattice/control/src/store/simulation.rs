@@ -657,47 +657,6 @@ const LOSSY: Faults = Faults {
 };
 
 #[test]
-fn controllers_grow_to_three_voters_and_agree() {
-    run_all(2, 3, CALM);
-}
-
-#[test]
-fn agrees_over_a_network_that_loses_doubles_and_reorders() {
-    run_all(10, 3, LOSSY);
-}
-
-#[test]
-fn agrees_after_crashes_and_partitions() {
-    let faults = Faults {
-        crashes: true,
-        partitions: true,
-        ..LOSSY
-    };
-    run_all(8, 3, faults);
-    run_all(3, 5, faults);
-}
-
-#[test]
-fn a_controller_with_other_records_gets_those_of_the_others() {
-    let faults = Faults {
-        crashes: true,
-        damage: true,
-        ..LOSSY
-    };
-    run_all(4, 3, faults);
-}
-
-#[test]
-fn agrees_while_lost_disks_are_replaced() {
-    let faults = Faults {
-        crashes: true,
-        losses: true,
-        ..LOSSY
-    };
-    run_all(4, 5, faults);
-}
-
-#[test]
 fn a_seed_gives_the_same_run_each_time() {
     let faults = Faults {
         crashes: true,
@@ -746,4 +705,49 @@ fn repeated_read_has_a_new_context_for_each_attempt() {
     let contexts: Vec<_> = contexts.collect();
     assert!(contexts.len() > 1, "{contexts:?}");
     assert_eq!(BTreeSet::from_iter(&contexts).len(), contexts.len());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn controllers_grow_to_three_voters_and_agree() {
+        run_all(2, 3, CALM);
+    }
+
+    #[test]
+    fn agrees_over_a_network_that_loses_doubles_and_reorders() {
+        run_all(10, 3, LOSSY);
+    }
+
+    #[test]
+    fn agrees_after_crashes_and_partitions() {
+        let faults = Faults {
+            crashes: true,
+            partitions: true,
+            ..LOSSY
+        };
+        run_all(8, 3, faults);
+        run_all(3, 5, faults);
+    }
+
+    #[test]
+    fn a_controller_with_other_records_gets_those_of_the_others() {
+        let faults = Faults {
+            crashes: true,
+            damage: true,
+            ..LOSSY
+        };
+        run_all(4, 3, faults);
+    }
+
+    #[test]
+    fn agrees_while_lost_disks_are_replaced() {
+        let faults = Faults {
+            crashes: true,
+            losses: true,
+            ..LOSSY
+        };
+        run_all(4, 5, faults);
+    }
 }

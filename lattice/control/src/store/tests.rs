@@ -445,20 +445,24 @@ fn recovery_keeps_the_changes_that_only_the_log_has() {
     }
 }
 
-/// A lone controller must not drop log entries before raft-rs has returned them as committed. raft-rs would count them
-/// as uncommitted indefinitely, and would drop proposals once that count neared its limit.
-#[tokio::test]
-async fn lone_controller_keeps_accepting_batches_that_are_larger_than_one_round() {
-    let store = store();
-    let value = Bytes::from(vec![7; VALUE_LEN_MAX]);
-    for round in 0..8 {
-        let commits = (0..12).map(|app| {
-            let keys = (0..10).map(|actor| format!("{app}/{actor}"));
-            store.commit(keys.fold(by(), |change, key| change.put(key, value.clone())))
-        });
-        let all = futures::future::try_join_all(commits);
-        let committed = tokio::time::timeout(std::time::Duration::from_secs(60), all).await;
-        assert!(matches!(committed, Ok(Ok(_))), "round {round}: {committed:?}");
+mod slow {
+    use super::*;
+
+    /// A lone controller must not drop log entries before raft-rs has returned them as committed. raft-rs would count them
+    /// as uncommitted indefinitely, and would drop proposals once that count neared its limit.
+    #[tokio::test]
+    async fn lone_controller_keeps_accepting_batches_that_are_larger_than_one_round() {
+        let store = store();
+        let value = Bytes::from(vec![7; VALUE_LEN_MAX]);
+        for round in 0..8 {
+            let commits = (0..12).map(|app| {
+                let keys = (0..10).map(|actor| format!("{app}/{actor}"));
+                store.commit(keys.fold(by(), |change, key| change.put(key, value.clone())))
+            });
+            let all = futures::future::try_join_all(commits);
+            let committed = tokio::time::timeout(std::time::Duration::from_secs(60), all).await;
+            assert!(matches!(committed, Ok(Ok(_))), "round {round}: {committed:?}");
+        }
+        assert_eq!(store.index(), Index(8 * 12));
     }
-    assert_eq!(store.index(), Index(8 * 12));
 }

@@ -173,29 +173,33 @@ async fn calls_continue_when_one_of_three_servers_is_killed() {
     assert!(started > 0, "none was on its way when the server was killed");
 }
 
-#[tokio::test]
-async fn no_call_is_lost_when_the_server_of_caller_and_callee_is_a_lame_duck() {
-    let mut cluster = Cluster::start::<3>("c", |_| String::new()).await;
-    let moved = cluster.join(1, "h1").await;
-    let caller = Host::start(moved.clone(), "one", "h1").await;
-    let (b, c) = (
-        Host::start(cluster.join(1, "h2").await, "one", "h2").await,
-        Host::start(cluster.join(2, "h3").await, "one", "h3").await,
-    );
-    caller.until_answered_by(&b).await;
-    caller.until_answered_by(&c).await;
-    let (mut calls, stop, answered) = (JoinSet::new(), CancellationToken::new(), Arc::default());
-    callers(&mut calls, &caller, &[&b, &c], &answered, &stop);
-    until_more(&answered).await;
-    cluster.servers[1].nats.enter_lame_duck_mode();
-    while !cluster.servers[1].nats.is_over() {
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_call_is_lost_when_the_server_of_caller_and_callee_is_a_lame_duck() {
+        let mut cluster = Cluster::start::<3>("c", |_| String::new()).await;
+        let moved = cluster.join(1, "h1").await;
+        let caller = Host::start(moved.clone(), "one", "h1").await;
+        let (b, c) = (
+            Host::start(cluster.join(1, "h2").await, "one", "h2").await,
+            Host::start(cluster.join(2, "h3").await, "one", "h3").await,
+        );
+        caller.until_answered_by(&b).await;
+        caller.until_answered_by(&c).await;
+        let (mut calls, stop, answered) = (JoinSet::new(), CancellationToken::new(), Arc::default());
+        callers(&mut calls, &caller, &[&b, &c], &answered, &stop);
         until_more(&answered).await;
+        cluster.servers[1].nats.enter_lame_duck_mode();
+        while !cluster.servers[1].nats.is_over() {
+            until_more(&answered).await;
+        }
+        until_more(&answered).await;
+        stop.cancel();
+        for Ended { body, outcome, .. } in calls.join_all().await.into_iter().flatten() {
+            let times = |host: &Host| host.echo.bodies.lock().get(&body).copied().unwrap_or(0);
+            assert_eq!((&outcome.unwrap(), times(&b) + times(&c)), (&body, 1));
+        }
+        assert_eq!(moved.stats().disconnects, 0);
     }
-    until_more(&answered).await;
-    stop.cancel();
-    for Ended { body, outcome, .. } in calls.join_all().await.into_iter().flatten() {
-        let times = |host: &Host| host.echo.bodies.lock().get(&body).copied().unwrap_or(0);
-        assert_eq!((&outcome.unwrap(), times(&b) + times(&c)), (&body, 1));
-    }
-    assert_eq!(moved.stats().disconnects, 0);
 }

@@ -196,60 +196,6 @@ async fn an_external_provider_may_use_its_own_subject_only() {
     assert!(provider.stats().server_errors >= 3);
 }
 
-#[tokio::test]
-async fn hosts_reach_only_their_own_lattice_and_inbox() {
-    let user = |user: &str, lattice: &str| {
-        let own = format!("[\"weft.{lattice}.>\", \"_INBOX_{user}.>\"]");
-        format!(
-            "{{ user: {user}, password: x, permissions: {{ subscribe: {own}, publish: {own}, allow_responses: {{ max: 1, expires: \"30s\" }} }} }}\n"
-        )
-    };
-    let users = [user("h1", "one"), user("h2", "one"), user("other", "two")].concat();
-    let server = Server::start(&format!("authorization {{ users: [\n{users}] }}"));
-    let join = async |user| {
-        NatsTransport::connect(&of_user(&server, user, user))
-            .await
-            .unwrap()
-    };
-    let (h1, h2, other) = (join("h1").await, join("h2").await, join("other").await);
-    let subjects = Subjects::new("one").unwrap();
-    let (control, heartbeats) = (
-        subjects.control("h1").unwrap(),
-        subjects.heartbeats("eu").unwrap(),
-    );
-    let serving = weft_lattice::transport::Serving { concurrency: 8 };
-    let fixed = || std::sync::Arc::new(Fixed);
-    let _served = h1.serve(control.clone(), serving, fixed()).await.unwrap();
-    // A host of the same lattice gets a reply.
-    let second = Duration::from_secs(2);
-    let asked = h2.request(&control, Bytes::new(), Duration::from_secs(20)).await;
-    assert_eq!(asked.unwrap(), "x");
-    // A host of another lattice may not send requests, subscribe, publish or serve.
-    assert!(other.request(&control, Bytes::new(), second).await.is_err());
-    let mut heard = other.subscribe(heartbeats.clone(), 8).await.unwrap();
-    let mut beats = h2.subscribe(heartbeats, 8).await.unwrap();
-    let beat = subjects.heartbeat("eu", "h1").unwrap();
-    other.publish(&beat, Bytes::from_static(b"forged")).await.unwrap();
-    other.round_trip().await.unwrap();
-    h1.publish(&beat, Bytes::from_static(b"own")).await.unwrap();
-    let _refused = other
-        .serve(subjects.control("h2").unwrap(), serving, fixed())
-        .await;
-    h1.round_trip().await.unwrap();
-    h2.round_trip().await.unwrap();
-    other.round_trip().await.unwrap();
-    let first = tokio::time::timeout(second, beats.next()).await.unwrap();
-    assert_eq!(first.unwrap(), "own");
-    assert!(futures::FutureExt::now_or_never(heard.next()).is_none());
-    let nobody = subjects.control("h2").unwrap();
-    let asked = h1.request(&nobody, Bytes::new(), second).await;
-    assert_eq!(asked, Err(TransportError::NoResponders(nobody)));
-    assert!(other.stats().server_errors >= 4);
-    // A host can't read the replies to other hosts of its lattice either.
-    let others = of_user(&server, "h2", "h1");
-    assert!(NatsTransport::connect(&others).await.is_err());
-}
-
 struct Fixed;
 
 impl weft_lattice::transport::Handler for Fixed {
@@ -259,5 +205,63 @@ impl weft_lattice::transport::Handler for Fixed {
 
     fn shed(&self, _: Bytes) -> Option<Bytes> {
         None
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn hosts_reach_only_their_own_lattice_and_inbox() {
+        let user = |user: &str, lattice: &str| {
+            let own = format!("[\"weft.{lattice}.>\", \"_INBOX_{user}.>\"]");
+            format!(
+                "{{ user: {user}, password: x, permissions: {{ subscribe: {own}, publish: {own}, allow_responses: {{ max: 1, expires: \"30s\" }} }} }}\n"
+            )
+        };
+        let users = [user("h1", "one"), user("h2", "one"), user("other", "two")].concat();
+        let server = Server::start(&format!("authorization {{ users: [\n{users}] }}"));
+        let join = async |user| {
+            NatsTransport::connect(&of_user(&server, user, user))
+                .await
+                .unwrap()
+        };
+        let (h1, h2, other) = (join("h1").await, join("h2").await, join("other").await);
+        let subjects = Subjects::new("one").unwrap();
+        let (control, heartbeats) = (
+            subjects.control("h1").unwrap(),
+            subjects.heartbeats("eu").unwrap(),
+        );
+        let serving = weft_lattice::transport::Serving { concurrency: 8 };
+        let fixed = || std::sync::Arc::new(Fixed);
+        let _served = h1.serve(control.clone(), serving, fixed()).await.unwrap();
+        // A host of the same lattice gets a reply.
+        let second = Duration::from_secs(2);
+        let asked = h2.request(&control, Bytes::new(), Duration::from_secs(20)).await;
+        assert_eq!(asked.unwrap(), "x");
+        // A host of another lattice may not send requests, subscribe, publish or serve.
+        assert!(other.request(&control, Bytes::new(), second).await.is_err());
+        let mut heard = other.subscribe(heartbeats.clone(), 8).await.unwrap();
+        let mut beats = h2.subscribe(heartbeats, 8).await.unwrap();
+        let beat = subjects.heartbeat("eu", "h1").unwrap();
+        other.publish(&beat, Bytes::from_static(b"forged")).await.unwrap();
+        other.round_trip().await.unwrap();
+        h1.publish(&beat, Bytes::from_static(b"own")).await.unwrap();
+        let _refused = other
+            .serve(subjects.control("h2").unwrap(), serving, fixed())
+            .await;
+        h1.round_trip().await.unwrap();
+        h2.round_trip().await.unwrap();
+        other.round_trip().await.unwrap();
+        let first = tokio::time::timeout(second, beats.next()).await.unwrap();
+        assert_eq!(first.unwrap(), "own");
+        assert!(futures::FutureExt::now_or_never(heard.next()).is_none());
+        let nobody = subjects.control("h2").unwrap();
+        let asked = h1.request(&nobody, Bytes::new(), second).await;
+        assert_eq!(asked, Err(TransportError::NoResponders(nobody)));
+        assert!(other.stats().server_errors >= 4);
+        // A host can't read the replies to other hosts of its lattice either.
+        let others = of_user(&server, "h2", "h1");
+        assert!(NatsTransport::connect(&others).await.is_err());
     }
 }

@@ -59,50 +59,54 @@ fn counted(server: &Server) -> BTreeMap<String, (u64, u64)> {
     hosts
 }
 
-#[tokio::test]
-async fn three_idle_hosts_cost_few_messages() {
-    let server = Server::start("");
-    let mut hosts = Vec::new();
-    for name in ["h1", "h2", "h3"] {
-        hosts.push(whole(&server, name).await);
-    }
-    // All know each other, one is the leader, and the others have not needed their own heartbeats for ten seconds.
-    for _ in 0..600 {
-        let all = hosts.iter().all(|host| host.membership.stats().alive == 3);
-        let leaders = hosts
-            .iter()
-            .filter(|host| host.membership.stats().region_leader)
-            .count();
-        if all && leaders == 1 {
-            break;
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn three_idle_hosts_cost_few_messages() {
+        let server = Server::start("");
+        let mut hosts = Vec::new();
+        for name in ["h1", "h2", "h3"] {
+            hosts.push(whole(&server, name).await);
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    tokio::time::sleep(Duration::from_secs(12)).await;
-    let (begin, before) = (Instant::now(), counted(&server));
-    tokio::time::sleep(long_or(Duration::from_secs(60), Duration::from_secs(6))).await;
-    let (seconds, after) = (begin.elapsed().as_secs_f64(), counted(&server));
-    assert_eq!(after.len(), 3);
-    let mut sum = (0.0, 0.0);
-    for (name, (messages, bytes)) in &after {
-        let (messages_before, bytes_before) = before[name];
-        let a_second = |after: u64, before: u64| (after - before) as f64 / seconds;
-        let (messages, bytes) = (
-            a_second(*messages, messages_before),
-            a_second(*bytes, bytes_before),
+        // All know each other, one is the leader, and the others have not needed their own heartbeats for ten seconds.
+        for _ in 0..600 {
+            let all = hosts.iter().all(|host| host.membership.stats().alive == 3);
+            let leaders = hosts
+                .iter()
+                .filter(|host| host.membership.stats().region_leader)
+                .count();
+            if all && leaders == 1 {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        let (begin, before) = (Instant::now(), counted(&server));
+        tokio::time::sleep(long_or(Duration::from_secs(60), Duration::from_secs(6))).await;
+        let (seconds, after) = (begin.elapsed().as_secs_f64(), counted(&server));
+        assert_eq!(after.len(), 3);
+        let mut sum = (0.0, 0.0);
+        for (name, (messages, bytes)) in &after {
+            let (messages_before, bytes_before) = before[name];
+            let a_second = |after: u64, before: u64| (after - before) as f64 / seconds;
+            let (messages, bytes) = (
+                a_second(*messages, messages_before),
+                a_second(*bytes, bytes_before),
+            );
+            eprintln!("{name}: {messages:.2} messages and {bytes:.0} bytes a second to and from it");
+            sum = (sum.0 + messages, sum.1 + bytes);
+        }
+        eprintln!(
+            "a host: {:.2} messages and {:.0} bytes a second",
+            sum.0 / 3.0,
+            sum.1 / 3.0
         );
-        eprintln!("{name}: {messages:.2} messages and {bytes:.0} bytes a second to and from it");
-        sum = (sum.0 + messages, sum.1 + bytes);
+        // A heartbeat of each, which the leader receives, and a digest that all do: 3.3, and one more or less in the
+        // measured time.
+        assert!(
+            sum.0 / 3.0 <= 4.0 && sum.1 / 3.0 <= 2_000.0,
+            "{sum:?} for three hosts"
+        );
     }
-    eprintln!(
-        "a host: {:.2} messages and {:.0} bytes a second",
-        sum.0 / 3.0,
-        sum.1 / 3.0
-    );
-    // A heartbeat of each, which the leader receives, and a digest that all do: 3.3, and one more or less in the
-    // measured time.
-    assert!(
-        sum.0 / 3.0 <= 4.0 && sum.1 / 3.0 <= 2_000.0,
-        "{sum:?} for three hosts"
-    );
 }

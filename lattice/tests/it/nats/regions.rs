@@ -113,63 +113,67 @@ async fn until_answered_from(ring: Ring, caller: &Member, targets: &weft_lattice
     panic!("no answer from {ring:?}");
 }
 
-#[tokio::test]
-async fn calls_stay_in_their_region_until_it_has_no_host() {
-    let world = World::start().await;
-    let proxy = Proxy::to(world.west.servers[1].port);
-    let cut = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "w2", Role::Calls);
-    let cut = NatsTransport::connect(&cut).await.unwrap();
-    let east = [
-        member(world.east.join(0, "e1").await, "e1", "east", "a").await,
-        member(world.east.join(1, "e2").await, "e2", "east", "b").await,
-    ];
-    let west = [
-        member(world.west.join(0, "w1").await, "w1", "west", "a").await,
-        member(cut, "w2", "west", "b").await,
-    ];
-    let edge = [
-        member(world.edge.join("l1").await, "l1", "edge", "a").await,
-        member(world.edge.join("l2").await, "l2", "edge", "b").await,
-    ];
-    let regions = [&east, &west, &edge];
-    until_they_see_each_other(&[&east[0], &east[1], &west[0], &west[1], &edge[0], &edge[1]]).await;
+mod slow {
+    use super::*;
 
-    // The second host of each region runs the target, and the first one calls it.
-    let callees = [&east[1].host, &west[1].host, &edge[1].host];
-    for [caller, _] in regions {
-        for callee in callees {
-            caller.host.until_answered_by(callee).await;
+    #[tokio::test]
+    async fn calls_stay_in_their_region_until_it_has_no_host() {
+        let world = World::start().await;
+        let proxy = Proxy::to(world.west.servers[1].port);
+        let cut = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "w2", Role::Calls);
+        let cut = NatsTransport::connect(&cut).await.unwrap();
+        let east = [
+            member(world.east.join(0, "e1").await, "e1", "east", "a").await,
+            member(world.east.join(1, "e2").await, "e2", "east", "b").await,
+        ];
+        let west = [
+            member(world.west.join(0, "w1").await, "w1", "west", "a").await,
+            member(cut, "w2", "west", "b").await,
+        ];
+        let edge = [
+            member(world.edge.join("l1").await, "l1", "edge", "a").await,
+            member(world.edge.join("l2").await, "l2", "edge", "b").await,
+        ];
+        let regions = [&east, &west, &edge];
+        until_they_see_each_other(&[&east[0], &east[1], &west[0], &west[1], &edge[0], &edge[1]]).await;
+
+        // The second host of each region runs the target, and the first one calls it.
+        let callees = [&east[1].host, &west[1].host, &edge[1].host];
+        for [caller, _] in regions {
+            for callee in callees {
+                caller.host.until_answered_by(callee).await;
+            }
         }
-    }
-    for [caller, callee] in regions {
-        let targets = caller.host.targets(&callees);
+        for [caller, callee] in regions {
+            let targets = caller.host.targets(&callees);
+            for _ in 0..30 {
+                let answer = caller.host.call(&targets, "echo", "x", LONG).await.unwrap();
+                assert_eq!(
+                    (answer.host, answer.ring),
+                    (callee.host.address.clone(), Ring::Region)
+                );
+            }
+        }
+
+        // A host that runs but can't be reached: its line is dead, and nobody is notified.
+        let from_west = west[0].host.targets(&callees);
+        proxy.lose_traffic();
+        let lost = until_answered_from(Ring::Far, &west[0], &from_west).await;
+        eprintln!("{lost} calls were not answered before they left the region");
+        // Its client finds another server of the cluster automatically, and then calls stay in the region again.
+        until_answered_from(Ring::Region, &west[0], &from_west).await;
+
+        // A host that crashes.
+        let from_east = east[0].host.targets(&callees);
+        let [caller, crashes] = east;
+        drop(crashes);
+        let lost = until_answered_from(Ring::Far, &caller, &from_east).await;
+        eprintln!("{lost} calls were not answered when their region had no host any more");
         for _ in 0..30 {
-            let answer = caller.host.call(&targets, "echo", "x", LONG).await.unwrap();
-            assert_eq!(
-                (answer.host, answer.ring),
-                (callee.host.address.clone(), Ring::Region)
-            );
+            let answer = caller.host.call(&from_east, "echo", "x", LONG).await.unwrap();
+            assert_eq!(answer.ring, Ring::Far);
         }
+        // All hosts notice it, in every region.
+        until_they_see_each_other(&[&caller, &west[0], &west[1], &edge[0], &edge[1]]).await;
     }
-
-    // A host that runs but can't be reached: its line is dead, and nobody is notified.
-    let from_west = west[0].host.targets(&callees);
-    proxy.lose_traffic();
-    let lost = until_answered_from(Ring::Far, &west[0], &from_west).await;
-    eprintln!("{lost} calls were not answered before they left the region");
-    // Its client finds another server of the cluster automatically, and then calls stay in the region again.
-    until_answered_from(Ring::Region, &west[0], &from_west).await;
-
-    // A host that crashes.
-    let from_east = east[0].host.targets(&callees);
-    let [caller, crashes] = east;
-    drop(crashes);
-    let lost = until_answered_from(Ring::Far, &caller, &from_east).await;
-    eprintln!("{lost} calls were not answered when their region had no host any more");
-    for _ in 0..30 {
-        let answer = caller.host.call(&from_east, "echo", "x", LONG).await.unwrap();
-        assert_eq!(answer.ring, Ring::Far);
-    }
-    // All hosts notice it, in every region.
-    until_they_see_each_other(&[&caller, &west[0], &west[1], &edge[0], &edge[1]]).await;
 }

@@ -136,73 +136,77 @@ impl Drop for Process {
     }
 }
 
-#[tokio::test]
-async fn a_stopped_process_is_skipped_and_runs_no_expired_call_when_it_continues() {
-    let server = Server::start("");
-    let address = Address::new("stopped", rand::random()).unwrap();
-    let process = Process::start(&server, &address);
-    let transport = server.join("h1").await;
-    let a = Host::start(transport.clone(), "one", "h1").await;
-    let other = Host::start(server.join("h2").await, "one", "h2").await;
-    let candidate = |address: &Address| Candidate {
-        address: address.clone(),
-        place: Locality::default(),
-        revision: 1,
-    };
-    let targets = |of: &[&Address]| {
-        let candidates: Vec<_> = of.iter().copied().map(candidate).collect();
-        a.client.targets("default", &candidates, vec![(1, 1)]).unwrap()
-    };
-    let both = Arc::new(targets(&[&address, &other.address]));
-    let only = targets(&[&address]);
-    for _ in 0..20 {
-        a.call(&both, "run", until(LONG), LONG).await.unwrap();
-    }
-    let before = a.call(&only, "run", until(LONG), LONG).await.unwrap().body;
+mod slow {
+    use super::*;
 
-    // No call is running there, so everything that it runs later was received after this.
-    process.stop().await;
-    let (stopped, for_so_long) = (
-        Instant::now(),
-        long_or(Duration::from_secs(10), Duration::from_secs(5)),
-    );
-    let ttl = Duration::from_millis(3_500);
-    let (mut calls, mut passed_over) = (JoinSet::new(), None);
-    while stopped.elapsed() < for_so_long {
-        let (client, both) = (a.client.clone(), both.clone());
-        calls.spawn(async move { client.call(&both, call("run", until(ttl), ttl, None)).await });
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        if passed_over.is_none() && a.client.is_ejected(&address) {
-            passed_over = Some((calls.len(), stopped.elapsed()));
+    #[tokio::test]
+    async fn a_stopped_process_is_skipped_and_runs_no_expired_call_when_it_continues() {
+        let server = Server::start("");
+        let address = Address::new("stopped", rand::random()).unwrap();
+        let process = Process::start(&server, &address);
+        let transport = server.join("h1").await;
+        let a = Host::start(transport.clone(), "one", "h1").await;
+        let other = Host::start(server.join("h2").await, "one", "h2").await;
+        let candidate = |address: &Address| Candidate {
+            address: address.clone(),
+            place: Locality::default(),
+            revision: 1,
+        };
+        let targets = |of: &[&Address]| {
+            let candidates: Vec<_> = of.iter().copied().map(candidate).collect();
+            a.client.targets("default", &candidates, vec![(1, 1)]).unwrap()
+        };
+        let both = Arc::new(targets(&[&address, &other.address]));
+        let only = targets(&[&address]);
+        for _ in 0..20 {
+            a.call(&both, "run", until(LONG), LONG).await.unwrap();
         }
-    }
-    let (before_it_was, after) = passed_over.expect("it was never passed over");
-    let unanswered = calls.join_all().await.into_iter().filter(Result::is_err).count();
-    eprintln!("it was passed over after {after:?}; {unanswered} calls had no answer");
-    // The probe found the host silent before the first waiting call ended, and no call was sent to it after that.
-    assert!(after < ttl, "{after:?}");
-    assert!(
-        (1..=before_it_was).contains(&unanswered),
-        "{unanswered} of {before_it_was}"
-    );
+        let before = a.call(&only, "run", until(LONG), LONG).await.unwrap().body;
 
-    process.signal("-CONT");
-    for _ in 0..600 {
-        if !a.client.is_ejected(&address) {
-            break;
+        // No call is running there, so everything that it runs later was received after this.
+        process.stop().await;
+        let (stopped, for_so_long) = (
+            Instant::now(),
+            long_or(Duration::from_secs(10), Duration::from_secs(5)),
+        );
+        let ttl = Duration::from_millis(3_500);
+        let (mut calls, mut passed_over) = (JoinSet::new(), None);
+        while stopped.elapsed() < for_so_long {
+            let (client, both) = (a.client.clone(), both.clone());
+            calls.spawn(async move { client.call(&both, call("run", until(ttl), ttl, None)).await });
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            if passed_over.is_none() && a.client.is_ejected(&address) {
+                passed_over = Some((calls.len(), stopped.elapsed()));
+            }
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        let (before_it_was, after) = passed_over.expect("it was never passed over");
+        let unanswered = calls.join_all().await.into_iter().filter(Result::is_err).count();
+        eprintln!("it was passed over after {after:?}; {unanswered} calls had no answer");
+        // The probe found the host silent before the first waiting call ended, and no call was sent to it after that.
+        assert!(after < ttl, "{after:?}");
+        assert!(
+            (1..=before_it_was).contains(&unanswered),
+            "{unanswered} of {before_it_was}"
+        );
+
+        process.signal("-CONT");
+        for _ in 0..600 {
+            if !a.client.is_ejected(&address) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let after = a.call(&only, "run", until(LONG), LONG).await.unwrap().body;
+        let counts = |body: &Bytes| -> (u32, u32) {
+            let (executed, expired) = std::str::from_utf8(body).unwrap().split_once(' ').unwrap();
+            (executed.parse().unwrap(), expired.parse().unwrap())
+        };
+        // Requests arrive in order, so those that waited came before this one.
+        assert_eq!(
+            counts(&after),
+            (counts(&before).0 + 1, 0),
+            "it ran what had expired"
+        );
+        assert!(transport.stats().connected);
     }
-    let after = a.call(&only, "run", until(LONG), LONG).await.unwrap().body;
-    let counts = |body: &Bytes| -> (u32, u32) {
-        let (executed, expired) = std::str::from_utf8(body).unwrap().split_once(' ').unwrap();
-        (executed.parse().unwrap(), expired.parse().unwrap())
-    };
-    // Requests arrive in order, so those that waited came before this one.
-    assert_eq!(
-        counts(&after),
-        (counts(&before).0 + 1, 0),
-        "it ran what had expired"
-    );
-    assert!(transport.stats().connected);
 }

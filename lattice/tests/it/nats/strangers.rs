@@ -91,109 +91,6 @@ async fn ask_all(
 }
 
 #[tokio::test]
-async fn invalid_messages_on_every_subject_have_no_effect() {
-    let server = Server::start("");
-    let (transport, stranger) = (server.join("h2").await, server.join("stranger").await);
-    let subjects = Subjects::new("one").unwrap();
-    let a = Host::start(server.join("h1").await, "one", "h1").await;
-    let b = Host::start(transport.clone(), "one", "h2").await;
-    let open = [
-        subjects.api_read("default").unwrap(),
-        subjects.api_write("default").unwrap(),
-        subjects.front("default", "shop", "catalog").unwrap(),
-    ];
-    let served = b.server.serve_clients(&transport, &subjects).await.unwrap();
-    let artifacts = holder(transport.clone(), "h2").await;
-    let (shared, address): (Arc<dyn Transport>, _) = (Arc::new(transport.clone()), b.address.clone());
-    let membership = Membership::start(shared, subjects.clone(), address, "eu", true, Bytes::new());
-    let membership = membership.await.unwrap();
-    while !membership.stats().region_leader {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let members = membership.members();
-    let (garbage, name) = (garbage(), b.address.as_str());
-
-    let requests = refused(&garbage, Request::decode);
-    let calls = subjects.call(name, "default").unwrap();
-    for subject in open.iter().chain([&calls]) {
-        for reply in ask_all(&stranger, subject, &requests, LONG).await {
-            let failure = Reply::decode(&reply.unwrap()).unwrap().outcome.unwrap_err();
-            assert!(!failure.may_have_started, "{failure}");
-            assert_eq!(failure.kind, FailureKind::Unavailable, "{failure}");
-        }
-    }
-    let controls = refused(&garbage, Control::decode);
-    let control = subjects.control(name).unwrap();
-    for reply in ask_all(&stranger, &control, &controls, UNANSWERED).await {
-        assert!(matches!(reply, Err(TransportError::Timeout { .. })), "{reply:?}");
-    }
-    let of_artifacts = refused(&garbage, ArtifactRequest::decode);
-    let artifact = subjects.artifact(artifacts.address.as_str()).unwrap();
-    for reply in ask_all(&stranger, &artifact, &of_artifacts, LONG).await {
-        let reply = ArtifactReply::decode(&reply.unwrap()).unwrap();
-        assert!(matches!(reply, ArtifactReply::Failed(_)), "{reply:?}");
-    }
-    let frames = refused(&garbage, Frame::decode);
-    let published = [
-        (subjects.stream(name).unwrap(), &frames),
-        (
-            subjects.heartbeat("eu", name).unwrap(),
-            &refused(&garbage, Heartbeat::decode),
-        ),
-        (
-            subjects.heartbeat("eu", "stranger").unwrap(),
-            &refused(&garbage, Heartbeat::decode),
-        ),
-        (subjects.view("eu").unwrap(), &refused(&garbage, Digest::decode)),
-    ];
-    for (subject, messages) in &published {
-        for message in *messages {
-            stranger.publish(subject, message.clone()).await.unwrap();
-        }
-    }
-    // Longer messages are not sent at all.
-    let longer = Bytes::from(vec![0; FULL + 1]);
-    let sent = stranger.request(&calls, longer.clone(), LONG).await;
-    assert!(
-        matches!(
-            sent,
-            Err(TransportError::TooLarge {
-                may_have_started: false,
-                ..
-            })
-        ),
-        "{sent:?}"
-    );
-    let sent = stranger.publish(&published[0].0, longer).await;
-    assert!(matches!(sent, Err(TransportError::TooLarge { .. })), "{sent:?}");
-
-    let answer = a.call(&a.targets(&[&b]), "echo", "x", LONG).await.unwrap();
-    assert_eq!(answer.body, "x");
-    assert_eq!(b.echo.executed.load(std::sync::atomic::Ordering::Relaxed), 1);
-    let malformed = 4 * requests.len() + controls.len();
-    assert_eq!(b.server.stats().malformed, malformed as u64);
-    while b.streams.stats().strays < frames.len() as u64 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    assert_eq!(b.streams.stats().strays, frames.len() as u64);
-    let digest = artifacts.store.put(bytes(1_000_000));
-    let other = holder(server.join("h3").await, "h3").await;
-    other
-        .artifacts
-        .fetch(digest, std::slice::from_ref(&artifacts.address))
-        .await
-        .unwrap();
-    assert_eq!(membership.members(), members);
-    assert!(!membership.stats().isolated && membership.stats().region_leader);
-    let stats = transport.stats();
-    assert_eq!(
-        (stats.disconnects, stats.slow_consumers, stats.server_errors),
-        (0, 0, 0)
-    );
-    drop(served);
-}
-
-#[tokio::test]
 async fn a_request_of_another_version_is_refused_with_the_known_version() {
     let server = Server::start("");
     let b = Host::start(server.join("h2").await, "one", "h2").await;
@@ -265,5 +162,112 @@ async fn a_call_may_have_run_if_its_reply_has_another_version() {
             "{failure}"
         );
         served.finish().await;
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn invalid_messages_on_every_subject_have_no_effect() {
+        let server = Server::start("");
+        let (transport, stranger) = (server.join("h2").await, server.join("stranger").await);
+        let subjects = Subjects::new("one").unwrap();
+        let a = Host::start(server.join("h1").await, "one", "h1").await;
+        let b = Host::start(transport.clone(), "one", "h2").await;
+        let open = [
+            subjects.api_read("default").unwrap(),
+            subjects.api_write("default").unwrap(),
+            subjects.front("default", "shop", "catalog").unwrap(),
+        ];
+        let served = b.server.serve_clients(&transport, &subjects).await.unwrap();
+        let artifacts = holder(transport.clone(), "h2").await;
+        let (shared, address): (Arc<dyn Transport>, _) = (Arc::new(transport.clone()), b.address.clone());
+        let membership = Membership::start(shared, subjects.clone(), address, "eu", true, Bytes::new());
+        let membership = membership.await.unwrap();
+        while !membership.stats().region_leader {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let members = membership.members();
+        let (garbage, name) = (garbage(), b.address.as_str());
+
+        let requests = refused(&garbage, Request::decode);
+        let calls = subjects.call(name, "default").unwrap();
+        for subject in open.iter().chain([&calls]) {
+            for reply in ask_all(&stranger, subject, &requests, LONG).await {
+                let failure = Reply::decode(&reply.unwrap()).unwrap().outcome.unwrap_err();
+                assert!(!failure.may_have_started, "{failure}");
+                assert_eq!(failure.kind, FailureKind::Unavailable, "{failure}");
+            }
+        }
+        let controls = refused(&garbage, Control::decode);
+        let control = subjects.control(name).unwrap();
+        for reply in ask_all(&stranger, &control, &controls, UNANSWERED).await {
+            assert!(matches!(reply, Err(TransportError::Timeout { .. })), "{reply:?}");
+        }
+        let of_artifacts = refused(&garbage, ArtifactRequest::decode);
+        let artifact = subjects.artifact(artifacts.address.as_str()).unwrap();
+        for reply in ask_all(&stranger, &artifact, &of_artifacts, LONG).await {
+            let reply = ArtifactReply::decode(&reply.unwrap()).unwrap();
+            assert!(matches!(reply, ArtifactReply::Failed(_)), "{reply:?}");
+        }
+        let frames = refused(&garbage, Frame::decode);
+        let published = [
+            (subjects.stream(name).unwrap(), &frames),
+            (
+                subjects.heartbeat("eu", name).unwrap(),
+                &refused(&garbage, Heartbeat::decode),
+            ),
+            (
+                subjects.heartbeat("eu", "stranger").unwrap(),
+                &refused(&garbage, Heartbeat::decode),
+            ),
+            (subjects.view("eu").unwrap(), &refused(&garbage, Digest::decode)),
+        ];
+        for (subject, messages) in &published {
+            for message in *messages {
+                stranger.publish(subject, message.clone()).await.unwrap();
+            }
+        }
+        // Longer messages are not sent at all.
+        let longer = Bytes::from(vec![0; FULL + 1]);
+        let sent = stranger.request(&calls, longer.clone(), LONG).await;
+        assert!(
+            matches!(
+                sent,
+                Err(TransportError::TooLarge {
+                    may_have_started: false,
+                    ..
+                })
+            ),
+            "{sent:?}"
+        );
+        let sent = stranger.publish(&published[0].0, longer).await;
+        assert!(matches!(sent, Err(TransportError::TooLarge { .. })), "{sent:?}");
+
+        let answer = a.call(&a.targets(&[&b]), "echo", "x", LONG).await.unwrap();
+        assert_eq!(answer.body, "x");
+        assert_eq!(b.echo.executed.load(std::sync::atomic::Ordering::Relaxed), 1);
+        let malformed = 4 * requests.len() + controls.len();
+        assert_eq!(b.server.stats().malformed, malformed as u64);
+        while b.streams.stats().strays < frames.len() as u64 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(b.streams.stats().strays, frames.len() as u64);
+        let digest = artifacts.store.put(bytes(1_000_000));
+        let other = holder(server.join("h3").await, "h3").await;
+        other
+            .artifacts
+            .fetch(digest, std::slice::from_ref(&artifacts.address))
+            .await
+            .unwrap();
+        assert_eq!(membership.members(), members);
+        assert!(!membership.stats().isolated && membership.stats().region_leader);
+        let stats = transport.stats();
+        assert_eq!(
+            (stats.disconnects, stats.slow_consumers, stats.server_errors),
+            (0, 0, 0)
+        );
+        drop(served);
     }
 }

@@ -306,24 +306,28 @@ mod tests {
     use super::*;
     use xtask::project::Project;
 
-    /// The short form. A paused home is replaced and resumes cut off, while the database moves to Postgres.
-    #[test]
-    fn short_chaos_run_loses_nothing() {
-        let (project, postgres) = (Project::find().unwrap(), weft_servers::Postgres::start());
-        let test = std::env::current_exe().unwrap();
-        let programs = test.ancestors().nth(2).unwrap();
-        let report = run(Run {
-            programs: Programs {
-                weft: programs.join("weft"),
-                load: PathBuf::new(),
-            },
-            guests: project.guests(),
-            scratch: programs.join("chaos-short"),
-            postgres: &postgres.url(),
-            plan: &"paused-home/1/0/2000+copy+revoke".parse().unwrap(),
-            has_budgets: false,
-        });
-        let Report { table, violations } = report.unwrap();
-        assert_eq!(violations, [""; 0], "{table}");
+    mod slow {
+        use super::*;
+
+        /// The short form. A paused home is replaced and resumes cut off, while the database moves to Postgres.
+        #[test]
+        fn short_chaos_run_loses_nothing() {
+            let (project, postgres) = (Project::find().unwrap(), weft_servers::Postgres::start());
+            let test = std::env::current_exe().unwrap();
+            let programs = test.ancestors().nth(2).unwrap();
+            let report = run(Run {
+                programs: Programs {
+                    weft: programs.join("weft"),
+                    load: PathBuf::new(),
+                },
+                guests: project.guests(),
+                scratch: programs.join("chaos-short"),
+                postgres: &postgres.url(),
+                plan: &"paused-home/1/0/2000+copy+revoke".parse().unwrap(),
+                has_budgets: false,
+            });
+            let Report { table, violations } = report.unwrap();
+            assert_eq!(violations, [""; 0], "{table}");
+        }
     }
 }

@@ -266,64 +266,6 @@ async fn counted(lattice: &Lattice, name: &str, label: &str) -> u64 {
     sum
 }
 
-/// A host once forwarded a client's call as its own, so the next host served the admin API to that client.
-#[tokio::test]
-async fn client_reaches_no_interface_of_hosts_or_providers_directly_or_forwarded() {
-    let restricted = RestrictedLattice::of(2).await;
-    restricted.deploy(&calls()).await;
-    restricted.done("operator", &["actor", "place", "callee", "--host", "h2"]);
-    restricted.lattice.settle().await;
-    let (client, _) = restricted.client().await;
-    let hosts = hosts_of(&restricted.lattice.hosts[0]).await;
-    let second = hosts.iter().find(|host| host["name"] == "h2").unwrap();
-    let of_second = format!(
-        "weft.default.h.{}.call.default",
-        second["address"].as_str().unwrap()
-    );
-    // This connection forwards calls as a released host does, which checks no interface.
-    let seed = std::fs::read_to_string(restricted.key("operator")).unwrap();
-    let options = ConnectOptions::with_nkey(seed).custom_inbox_prefix("_INBOX_cli");
-    let old_host = options.connect(restricted.lattice.nats.url()).await.unwrap();
-    let forwarded = |request| Request {
-        caller: "front:a test".to_owned(),
-        ..request
-    };
-    assert!(call_at(&old_host, &of_second, &forwarded(sum())).await.is_ok());
-
-    let of_hosts = [
-        "api",
-        "address",
-        "records",
-        "http",
-        "schedule",
-        "watch",
-        "migration",
-    ];
-    let of_providers = ["key-value", "sql", "blob-store", "parts"];
-    let of_hosts = of_hosts.map(|name| format!("weft:host/{name}@1.0.0"));
-    let of_providers = of_providers.map(|name| format!("weft:provider/{name}@1.0.0"));
-    for interface in of_hosts.iter().chain(&of_providers) {
-        let request = || Request {
-            target: sum().target,
-            interface: interface.clone(),
-            ..request_of_tool("/v1/apps", false)
-        };
-        let mut outcomes = vec![call_at(&old_host, &of_second, &forwarded(request())).await];
-        // Either host may accept the client's call.
-        for _ in 0..20 {
-            outcomes.push(call(&client, &request()).await);
-        }
-        for outcome in outcomes {
-            let failure = outcome.unwrap_err();
-            assert_eq!(
-                (failure.kind, failure.may_have_started),
-                (FailureKind::Denied, false)
-            );
-            assert!(failure.detail.contains("a client may call only"), "{failure}");
-        }
-    }
-}
-
 #[tokio::test]
 async fn nats_client_calls_actors_by_subject_and_reaches_nothing_else() {
     let restricted = RestrictedLattice::of(2).await;
@@ -440,30 +382,6 @@ async fn nats_client_calls_actors_by_subject_and_reaches_nothing_else() {
     .await;
 }
 
-#[tokio::test]
-async fn draining_a_host_fails_no_call_of_a_nats_client() {
-    let mut restricted = RestrictedLattice::of(3).await;
-    restricted.deploy(&calls()).await;
-    let (client, _) = restricted.client().await;
-    let leaving = restricted.lattice.hosts.remove(1);
-    let over = std::cell::Cell::new(false);
-    let calling = async |_: usize| {
-        let mut answers = 0;
-        while !over.get() {
-            assert_eq!(call(&client, &sum()).await, Ok(Bytes::from_static(&[0x81, 0x06])));
-            answers += 1;
-        }
-        answers
-    };
-    let stop = async {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        tokio::task::spawn_blocking(move || leaving.stop()).await.unwrap();
-        over.set(true);
-    };
-    let (answers, ()) = tokio::join!(futures::future::join_all((0..4).map(calling)), stop);
-    assert!(answers.iter().all(|count| *count > 0), "{answers:?}");
-}
-
 /// The component `hello` with `len` bytes of padding that nothing reads.
 fn padded(len: usize) -> Vec<u8> {
     let mut bytes = std::fs::read(guest(HELLO)).unwrap();
@@ -495,125 +413,6 @@ routes:
         component.display()
     ));
     app
-}
-
-#[tokio::test]
-async fn client_of_one_namespace_can_read_and_change_only_that_namespace() {
-    let restricted = RestrictedLattice::of(2).await;
-    restricted.deploy(&one("hello", HELLO)).await;
-    // The component is longer than a NATS message, and each part may be taken by a different host.
-    let app = team_app("team");
-    let file = app.path();
-    let file = file.to_str().unwrap();
-    // The route takes requests from the route `/` of another namespace.
-    restricted.in_team("writer", &["deploy", file]).unwrap_err();
-    restricted.lattice.hosts[0]
-        .cli(&["policy", "allow", "team", "route", "/team"])
-        .await;
-    let deployed = restricted.in_team("writer", &["deploy", file]).unwrap();
-    assert!(deployed.contains("app team/greeter"), "{deployed}");
-    restricted.lattice.settle().await;
-    for host in &restricted.lattice.hosts {
-        assert_eq!(host.get("/team/plain").await.status, 200);
-    }
-
-    // Send several requests, because any host may answer.
-    for _ in 0..6 {
-        let apps = restricted
-            .in_team("reader", &["get", "apps", "--output", "json"])
-            .unwrap();
-        let apps: serde_json::Value = serde_json::from_str(&apps).unwrap();
-        let apps = apps["apps"].as_array().unwrap();
-        assert_eq!(apps.len(), 1, "{apps:?}");
-        assert_eq!(apps[0]["name"], "team/greeter");
-        let by = apps[0]["by"].as_str().unwrap();
-        assert!(by.starts_with("lattice:tool:team as uid:"), "{by}");
-    }
-    for kind in [
-        "actors",
-        "providers",
-        "links",
-        "subscriptions",
-        "conditions",
-        "secrets",
-    ] {
-        let shown = restricted.in_team("reader", &["get", kind]).unwrap();
-        assert!(!shown.contains("default/"), "{kind}: {shown}");
-    }
-
-    // Requests for the whole lattice or for another namespace are denied.
-    let elsewhere = team_app("default");
-    let elsewhere = elsewhere.path();
-    let linked = AppFile::new(&format!(
-        "
-apiVersion: weft/v1
-namespace: team
-name: thief
-actors:
-  kv:
-    component: {}
-    links: {{ wasi:keyvalue: {{ provider: default/store/values }} }}
-",
-        component(crate::support::guests::KV)
-    ));
-    let linked = linked.path();
-    for (args, told) in [
-        (&["get", "hosts"][..], "whole lattice"),
-        (&["artifacts"], "whole lattice"),
-        (&["artifacts", "gc"], "whole lattice"),
-        (&["secret", "reseal"], "whole lattice"),
-        (&["get", "actors", "default/hello/hello"], "concerns `default`"),
-        (&["delete", "app", "default/hello"], "concerns `default`"),
-        (
-            &["actor", "place", "default/hello/hello", "--host", "h1"],
-            "concerns `default`",
-        ),
-        (
-            &["link", "put", "default/hello/hello", "wasi:keyvalue", "--to", "x"],
-            "concerns `default`",
-        ),
-        (&["call", "default/hello/hello", "a:b/c.d"], "concerns `default`"),
-        (&["deploy", elsewhere.to_str().unwrap()], "concerns `default`"),
-        (&["deploy", linked.to_str().unwrap()], "concerns `default`"),
-    ] {
-        let refused = restricted.in_team("writer", args).unwrap_err();
-        assert!(refused.contains(told), "{args:?}: {refused}");
-    }
-    // Short names are looked up only in the tool's namespace.
-    let unknown = restricted.in_team("writer", &["actor", "place", "nobody", "--host", "h1"]);
-    let unknown = unknown.unwrap_err();
-    assert!(unknown.contains("no actor `nobody`"), "{unknown}");
-
-    // The NATS server rejects writes by a read-only user, so no host sees them.
-    let refused = restricted
-        .in_team("reader", &["delete", "app", "team/greeter"])
-        .unwrap_err();
-    assert!(
-        refused.contains("publish to `weft.default.api.write.team`"),
-        "{refused}"
-    );
-    // Naming another namespace gives no access to it.
-    let other = restricted.run("writer", &["get", "apps", "--namespace", "default"]);
-    assert!(!other.status.success());
-    let other = String::from_utf8(other.stderr).unwrap();
-    assert!(other.contains("NATS"), "{other}");
-
-    // Any host accepts a change; the controller makes it.
-    for _ in 0..4 {
-        restricted
-            .in_team("writer", &["actor", "place", "hello", "--host", "h2"])
-            .unwrap();
-        restricted
-            .in_team("writer", &["actor", "unplace", "hello", "--host", "h2"])
-            .unwrap();
-    }
-    restricted
-        .in_team("writer", &["delete", "app", "team/greeter"])
-        .unwrap();
-    restricted.lattice.settle().await;
-    assert_eq!(restricted.lattice.hosts[1].get("/team/plain").await.status, 404);
-    assert_eq!(restricted.lattice.hosts[1].get("/").await.status, 200);
-    assert!(counted(&restricted.lattice, "weft_front_requests_total", "\"ok\"").await > 20);
 }
 
 #[tokio::test]
@@ -687,68 +486,6 @@ fn request_of_rest(namespace: &str, part: &HttpResponse) -> Request {
     }
 }
 
-#[tokio::test]
-async fn long_admin_response_reaches_only_its_client_in_several_messages() {
-    const APPS: usize = 12;
-    const ACTORS: usize = 50;
-    // The smallest payload limit that a plain body between hosts fits into.
-    let restricted = RestrictedLattice::of_with(2, "max_payload: 131072").await;
-    for app in 0..APPS {
-        let actors = (0..ACTORS).map(|at| format!("  actor-{at}: {{ component: {} }}\n", component(HELLO)));
-        let actors: String = actors.collect();
-        let head = "apiVersion: weft/v1\nnamespace: team";
-        restricted
-            .deploy(&AppFile::new(&format!(
-                "{head}\nname: app-{app}\nactors:\n{actors}"
-            )))
-            .await;
-    }
-    // Send several requests, because any host may answer, and any host may be asked for the remaining parts.
-    for _ in 0..6 {
-        let shown = restricted.in_team("reader", &["get", "actors", "--output", "json"]);
-        let shown = shown.unwrap();
-        let shown: Value = serde_json::from_str(&shown).unwrap();
-        assert_eq!(shown["actors"].as_array().unwrap().len(), APPS * ACTORS);
-    }
-
-    let reader = restricted.tool("reader", "team").await;
-    let stranger = restricted.tool("stranger", "other").await;
-    let own = async |request: &Request| call_at(&reader, "weft.default.api.read.team", request).await;
-    let refused = own(&request_of_tool("/v1/actors", false)).await.unwrap_err();
-    assert_eq!(refused.kind, FailureKind::Unavailable);
-    assert!(
-        refused.detail.contains("fetches responses in chunks"),
-        "{refused}"
-    );
-    let mut part = own(&request_of_tool("/v1/actors", true)).await.unwrap();
-    let mut whole = Vec::new();
-    let mut parts = 0;
-    loop {
-        parts += 1;
-        let answer = HttpResponse::decode(&part).unwrap();
-        whole.extend_from_slice(answer.body.as_ref().unwrap());
-        if !answer.headers.iter().any(|(name, _)| name == "weft-rest") {
-            break;
-        }
-        // Users with permissions for another namespace can't read the remaining part, and its owner can read it only
-        // once.
-        let stolen = request_of_rest("other", &answer);
-        let stolen = call_at(&stranger, "weft.default.api.read.other", &stolen).await;
-        assert_eq!(stolen.unwrap_err().kind, FailureKind::NotFound);
-        part = own(&request_of_rest("team", &answer)).await.unwrap();
-        let again = own(&request_of_rest("team", &answer)).await.unwrap_err();
-        assert_eq!(again.kind, FailureKind::NotFound);
-        assert!(again.detail.contains("repeat the original request"), "{again}");
-    }
-    assert!(parts >= 3, "{parts} parts");
-    let whole: Value = serde_json::from_slice(&whole).unwrap();
-    assert_eq!(whole["actors"].as_array().unwrap().len(), APPS * ACTORS);
-    assert_eq!(
-        counted(&restricted.lattice, "weft_front_answers_kept", "").await,
-        0
-    );
-}
-
 /// An app in the namespace `team` whose actor logs on request.
 fn talk() -> AppFile {
     AppFile::new(&format!(
@@ -768,80 +505,6 @@ routes:
 fn lines(text: &str) -> Vec<Value> {
     let line = |line| serde_json::from_str(line).unwrap();
     text.lines().map(line).collect()
-}
-
-#[tokio::test]
-async fn logs_of_all_hosts_can_be_followed_over_nats_within_the_clients_rights() {
-    let restricted = RestrictedLattice::of(2).await;
-    restricted.deploy(&one("fault", FAULT)).await;
-    restricted.deploy(&talk()).await;
-    for host in &restricted.lattice.hosts {
-        assert_eq!(host.get("/log?n=1&len=10").await.status, 200);
-        assert_eq!(host.get("/team/log?n=2&len=20").await.status, 200);
-    }
-    let json = ["--output", "json"];
-    let of = |lines: &[Value], host: &str, actor: Option<&str>| {
-        let is_it = |line: &&Value| line["logged_by"] == host && line["actor"].as_str() == actor;
-        lines.iter().filter(is_it).count()
-    };
-    let (other, own) = (Some("default/fault/fault"), Some("team/talk/fault"));
-
-    let all = lines(&restricted.done("operator", &[&["logs"], &json[..]].concat()));
-    for host in ["h1", "h2"] {
-        assert!(of(&all, host, None) > 0 && of(&all, host, other) > 0 && of(&all, host, own) > 1);
-    }
-    let of_second = restricted.done("operator", &[&["logs", "--host", "h2"], &json[..]].concat());
-    let of_second = lines(&of_second);
-    assert!(of(&of_second, "h2", None) > 0);
-    assert!(of_second.iter().all(|line| line["logged_by"] == "h2"));
-    let nobody = restricted.run("operator", &["logs", "--host", "h9"]);
-    let nobody = String::from_utf8(nobody.stderr).unwrap();
-    assert!(nobody.contains("no host `h9`"), "{nobody}");
-
-    for _ in 0..4 {
-        let seen = restricted
-            .in_team("reader", &[&["logs"], &json[..]].concat())
-            .unwrap();
-        let seen = lines(&seen);
-        assert!(of(&seen, "h1", own) > 1 && of(&seen, "h2", own) > 1);
-        assert!(seen.iter().all(|line| line["actor"].as_str() == own), "{seen:?}");
-    }
-    let last = ["logs", "--tail", "1", "--actor", "fault"];
-    let last = restricted
-        .in_team("reader", &[&last, &json[..]].concat())
-        .unwrap();
-    assert_eq!(last.lines().count(), 2, "{last}");
-    let refused = restricted.in_team("reader", &["logs", "--actor", "default/fault/fault"]);
-    let refused = refused.unwrap_err();
-    assert!(refused.contains("concerns `default`"), "{refused}");
-
-    let follow = ["logs", "-f", "--tail", "0", "--namespace", "team"];
-    let follower = restricted.follow("reader", &[&follow, &json[..]].concat());
-    let begin = std::time::Instant::now();
-    let came = |host: &str| follower.has(|line| line["logged_by"] == host && line["actor"].as_str() == own);
-    while !(came("h1") && came("h2")) {
-        assert!(begin.elapsed() < WAIT_MAX, "{:?}", follower.lines.lock());
-        for host in &restricted.lattice.hosts {
-            host.get("/team/log?n=1&len=10").await;
-            host.get("/log?n=1&len=10").await;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert!(!follower.has(|line| line["actor"].as_str() != own));
-    // The host that follows the logs for the client reads the other host's logs over a stream. Both hosts release the
-    // stream when the client stops asking.
-    assert!(counted(&restricted.lattice, "weft_stream_open", "").await > 0);
-    drop(follower);
-    let begin = std::time::Instant::now();
-    loop {
-        let kept = counted(&restricted.lattice, "weft_front_answers_kept", "").await;
-        let streams = counted(&restricted.lattice, "weft_stream_open", "").await;
-        if (kept, streams) == (0, 0) {
-            break;
-        }
-        assert!(begin.elapsed() < WAIT_MAX, "{kept} answers, {streams} streams");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
 }
 
 #[tokio::test]
@@ -884,5 +547,348 @@ async fn slow_log_reader_gets_the_number_of_missed_lines() {
             host.get("/team/log?n=100&len=1").await;
         }
         part = own(&request_of_rest("team", &part)).await;
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// A host once forwarded a client's call as its own, so the next host served the admin API to that client.
+    #[tokio::test]
+    async fn client_reaches_no_interface_of_hosts_or_providers_directly_or_forwarded() {
+        let restricted = RestrictedLattice::of(2).await;
+        restricted.deploy(&calls()).await;
+        restricted.done("operator", &["actor", "place", "callee", "--host", "h2"]);
+        restricted.lattice.settle().await;
+        let (client, _) = restricted.client().await;
+        let hosts = hosts_of(&restricted.lattice.hosts[0]).await;
+        let second = hosts.iter().find(|host| host["name"] == "h2").unwrap();
+        let of_second = format!(
+            "weft.default.h.{}.call.default",
+            second["address"].as_str().unwrap()
+        );
+        // This connection forwards calls as a released host does, which checks no interface.
+        let seed = std::fs::read_to_string(restricted.key("operator")).unwrap();
+        let options = ConnectOptions::with_nkey(seed).custom_inbox_prefix("_INBOX_cli");
+        let old_host = options.connect(restricted.lattice.nats.url()).await.unwrap();
+        let forwarded = |request| Request {
+            caller: "front:a test".to_owned(),
+            ..request
+        };
+        assert!(call_at(&old_host, &of_second, &forwarded(sum())).await.is_ok());
+
+        let of_hosts = [
+            "api",
+            "address",
+            "records",
+            "http",
+            "schedule",
+            "watch",
+            "migration",
+        ];
+        let of_providers = ["key-value", "sql", "blob-store", "parts"];
+        let of_hosts = of_hosts.map(|name| format!("weft:host/{name}@1.0.0"));
+        let of_providers = of_providers.map(|name| format!("weft:provider/{name}@1.0.0"));
+        for interface in of_hosts.iter().chain(&of_providers) {
+            let request = || Request {
+                target: sum().target,
+                interface: interface.clone(),
+                ..request_of_tool("/v1/apps", false)
+            };
+            let mut outcomes = vec![call_at(&old_host, &of_second, &forwarded(request())).await];
+            // Either host may accept the client's call.
+            for _ in 0..20 {
+                outcomes.push(call(&client, &request()).await);
+            }
+            for outcome in outcomes {
+                let failure = outcome.unwrap_err();
+                assert_eq!(
+                    (failure.kind, failure.may_have_started),
+                    (FailureKind::Denied, false)
+                );
+                assert!(failure.detail.contains("a client may call only"), "{failure}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn draining_a_host_fails_no_call_of_a_nats_client() {
+        let mut restricted = RestrictedLattice::of(3).await;
+        restricted.deploy(&calls()).await;
+        let (client, _) = restricted.client().await;
+        let leaving = restricted.lattice.hosts.remove(1);
+        let over = std::cell::Cell::new(false);
+        let calling = async |_: usize| {
+            let mut answers = 0;
+            while !over.get() {
+                assert_eq!(call(&client, &sum()).await, Ok(Bytes::from_static(&[0x81, 0x06])));
+                answers += 1;
+            }
+            answers
+        };
+        let stop = async {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            tokio::task::spawn_blocking(move || leaving.stop()).await.unwrap();
+            over.set(true);
+        };
+        let (answers, ()) = tokio::join!(futures::future::join_all((0..4).map(calling)), stop);
+        assert!(answers.iter().all(|count| *count > 0), "{answers:?}");
+    }
+
+    #[tokio::test]
+    async fn client_of_one_namespace_can_read_and_change_only_that_namespace() {
+        let restricted = RestrictedLattice::of(2).await;
+        restricted.deploy(&one("hello", HELLO)).await;
+        // The component is longer than a NATS message, and each part may be taken by a different host.
+        let app = team_app("team");
+        let file = app.path();
+        let file = file.to_str().unwrap();
+        // The route takes requests from the route `/` of another namespace.
+        restricted.in_team("writer", &["deploy", file]).unwrap_err();
+        restricted.lattice.hosts[0]
+            .cli(&["policy", "allow", "team", "route", "/team"])
+            .await;
+        let deployed = restricted.in_team("writer", &["deploy", file]).unwrap();
+        assert!(deployed.contains("app team/greeter"), "{deployed}");
+        restricted.lattice.settle().await;
+        for host in &restricted.lattice.hosts {
+            assert_eq!(host.get("/team/plain").await.status, 200);
+        }
+
+        // Send several requests, because any host may answer.
+        for _ in 0..6 {
+            let apps = restricted
+                .in_team("reader", &["get", "apps", "--output", "json"])
+                .unwrap();
+            let apps: serde_json::Value = serde_json::from_str(&apps).unwrap();
+            let apps = apps["apps"].as_array().unwrap();
+            assert_eq!(apps.len(), 1, "{apps:?}");
+            assert_eq!(apps[0]["name"], "team/greeter");
+            let by = apps[0]["by"].as_str().unwrap();
+            assert!(by.starts_with("lattice:tool:team as uid:"), "{by}");
+        }
+        for kind in [
+            "actors",
+            "providers",
+            "links",
+            "subscriptions",
+            "conditions",
+            "secrets",
+        ] {
+            let shown = restricted.in_team("reader", &["get", kind]).unwrap();
+            assert!(!shown.contains("default/"), "{kind}: {shown}");
+        }
+
+        // Requests for the whole lattice or for another namespace are denied.
+        let elsewhere = team_app("default");
+        let elsewhere = elsewhere.path();
+        let linked = AppFile::new(&format!(
+            "
+apiVersion: weft/v1
+namespace: team
+name: thief
+actors:
+  kv:
+    component: {}
+    links: {{ wasi:keyvalue: {{ provider: default/store/values }} }}
+",
+            component(crate::support::guests::KV)
+        ));
+        let linked = linked.path();
+        for (args, told) in [
+            (&["get", "hosts"][..], "whole lattice"),
+            (&["artifacts"], "whole lattice"),
+            (&["artifacts", "gc"], "whole lattice"),
+            (&["secret", "reseal"], "whole lattice"),
+            (&["get", "actors", "default/hello/hello"], "concerns `default`"),
+            (&["delete", "app", "default/hello"], "concerns `default`"),
+            (
+                &["actor", "place", "default/hello/hello", "--host", "h1"],
+                "concerns `default`",
+            ),
+            (
+                &["link", "put", "default/hello/hello", "wasi:keyvalue", "--to", "x"],
+                "concerns `default`",
+            ),
+            (&["call", "default/hello/hello", "a:b/c.d"], "concerns `default`"),
+            (&["deploy", elsewhere.to_str().unwrap()], "concerns `default`"),
+            (&["deploy", linked.to_str().unwrap()], "concerns `default`"),
+        ] {
+            let refused = restricted.in_team("writer", args).unwrap_err();
+            assert!(refused.contains(told), "{args:?}: {refused}");
+        }
+        // Short names are looked up only in the tool's namespace.
+        let unknown = restricted.in_team("writer", &["actor", "place", "nobody", "--host", "h1"]);
+        let unknown = unknown.unwrap_err();
+        assert!(unknown.contains("no actor `nobody`"), "{unknown}");
+
+        // The NATS server rejects writes by a read-only user, so no host sees them.
+        let refused = restricted
+            .in_team("reader", &["delete", "app", "team/greeter"])
+            .unwrap_err();
+        assert!(
+            refused.contains("publish to `weft.default.api.write.team`"),
+            "{refused}"
+        );
+        // Naming another namespace gives no access to it.
+        let other = restricted.run("writer", &["get", "apps", "--namespace", "default"]);
+        assert!(!other.status.success());
+        let other = String::from_utf8(other.stderr).unwrap();
+        assert!(other.contains("NATS"), "{other}");
+
+        // Any host accepts a change; the controller makes it.
+        for _ in 0..4 {
+            restricted
+                .in_team("writer", &["actor", "place", "hello", "--host", "h2"])
+                .unwrap();
+            restricted
+                .in_team("writer", &["actor", "unplace", "hello", "--host", "h2"])
+                .unwrap();
+        }
+        restricted
+            .in_team("writer", &["delete", "app", "team/greeter"])
+            .unwrap();
+        restricted.lattice.settle().await;
+        assert_eq!(restricted.lattice.hosts[1].get("/team/plain").await.status, 404);
+        assert_eq!(restricted.lattice.hosts[1].get("/").await.status, 200);
+        assert!(counted(&restricted.lattice, "weft_front_requests_total", "\"ok\"").await > 20);
+    }
+
+    #[tokio::test]
+    async fn long_admin_response_reaches_only_its_client_in_several_messages() {
+        const APPS: usize = 12;
+        const ACTORS: usize = 50;
+        // The smallest payload limit that a plain body between hosts fits into.
+        let restricted = RestrictedLattice::of_with(2, "max_payload: 131072").await;
+        for app in 0..APPS {
+            let actors =
+                (0..ACTORS).map(|at| format!("  actor-{at}: {{ component: {} }}\n", component(HELLO)));
+            let actors: String = actors.collect();
+            let head = "apiVersion: weft/v1\nnamespace: team";
+            restricted
+                .deploy(&AppFile::new(&format!(
+                    "{head}\nname: app-{app}\nactors:\n{actors}"
+                )))
+                .await;
+        }
+        // Send several requests, because any host may answer, and any host may be asked for the remaining parts.
+        for _ in 0..6 {
+            let shown = restricted.in_team("reader", &["get", "actors", "--output", "json"]);
+            let shown = shown.unwrap();
+            let shown: Value = serde_json::from_str(&shown).unwrap();
+            assert_eq!(shown["actors"].as_array().unwrap().len(), APPS * ACTORS);
+        }
+
+        let reader = restricted.tool("reader", "team").await;
+        let stranger = restricted.tool("stranger", "other").await;
+        let own = async |request: &Request| call_at(&reader, "weft.default.api.read.team", request).await;
+        let refused = own(&request_of_tool("/v1/actors", false)).await.unwrap_err();
+        assert_eq!(refused.kind, FailureKind::Unavailable);
+        assert!(
+            refused.detail.contains("fetches responses in chunks"),
+            "{refused}"
+        );
+        let mut part = own(&request_of_tool("/v1/actors", true)).await.unwrap();
+        let mut whole = Vec::new();
+        let mut parts = 0;
+        loop {
+            parts += 1;
+            let answer = HttpResponse::decode(&part).unwrap();
+            whole.extend_from_slice(answer.body.as_ref().unwrap());
+            if !answer.headers.iter().any(|(name, _)| name == "weft-rest") {
+                break;
+            }
+            // Users with permissions for another namespace can't read the remaining part, and its owner can read it only
+            // once.
+            let stolen = request_of_rest("other", &answer);
+            let stolen = call_at(&stranger, "weft.default.api.read.other", &stolen).await;
+            assert_eq!(stolen.unwrap_err().kind, FailureKind::NotFound);
+            part = own(&request_of_rest("team", &answer)).await.unwrap();
+            let again = own(&request_of_rest("team", &answer)).await.unwrap_err();
+            assert_eq!(again.kind, FailureKind::NotFound);
+            assert!(again.detail.contains("repeat the original request"), "{again}");
+        }
+        assert!(parts >= 3, "{parts} parts");
+        let whole: Value = serde_json::from_slice(&whole).unwrap();
+        assert_eq!(whole["actors"].as_array().unwrap().len(), APPS * ACTORS);
+        assert_eq!(
+            counted(&restricted.lattice, "weft_front_answers_kept", "").await,
+            0
+        );
+    }
+
+    #[tokio::test]
+    async fn logs_of_all_hosts_can_be_followed_over_nats_within_the_clients_rights() {
+        let restricted = RestrictedLattice::of(2).await;
+        restricted.deploy(&one("fault", FAULT)).await;
+        restricted.deploy(&talk()).await;
+        for host in &restricted.lattice.hosts {
+            assert_eq!(host.get("/log?n=1&len=10").await.status, 200);
+            assert_eq!(host.get("/team/log?n=2&len=20").await.status, 200);
+        }
+        let json = ["--output", "json"];
+        let of = |lines: &[Value], host: &str, actor: Option<&str>| {
+            let is_it = |line: &&Value| line["logged_by"] == host && line["actor"].as_str() == actor;
+            lines.iter().filter(is_it).count()
+        };
+        let (other, own) = (Some("default/fault/fault"), Some("team/talk/fault"));
+
+        let all = lines(&restricted.done("operator", &[&["logs"], &json[..]].concat()));
+        for host in ["h1", "h2"] {
+            assert!(of(&all, host, None) > 0 && of(&all, host, other) > 0 && of(&all, host, own) > 1);
+        }
+        let of_second = restricted.done("operator", &[&["logs", "--host", "h2"], &json[..]].concat());
+        let of_second = lines(&of_second);
+        assert!(of(&of_second, "h2", None) > 0);
+        assert!(of_second.iter().all(|line| line["logged_by"] == "h2"));
+        let nobody = restricted.run("operator", &["logs", "--host", "h9"]);
+        let nobody = String::from_utf8(nobody.stderr).unwrap();
+        assert!(nobody.contains("no host `h9`"), "{nobody}");
+
+        for _ in 0..4 {
+            let seen = restricted
+                .in_team("reader", &[&["logs"], &json[..]].concat())
+                .unwrap();
+            let seen = lines(&seen);
+            assert!(of(&seen, "h1", own) > 1 && of(&seen, "h2", own) > 1);
+            assert!(seen.iter().all(|line| line["actor"].as_str() == own), "{seen:?}");
+        }
+        let last = ["logs", "--tail", "1", "--actor", "fault"];
+        let last = restricted
+            .in_team("reader", &[&last, &json[..]].concat())
+            .unwrap();
+        assert_eq!(last.lines().count(), 2, "{last}");
+        let refused = restricted.in_team("reader", &["logs", "--actor", "default/fault/fault"]);
+        let refused = refused.unwrap_err();
+        assert!(refused.contains("concerns `default`"), "{refused}");
+
+        let follow = ["logs", "-f", "--tail", "0", "--namespace", "team"];
+        let follower = restricted.follow("reader", &[&follow, &json[..]].concat());
+        let begin = std::time::Instant::now();
+        let came =
+            |host: &str| follower.has(|line| line["logged_by"] == host && line["actor"].as_str() == own);
+        while !(came("h1") && came("h2")) {
+            assert!(begin.elapsed() < WAIT_MAX, "{:?}", follower.lines.lock());
+            for host in &restricted.lattice.hosts {
+                host.get("/team/log?n=1&len=10").await;
+                host.get("/log?n=1&len=10").await;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(!follower.has(|line| line["actor"].as_str() != own));
+        // The host that follows the logs for the client reads the other host's logs over a stream. Both hosts release the
+        // stream when the client stops asking.
+        assert!(counted(&restricted.lattice, "weft_stream_open", "").await > 0);
+        drop(follower);
+        let begin = std::time::Instant::now();
+        loop {
+            let kept = counted(&restricted.lattice, "weft_front_answers_kept", "").await;
+            let streams = counted(&restricted.lattice, "weft_stream_open", "").await;
+            if (kept, streams) == (0, 0) {
+                break;
+            }
+            assert!(begin.elapsed() < WAIT_MAX, "{kept} answers, {streams} streams");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
     }
 }

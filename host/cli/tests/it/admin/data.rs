@@ -65,48 +65,52 @@ async fn commands_see_the_data_that_the_actors_of_an_app_see() {
     );
 }
 
-#[tokio::test]
-async fn stores_take_a_right_of_their_own_and_each_use_is_an_event() {
-    let lattice = lattice().await;
-    let commands = [
-        &["kv", "list", "shop"][..],
-        &["kv", "set", "shop", "hunter1", "hunter2"],
-        &["sql", "shop", "select 'hunter3'"],
-    ];
-    for (name, rights, allowed) in [
-        ("a", "deployer:default --payloads", 0),
-        ("b", "deployer:default/blog --stores", 0),
-        ("c", "deployer:other --stores", 0),
-        ("d", "reader", 0),
-        ("e", "reader --stores", 1),
-        ("f", "deployer:default/shop --stores", 3),
-    ] {
-        let token = lattice.cli(&Vec::from_iter(
-            ["token", "create", name, "--role"]
-                .into_iter()
-                .chain(rights.split(' ')),
-        ));
-        lattice.settle().await;
-        for (at, command) in commands.iter().enumerate() {
-            let told = lattice.by_token(&token, command);
-            assert_eq!(told.is_ok(), at < allowed, "{rights}: {command:?}: {told:?}");
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn stores_take_a_right_of_their_own_and_each_use_is_an_event() {
+        let lattice = lattice().await;
+        let commands = [
+            &["kv", "list", "shop"][..],
+            &["kv", "set", "shop", "hunter1", "hunter2"],
+            &["sql", "shop", "select 'hunter3'"],
+        ];
+        for (name, rights, allowed) in [
+            ("a", "deployer:default --payloads", 0),
+            ("b", "deployer:default/blog --stores", 0),
+            ("c", "deployer:other --stores", 0),
+            ("d", "reader", 0),
+            ("e", "reader --stores", 1),
+            ("f", "deployer:default/shop --stores", 3),
+        ] {
+            let token = lattice.cli(&Vec::from_iter(
+                ["token", "create", name, "--role"]
+                    .into_iter()
+                    .chain(rights.split(' ')),
+            ));
+            lattice.settle().await;
+            for (at, command) in commands.iter().enumerate() {
+                let told = lattice.by_token(&token, command);
+                assert_eq!(told.is_ok(), at < allowed, "{rights}: {command:?}: {told:?}");
+            }
+            let events = lattice.cli(&["events", "shop"]);
+            assert_eq!(
+                events.matches(&format!("token {name} (host h2)")).count(),
+                allowed,
+                "{events}"
+            );
+            assert!(!events.contains("hunter"), "{events}");
         }
-        let events = lattice.cli(&["events", "shop"]);
-        assert_eq!(
-            events.matches(&format!("token {name} (host h2)")).count(),
-            allowed,
-            "{events}"
-        );
-        assert!(!events.contains("hunter"), "{events}");
+        let of_namespace = weft(&[
+            "kv",
+            "list",
+            "shop",
+            "--namespace",
+            "default",
+            "--nats",
+            &lattice.nats.url(),
+        ]);
+        assert_has(&String::from_utf8_lossy(&of_namespace.stderr), "--stores");
     }
-    let of_namespace = weft(&[
-        "kv",
-        "list",
-        "shop",
-        "--namespace",
-        "default",
-        "--nats",
-        &lattice.nats.url(),
-    ]);
-    assert_has(&String::from_utf8_lossy(&of_namespace.stderr), "--stores");
 }

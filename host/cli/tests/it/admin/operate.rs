@@ -276,18 +276,6 @@ fn weft_logs_without_a_running_host_prints_the_remedy() {
 }
 
 #[tokio::test]
-async fn commands_time_out_if_the_host_is_suspended() {
-    let weft = Weft::start(&[HELLO], &[]);
-    weft.signal("-STOP");
-    let output = weft.try_cli(&["get", "apps"]).await;
-    weft.signal("-CONT");
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(5), "{error}");
-    assert!(error.contains("is its process stopped"), "{error}");
-    assert_eq!(weft.get("/plain").await.status, 200);
-}
-
-#[tokio::test]
 async fn admin_api_over_tcp_requires_the_token() {
     let weft = Weft::start(&[HELLO], &["--admin", "127.0.0.1:0"]);
     let admin = weft.ready["admin_tcp"]
@@ -394,13 +382,6 @@ fn doctor_and_completions_print_their_output() {
 }
 
 #[tokio::test]
-async fn host_serves_requests_with_the_dense_profile() {
-    let weft = Weft::start(&[HELLO], &["--profile", "dense"]);
-    assert_eq!(weft.ready["profile"], "dense");
-    assert_eq!(weft.get("/plain").await.status, 200);
-}
-
-#[tokio::test]
 async fn host_keeps_serving_during_the_shutdown_delay_but_is_not_ready() {
     let mut weft = Weft::start(&[HELLO], &["--shutdown-delay", "2s"]);
     assert_eq!(get(weft.monitor, "/ready").await.status, 200);
@@ -427,4 +408,27 @@ async fn data_flag_finds_a_host_in_a_deep_folder_despite_nats_variables() {
         output.status.success() && told.contains("default/hello"),
         "{told}"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn commands_time_out_if_the_host_is_suspended() {
+        let weft = Weft::start(&[HELLO], &[]);
+        weft.signal("-STOP");
+        let output = weft.try_cli(&["get", "apps"]).await;
+        weft.signal("-CONT");
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(5), "{error}");
+        assert!(error.contains("is its process stopped"), "{error}");
+        assert_eq!(weft.get("/plain").await.status, 200);
+    }
+
+    #[tokio::test]
+    async fn host_serves_requests_with_the_dense_profile() {
+        let weft = Weft::start(&[HELLO], &["--profile", "dense"]);
+        assert_eq!(weft.ready["profile"], "dense");
+        assert_eq!(weft.get("/plain").await.status, 200);
+    }
 }

@@ -122,11 +122,6 @@ async fn compare(seeds: Range<u64>, at_once: usize, long_pause_ms: u64) {
     }
 }
 
-#[tokio::test]
-async fn exchanges_end_alike_on_one_host_and_on_two() {
-    compare(0..300, 8, 100).await;
-}
-
 /// The run takes minutes, and so outlasts every expiry of the protocol.
 #[tokio::test]
 #[ignore = "takes minutes: run `cargo xtask soak --only mesh`"]
@@ -187,4 +182,13 @@ async fn compare_with_release(release: &str) {
         None
     })
     .await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn exchanges_end_alike_on_one_host_and_on_two() {
+        compare(0..300, 8, 100).await;
+    }
 }

@@ -55,22 +55,6 @@ async fn fault_fails_its_share_of_the_operations_of_one_capability() {
 }
 
 #[tokio::test]
-async fn delay_counts_towards_the_timeout_and_a_fault_ends_automatically() {
-    let host = Weft::app(&Work::with("timeout: 2s, onFailure: error").file(), &[]);
-    host.cli(&["fault", "front", WORK, "--delay", "1h", "--for", "1h"])
-        .await;
-    assert_has(&text(&host, "/call/typed").await, "FailureKind::Timeout");
-    host.cli(&["fault", "front", WORK, "--fail", "100%", "--for", "1s"])
-        .await;
-    let events = host.cli_until(&["events"], "has ended").await;
-    assert_has(&events, "calls are delayed by 1h");
-    eventually("calls succeed", async || {
-        text(&host, "/call/typed").await == "Ok(42)"
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn fault_with_a_header_affects_only_the_nested_calls_of_such_requests() {
     let host = Weft::app(&Work::with("onFailure: error").file(), &[]);
     host.cli(&[
@@ -133,4 +117,24 @@ async fn fault_that_would_have_no_effect_is_refused() {
         assert_has(&String::from_utf8_lossy(&refused.stderr), expected);
     }
     assert_eq!(host.api("/v1/faults")["faults"], serde_json::json!([]));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn delay_counts_towards_the_timeout_and_a_fault_ends_automatically() {
+        let host = Weft::app(&Work::with("timeout: 2s, onFailure: error").file(), &[]);
+        host.cli(&["fault", "front", WORK, "--delay", "1h", "--for", "1h"])
+            .await;
+        assert_has(&text(&host, "/call/typed").await, "FailureKind::Timeout");
+        host.cli(&["fault", "front", WORK, "--fail", "100%", "--for", "1s"])
+            .await;
+        let events = host.cli_until(&["events"], "has ended").await;
+        assert_has(&events, "calls are delayed by 1h");
+        eventually("calls succeed", async || {
+            text(&host, "/call/typed").await == "Ok(42)"
+        })
+        .await;
+    }
 }

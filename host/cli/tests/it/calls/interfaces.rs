@@ -148,76 +148,80 @@ async fn compatible_changes_work_in_either_order_and_roll_back() {
     }
 }
 
-#[tokio::test]
-async fn forced_change_fails_only_the_affected_calls_and_shows_on_every_host() {
-    let lattice = two_hosts("").await;
-    let host = &lattice.hosts[0];
-    assert_has(
-        &deploy(host, &pay(&with(NEW_CASE), "")).await,
-        "protectCallers: true",
-    );
-    assert_eq!(call(host, "states", "[1, 0]").await, "ok([paid, open])");
-    let failed = call(host, "states", "[2]").await;
-    assert!(
-        failed.contains("the callee ran") && failed.contains("`refunded`"),
-        "{failed}"
-    );
+mod slow {
+    use super::*;
 
-    deploy(host, &book("1.0.0", &with(NEW_CASE))).await;
-    for (changed, args, cause) in [
-        (BASE.to_owned(), ORDER.replace("paid", "refunded"), "`refunded`"),
-        (
-            with(WIDER_ID),
-            ORDER.to_owned(),
-            "a u32 in the caller, but a u64 in the callee",
-        ),
-        (
-            with(["charge:", "bill:"]),
-            ORDER.to_owned(),
-            "does not export `charge`",
-        ),
-    ] {
-        deploy(host, &pay(&changed, "")).await;
-        // Such failures must not open the link's circuit.
-        for _ in 0..4 {
-            let failed = call(host, "charge", &args).await;
-            assert!(
-                failed.contains("the callee did not run") && failed.contains(cause),
-                "{failed}"
-            );
-        }
-        assert_eq!(call(host, "states", "[1]").await, "ok([paid])");
+    #[tokio::test]
+    async fn forced_change_fails_only_the_affected_calls_and_shows_on_every_host() {
+        let lattice = two_hosts("").await;
+        let host = &lattice.hosts[0];
         assert_has(
-            &host.cli(&["get", "conditions"]).await,
-            "default/book/far does not fit default/pay/charges",
+            &deploy(host, &pay(&with(NEW_CASE), "")).await,
+            "protectCallers: true",
         );
-        for asked in &lattice.hosts {
-            for link in asked.api("/v1/links")["links"].as_array().unwrap() {
-                assert_has(link["condition"].as_str().unwrap(), "`charge`");
+        assert_eq!(call(host, "states", "[1, 0]").await, "ok([paid, open])");
+        let failed = call(host, "states", "[2]").await;
+        assert!(
+            failed.contains("the callee ran") && failed.contains("`refunded`"),
+            "{failed}"
+        );
+
+        deploy(host, &book("1.0.0", &with(NEW_CASE))).await;
+        for (changed, args, cause) in [
+            (BASE.to_owned(), ORDER.replace("paid", "refunded"), "`refunded`"),
+            (
+                with(WIDER_ID),
+                ORDER.to_owned(),
+                "a u32 in the caller, but a u64 in the callee",
+            ),
+            (
+                with(["charge:", "bill:"]),
+                ORDER.to_owned(),
+                "does not export `charge`",
+            ),
+        ] {
+            deploy(host, &pay(&changed, "")).await;
+            // Such failures must not open the link's circuit.
+            for _ in 0..4 {
+                let failed = call(host, "charge", &args).await;
+                assert!(
+                    failed.contains("the callee did not run") && failed.contains(cause),
+                    "{failed}"
+                );
+            }
+            assert_eq!(call(host, "states", "[1]").await, "ok([paid])");
+            assert_has(
+                &host.cli(&["get", "conditions"]).await,
+                "default/book/far does not fit default/pay/charges",
+            );
+            for asked in &lattice.hosts {
+                for link in asked.api("/v1/links")["links"].as_array().unwrap() {
+                    assert_has(link["condition"].as_str().unwrap(), "`charge`");
+                }
             }
         }
     }
-}
 
-#[tokio::test]
-async fn each_caller_gets_its_exact_version() {
-    let lattice = two_hosts(PROTECTED).await;
-    let host = &lattice.hosts[0];
-    let (minor, major) = (with(WIDER_ID), with(SWAPPED));
-    deploy(
-        host,
-        &pay_versions(
-            &[("1.1.0", &minor), ("1.0.0", BASE), ("2.0.0", &major)],
-            PROTECTED,
-        ),
-    )
-    .await;
-    for (version, body) in [("1.0.0", BASE), ("1.1.0", &minor), ("2.0.0", &major)] {
-        deploy(host, &book(version, body)).await;
-        assert_eq!(call(host, "charge", ORDER).await, format!("ok({ORDER})"));
+    #[tokio::test]
+    async fn each_caller_gets_its_exact_version() {
+        let lattice = two_hosts(PROTECTED).await;
+        let host = &lattice.hosts[0];
+        let (minor, major) = (with(WIDER_ID), with(SWAPPED));
+        deploy(
+            host,
+            &pay_versions(
+                &[("1.1.0", &minor), ("1.0.0", BASE), ("2.0.0", &major)],
+                PROTECTED,
+            ),
+        )
+        .await;
+        for (version, body) in [("1.0.0", BASE), ("1.1.0", &minor), ("2.0.0", &major)] {
+            deploy(host, &book(version, body)).await;
+            assert_eq!(call(host, "charge", ORDER).await, format!("ok({ORDER})"));
+        }
+        assert_eq!(
+            deploy(host, &pay_versions(&[("2.0.0", &major)], PROTECTED)).await,
+            ""
+        );
     }
-    assert_eq!(
-        deploy(host, &pay_versions(&[("2.0.0", &major)], PROTECTED)).await,
-        ""
-    );
 }

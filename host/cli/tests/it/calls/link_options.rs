@@ -123,16 +123,6 @@ async fn callee_that_waits_or_computes_is_stopped_at_the_links_timeout() {
 }
 
 #[tokio::test]
-async fn caller_keeps_time_to_handle_a_callee_that_hangs_on_a_link_without_a_timeout() {
-    let file = Work::with("onFailure: error").file();
-    let manifest = std::fs::read_to_string(file.arg()).unwrap();
-    let limited = manifest.replace("front: { ", "front: { limits: { timeout: 8s }, ");
-    assert_ne!(manifest, limited);
-    let host = Weft::app(&AppFile::new(&limited), &[]);
-    assert_has(&text(&host, "/call/typed?how=hang").await, "FailureKind::Timeout");
-}
-
-#[tokio::test]
 async fn call_that_may_have_run_is_retried_only_if_it_is_idempotent() {
     let work = Work {
         back: "idempotent: [test:resilient/work.typed]",
@@ -349,5 +339,19 @@ fn option_that_would_have_no_effect_is_an_error_with_its_line() {
             !validated.status.success() && error.contains("app.yaml:5:") && error.contains(expected),
             "{link}: {error}"
         );
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn caller_keeps_time_to_handle_a_callee_that_hangs_on_a_link_without_a_timeout() {
+        let file = Work::with("onFailure: error").file();
+        let manifest = std::fs::read_to_string(file.arg()).unwrap();
+        let limited = manifest.replace("front: { ", "front: { limits: { timeout: 8s }, ");
+        assert_ne!(manifest, limited);
+        let host = Weft::app(&AppFile::new(&limited), &[]);
+        assert_has(&text(&host, "/call/typed?how=hang").await, "FailureKind::Timeout");
     }
 }

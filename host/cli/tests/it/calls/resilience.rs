@@ -75,123 +75,131 @@ async fn shop_keeps_selling_while_the_recommender_traps() {
     .await;
 }
 
-#[tokio::test]
-async fn shop_keeps_selling_while_the_recommender_hangs() {
-    let lattice = shop_with(BROKEN_RECOMMENDER, "timeout: 1h, cpuTime: 10m", "200ms").await;
-    for product in ["scarf", "yarn"] {
-        sell_until(&lattice.hosts[0], product, "timeout").await;
-        lattice.hosts[2].wait_until_idle().await;
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn shop_keeps_selling_while_the_recommender_hangs() {
+        let lattice = shop_with(BROKEN_RECOMMENDER, "timeout: 1h, cpuTime: 10m", "200ms").await;
+        for product in ["scarf", "yarn"] {
+            sell_until(&lattice.hosts[0], product, "timeout").await;
+            lattice.hosts[2].wait_until_idle().await;
+        }
+        lattice.hosts[2].signal("-STOP");
+        sell_until(&lattice.hosts[0], "towel", "timeout").await;
     }
-    lattice.hosts[2].signal("-STOP");
-    sell_until(&lattice.hosts[0], "towel", "timeout").await;
-}
 
-#[tokio::test]
-async fn shop_keeps_selling_while_the_recommender_is_overloaded() {
-    let lattice = shop_with(
-        BROKEN_RECOMMENDER,
-        "timeout: 1h, concurrency: 1, queue: 0",
-        "200ms",
-    )
-    .await;
-    let occupy = async {
-        // The call is refused if a sale holds the only slot at that moment.
-        let call = [
-            "call",
-            "recommender",
-            "shop:api/recommendations.recommend",
-            r#"["scarf"]"#,
-        ];
-        while String::from_utf8_lossy(&lattice.hosts[2].try_cli(&call).await.stderr).contains("overloaded") {}
-    };
-    let sold = async {
-        sell_until(&lattice.hosts[0], "towel", "overloaded").await;
-        lattice.hosts[2].signal("-KILL");
-    };
-    tokio::join!(occupy, sold);
-}
-
-#[tokio::test]
-async fn shop_keeps_selling_while_the_recommender_has_no_host() {
-    let mut lattice = shop_with("recommender", "", "200ms").await;
-    let recommends = async |front: &Weft| cart(front, "towel").await["recommended"] == json!(["rug"]);
-    eventually("the best seller is recommended", async || {
-        recommends(&lattice.hosts[0]).await
-    })
-    .await;
-    let data = lattice.hosts.remove(2).kill();
-    sell_until(&lattice.hosts[0], "towel", "unavailable").await;
-    let _back = Weft::host(&lattice.nats.url(), "h3", &[], data);
-    eventually("recommendations return", async || {
-        recommends(&lattice.hosts[0]).await
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn actor_streams_requests_to_an_actor_on_another_host() {
-    let lattice = Lattice::of(2).await;
-    lattice
-        .deploy(&http_links::app(
-            MIDDLEWARE,
-            "wasi:http/handler: { actor: service }",
-        ))
-        .await;
-    lattice.place("front", "h1").await;
-    lattice.place("service", "h2").await;
-    for body in ["short".to_owned(), "abcdefgh".repeat(500_000)] {
-        assert!(lattice.hosts[0].send("POST", "/shout", body.clone()).await.text() == body.to_uppercase());
-    }
-    lattice.place("echo", "h2").await;
-    lattice.cli(&["link", "put", "front", "wasi:http/handler", "--to", "echo"]);
-    lattice.settle().await;
-    assert_eq!(lattice.hosts[0].send("POST", "/", "same").await.text(), "same");
-}
-
-#[tokio::test]
-async fn header_of_a_fault_and_keys_that_expire_work_across_hosts() {
-    let lattice = Lattice::of(3).await;
-    lattice
-        .deploy(
-            &Work {
-                keys: "redb",
-                ..Work::with("onFailure: error")
-            }
-            .file(),
+    #[tokio::test]
+    async fn shop_keeps_selling_while_the_recommender_is_overloaded() {
+        let lattice = shop_with(
+            BROKEN_RECOMMENDER,
+            "timeout: 1h, concurrency: 1, queue: 0",
+            "200ms",
         )
         .await;
-    lattice.place("front", "h2").await;
-    lattice.place("back", "h3").await;
-    let entry = &lattice.hosts[0];
-    assert_eq!(text(entry, "/kv/set-if-absent?key=lock&ttl=600000").await, "true");
-    assert_eq!(
-        text(entry, "/kv/set-if-absent?key=lock&ttl=600000").await,
-        "false"
-    );
-    assert!(
-        text(entry, "/kv/time-left?key=lock")
-            .await
-            .parse::<u64>()
-            .unwrap()
-            <= 600_000
-    );
+        let occupy = async {
+            // The call is refused if a sale holds the only slot at that moment.
+            let call = [
+                "call",
+                "recommender",
+                "shop:api/recommendations.recommend",
+                r#"["scarf"]"#,
+            ];
+            while String::from_utf8_lossy(&lattice.hosts[2].try_cli(&call).await.stderr)
+                .contains("overloaded")
+            {}
+        };
+        let sold = async {
+            sell_until(&lattice.hosts[0], "towel", "overloaded").await;
+            lattice.hosts[2].signal("-KILL");
+        };
+        tokio::join!(occupy, sold);
+    }
 
-    lattice.cli(&[
-        "fault",
-        "back",
-        "wasi:keyvalue",
-        "--fail",
-        "100%",
-        "--header",
-        "x-chaos",
-    ]);
-    lattice.settle_with(1).await;
-    let path = "/call/typed?how=flaky-0-k";
-    let marked = send(
-        entry.http,
-        request("GET", path).header("x-chaos", "1").body(empty()).unwrap(),
-    )
-    .await;
-    assert_has(marked.text(), "FailureKind::Trap");
-    assert_eq!(text(entry, path).await, "Ok(42)");
+    #[tokio::test]
+    async fn shop_keeps_selling_while_the_recommender_has_no_host() {
+        let mut lattice = shop_with("recommender", "", "200ms").await;
+        let recommends = async |front: &Weft| cart(front, "towel").await["recommended"] == json!(["rug"]);
+        eventually("the best seller is recommended", async || {
+            recommends(&lattice.hosts[0]).await
+        })
+        .await;
+        let data = lattice.hosts.remove(2).kill();
+        sell_until(&lattice.hosts[0], "towel", "unavailable").await;
+        let _back = Weft::host(&lattice.nats.url(), "h3", &[], data);
+        eventually("recommendations return", async || {
+            recommends(&lattice.hosts[0]).await
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn actor_streams_requests_to_an_actor_on_another_host() {
+        let lattice = Lattice::of(2).await;
+        lattice
+            .deploy(&http_links::app(
+                MIDDLEWARE,
+                "wasi:http/handler: { actor: service }",
+            ))
+            .await;
+        lattice.place("front", "h1").await;
+        lattice.place("service", "h2").await;
+        for body in ["short".to_owned(), "abcdefgh".repeat(500_000)] {
+            assert!(
+                lattice.hosts[0].send("POST", "/shout", body.clone()).await.text() == body.to_uppercase()
+            );
+        }
+        lattice.place("echo", "h2").await;
+        lattice.cli(&["link", "put", "front", "wasi:http/handler", "--to", "echo"]);
+        lattice.settle().await;
+        assert_eq!(lattice.hosts[0].send("POST", "/", "same").await.text(), "same");
+    }
+
+    #[tokio::test]
+    async fn header_of_a_fault_and_keys_that_expire_work_across_hosts() {
+        let lattice = Lattice::of(3).await;
+        lattice
+            .deploy(
+                &Work {
+                    keys: "redb",
+                    ..Work::with("onFailure: error")
+                }
+                .file(),
+            )
+            .await;
+        lattice.place("front", "h2").await;
+        lattice.place("back", "h3").await;
+        let entry = &lattice.hosts[0];
+        assert_eq!(text(entry, "/kv/set-if-absent?key=lock&ttl=600000").await, "true");
+        assert_eq!(
+            text(entry, "/kv/set-if-absent?key=lock&ttl=600000").await,
+            "false"
+        );
+        assert!(
+            text(entry, "/kv/time-left?key=lock")
+                .await
+                .parse::<u64>()
+                .unwrap()
+                <= 600_000
+        );
+
+        lattice.cli(&[
+            "fault",
+            "back",
+            "wasi:keyvalue",
+            "--fail",
+            "100%",
+            "--header",
+            "x-chaos",
+        ]);
+        lattice.settle_with(1).await;
+        let path = "/call/typed?how=flaky-0-k";
+        let marked = send(
+            entry.http,
+            request("GET", path).header("x-chaos", "1").body(empty()).unwrap(),
+        )
+        .await;
+        assert_has(marked.text(), "FailureKind::Trap");
+        assert_eq!(text(entry, path).await, "Ok(42)");
+    }
 }

@@ -53,38 +53,6 @@ async fn outcomes(host: &Weft, round: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_failure_has_the_same_outcome_on_this_host_and_on_another() {
-    let lattice = Lattice::of(2).await;
-    for (round, link) in [
-        ("a", "timeout: 3s, retries: 1, onFailure: error"),
-        ("b", "timeout: 3s"),
-    ] {
-        let work = Work {
-            back: "idempotent: [test:resilient/work.typed], limits: { cpuTime: 100ms }",
-            ..Work::with(link)
-        };
-        lattice.deploy(&work.file()).await;
-        if round == "a" {
-            lattice.place("back", "h1").await;
-        }
-        let (local, remote) = (format!("{round}1"), format!("{round}2"));
-        let (local, remote) = tokio::join!(
-            outcomes(&lattice.hosts[0], &local),
-            outcomes(&lattice.hosts[1], &remote)
-        );
-        assert_eq!(local, remote, "{link}");
-        let retried = Vec::from_iter(local.iter().filter(|outcome| !outcome.ends_with(" 0 retries")));
-        let retried = Vec::from_iter(retried.iter().map(|outcome| outcome.split(':').next().unwrap()));
-        let expected: &[&str] = if link.contains("retries") {
-            &["typed trap", "typed flaky-1-", "typed hang"]
-        } else {
-            &[]
-        };
-        assert_eq!(retried, expected, "{local:#?}");
-    }
-}
-
-#[tokio::test]
 async fn retries_leave_a_bad_host_and_only_its_circuit_opens() {
     let mut lattice = Lattice::of(1).await;
     for (name, env) in [
@@ -145,5 +113,41 @@ routes: [{{ actor: front }}]
         .await;
         assert_has(&conditions, cut_off);
         assert!(!conditions.contains("back on good"), "{conditions}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_failure_has_the_same_outcome_on_this_host_and_on_another() {
+        let lattice = Lattice::of(2).await;
+        for (round, link) in [
+            ("a", "timeout: 3s, retries: 1, onFailure: error"),
+            ("b", "timeout: 3s"),
+        ] {
+            let work = Work {
+                back: "idempotent: [test:resilient/work.typed], limits: { cpuTime: 100ms }",
+                ..Work::with(link)
+            };
+            lattice.deploy(&work.file()).await;
+            if round == "a" {
+                lattice.place("back", "h1").await;
+            }
+            let (local, remote) = (format!("{round}1"), format!("{round}2"));
+            let (local, remote) = tokio::join!(
+                outcomes(&lattice.hosts[0], &local),
+                outcomes(&lattice.hosts[1], &remote)
+            );
+            assert_eq!(local, remote, "{link}");
+            let retried = Vec::from_iter(local.iter().filter(|outcome| !outcome.ends_with(" 0 retries")));
+            let retried = Vec::from_iter(retried.iter().map(|outcome| outcome.split(':').next().unwrap()));
+            let expected: &[&str] = if link.contains("retries") {
+                &["typed trap", "typed flaky-1-", "typed hang"]
+            } else {
+                &[]
+            };
+            assert_eq!(retried, expected, "{local:#?}");
+        }
     }
 }

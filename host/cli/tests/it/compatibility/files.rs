@@ -131,24 +131,28 @@ async fn files_belong_to_their_revision_and_reach_other_hosts() {
     assert_eq!(ask(&second, "/file/top.txt", "").await, "one");
 }
 
-#[tokio::test]
-async fn files_come_from_an_artifact_in_a_registry_or_on_the_host() {
-    let (registry, source, weft) = (Registry::start(), app(""), Weft::start(&[], &[]));
-    let (folder, reference) = (
-        source.arg().replace("app.yaml", "site"),
-        format!("oci://{}/site:1", registry.address()),
-    );
-    weft.cli(&["push", &folder, "--to", &reference]).await;
-    let digest = weft.cli(&["push", &folder]).await;
-    for (entry, path) in [
-        (format!("'{reference}:/www'"), "/file/www/a.txt"),
-        (digest, "/file/a.txt"),
-    ] {
-        weft.cli(&["deploy", &app(entry.trim()).arg()]).await;
-        assert_eq!(ask(&weft, path, "").await, "site/a.txt");
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn files_come_from_an_artifact_in_a_registry_or_on_the_host() {
+        let (registry, source, weft) = (Registry::start(), app(""), Weft::start(&[], &[]));
+        let (folder, reference) = (
+            source.arg().replace("app.yaml", "site"),
+            format!("oci://{}/site:1", registry.address()),
+        );
+        weft.cli(&["push", &folder, "--to", &reference]).await;
+        let digest = weft.cli(&["push", &folder]).await;
+        for (entry, path) in [
+            (format!("'{reference}:/www'"), "/file/www/a.txt"),
+            (digest, "/file/a.txt"),
+        ] {
+            weft.cli(&["deploy", &app(entry.trim()).arg()]).await;
+            assert_eq!(ask(&weft, path, "").await, "site/a.txt");
+        }
+        assert_eq!(
+            ask(&Weft::up(&[], &[], &[], weft.kill()), "/file/a.txt", "").await,
+            "site/a.txt"
+        );
     }
-    assert_eq!(
-        ask(&Weft::up(&[], &[], &[], weft.kill()), "/file/a.txt", "").await,
-        "site/a.txt"
-    );
 }

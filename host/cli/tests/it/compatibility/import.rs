@@ -30,63 +30,6 @@ fn import(text: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn manifests_of_wadm_work_at_once_or_say_what_they_need_as_the_docs_list_it() {
-    let (nats, redis, registry, host) = (
-        Nats::start_with_jetstream(""),
-        Redis::start(),
-        Registry::start(),
-        Weft::start(&[], &[]),
-    );
-    host.cli(&[
-        "push",
-        guest(HELLO).to_str().unwrap(),
-        "--to",
-        &format!("oci://{}/demo/hello:1.0.0", registry.address()),
-    ])
-    .await;
-    let files: Vec<_> = Path::new(MANIFESTS)
-        .read_dir()
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .collect();
-    assert_eq!(files.len(), 20);
-    for name in files
-        .iter()
-        .map(|file| file.file_stem().unwrap().to_str().unwrap())
-    {
-        let text = import(&source(name)).unwrap();
-        let row = DOCS
-            .lines()
-            .find(|line| line.contains(&format!("`{name}.yaml`")))
-            .unwrap();
-        assert_eq!(row.ends_with("| nothing |"), !text.contains("to do:"), "{text}");
-        if text.contains("to do:") {
-            continue;
-        }
-        let text = text
-            .replace("nats://127.0.0.1:4222", &nats.url())
-            .replace("redis://127.0.0.1:6379", &redis.url());
-        let app = AppFile::new(&text.replace("registry.example", &registry.address()));
-        let deployed: Value =
-            serde_json::from_str(&host.cli(&["deploy", &app.arg(), "--output", "json"]).await).unwrap();
-        assert_eq!(deployed["conditions"].to_string(), "[]", "{text}");
-        let answer = async |method, path| host.send(method, path, "").await.text().to_owned();
-        match name {
-            "kv-nats" | "kv-redis" => assert_eq!(answer("POST", "/incr/n?by=41").await.trim(), "41"),
-            "blob-fs" => assert!(host.send("POST", "/container?container=a", "").await.status < 300),
-            "builtin-config" => assert_has(&answer("GET", "/").await, "colour=amber\nretries=3"),
-            "call" => assert_has(&answer("GET", "/mix").await, "same"),
-            "paths" => assert_has(&answer("GET", "/colour").await, "is not set"),
-            "fetch" | "shared" => assert_has(&host.cli(&["get", "links"]).await, "*://*"),
-            "messaging" => assert_has(&host.cli(&["get", "subscriptions"]).await, "clerks"),
-            "watcher" => assert_eq!(host.api("/v1/watches")["watches"].as_array().unwrap().len(), 2),
-            _ => assert_has(&answer("GET", "/plain").await, "Hello"),
-        }
-        host.cli(&["delete", "app", name]).await;
-    }
-}
-
-#[tokio::test]
 async fn a_database_whose_settings_were_elsewhere_works_once_its_secret_is_stored() {
     let (server, host, text) = (
         Postgres::start(),
@@ -185,4 +128,65 @@ fn settings_of_wadm_are_converted_or_named() {
         &import(&source("hello").replace("image:", "imge:")).unwrap_err(),
         "`image`",
     );
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn manifests_of_wadm_work_at_once_or_say_what_they_need_as_the_docs_list_it() {
+        let (nats, redis, registry, host) = (
+            Nats::start_with_jetstream(""),
+            Redis::start(),
+            Registry::start(),
+            Weft::start(&[], &[]),
+        );
+        host.cli(&[
+            "push",
+            guest(HELLO).to_str().unwrap(),
+            "--to",
+            &format!("oci://{}/demo/hello:1.0.0", registry.address()),
+        ])
+        .await;
+        let files: Vec<_> = Path::new(MANIFESTS)
+            .read_dir()
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect();
+        assert_eq!(files.len(), 20);
+        for name in files
+            .iter()
+            .map(|file| file.file_stem().unwrap().to_str().unwrap())
+        {
+            let text = import(&source(name)).unwrap();
+            let row = DOCS
+                .lines()
+                .find(|line| line.contains(&format!("`{name}.yaml`")))
+                .unwrap();
+            assert_eq!(row.ends_with("| nothing |"), !text.contains("to do:"), "{text}");
+            if text.contains("to do:") {
+                continue;
+            }
+            let text = text
+                .replace("nats://127.0.0.1:4222", &nats.url())
+                .replace("redis://127.0.0.1:6379", &redis.url());
+            let app = AppFile::new(&text.replace("registry.example", &registry.address()));
+            let deployed: Value =
+                serde_json::from_str(&host.cli(&["deploy", &app.arg(), "--output", "json"]).await).unwrap();
+            assert_eq!(deployed["conditions"].to_string(), "[]", "{text}");
+            let answer = async |method, path| host.send(method, path, "").await.text().to_owned();
+            match name {
+                "kv-nats" | "kv-redis" => assert_eq!(answer("POST", "/incr/n?by=41").await.trim(), "41"),
+                "blob-fs" => assert!(host.send("POST", "/container?container=a", "").await.status < 300),
+                "builtin-config" => assert_has(&answer("GET", "/").await, "colour=amber\nretries=3"),
+                "call" => assert_has(&answer("GET", "/mix").await, "same"),
+                "paths" => assert_has(&answer("GET", "/colour").await, "is not set"),
+                "fetch" | "shared" => assert_has(&host.cli(&["get", "links"]).await, "*://*"),
+                "messaging" => assert_has(&host.cli(&["get", "subscriptions"]).await, "clerks"),
+                "watcher" => assert_eq!(host.api("/v1/watches")["watches"].as_array().unwrap().len(), 2),
+                _ => assert_has(&answer("GET", "/plain").await, "Hello"),
+            }
+            host.cli(&["delete", "app", name]).await;
+        }
+    }
 }

@@ -58,12 +58,16 @@ async fn uses_all(guest: &str, none: &str, secret: &str, said: &str) {
     }
 }
 
-#[tokio::test]
-async fn python_component_uses_the_interfaces_of_wasmcloud() {
-    uses_all(FOREIGN_PYTHON, "None", "secrets: a secret\n", "said in Python").await;
-}
+mod languages {
+    use super::*;
 
-#[tokio::test]
-async fn javascript_component_uses_the_interfaces_of_wasmcloud() {
-    uses_all(FOREIGN_JS, "undefined", "", "said in JavaScript").await;
+    #[tokio::test]
+    async fn python_component_uses_the_interfaces_of_wasmcloud() {
+        uses_all(FOREIGN_PYTHON, "None", "secrets: a secret\n", "said in Python").await;
+    }
+
+    #[tokio::test]
+    async fn javascript_component_uses_the_interfaces_of_wasmcloud() {
+        uses_all(FOREIGN_JS, "undefined", "", "said in JavaScript").await;
+    }
 }

@@ -33,24 +33,6 @@ async fn second_engine_is_made_for_the_first_such_component_and_after_a_restart(
 }
 
 #[tokio::test]
-async fn last_release_candidate_is_served() {
-    let body = "x".repeat(3 << 20);
-    assert!(ask(&Weft::start(&[CANDIDATE], &[]), "/", &body).await == body);
-}
-
-#[tokio::test]
-async fn a_body_that_is_ready_with_its_head_is_sent_with_its_length() {
-    let weft = Weft::start(&[crate::support::guests::HELLO_ASYNC], &[]);
-    // On a busy machine, a single request may run long enough to be treated as a stream.
-    weft_servers::eventually("a response has a length", async || {
-        let reply = weft.get("/").await;
-        assert_eq!(reply.text(), "Hello from Weft\n");
-        reply.headers.get("content-length").is_some_and(|len| len == "16")
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn bodies_stream_both_ways_and_a_trap_cuts_the_response() {
     for limits in ["", "limits: { reuse: 9, instanceConcurrency: 4 }"] {
         let weft = serve(&service(limits, ""));
@@ -78,27 +60,6 @@ async fn bodies_stream_both_ways_and_a_trap_cuts_the_response() {
         assert!(response.frame().await.unwrap().is_err());
         weft.wait_until_idle().await;
         assert_eq!(ask(&weft, "/shout", &"x".repeat(2 << 20)).await.len(), 2 << 20);
-    }
-}
-
-#[tokio::test]
-async fn limits_and_failures_end_an_invocation_as_in_wasi_0_2() {
-    for sharing in ["", "reuse: 9, instanceConcurrency: 4"] {
-        let weft = serve(&service(
-            &format!("limits: {{ cpuTime: 100ms, memory: 8MiB, timeout: 3s, {sharing} }}"),
-            "",
-        ));
-        for (path, code) in [
-            ("/refuse", "refused-by-guest"),
-            ("/trap", "trap"),
-            ("/burn", "cpu"),
-            ("/hoard", "memory"),
-            ("/call-burn", "trap"),
-            ("/call-many/600000", "deadline"),
-        ] {
-            assert_eq!(weft.get(path).await.problem().1, code, "{path} {sharing}");
-        }
-        weft.wait_until_idle().await;
     }
 }
 
@@ -169,4 +130,47 @@ async fn requests_and_connections_reach_only_what_is_allowed() {
         assert_eq!(ask(&weft, &path, "").await, answer, "{path}");
     }
     weft.wait_for_log(&format!("tcp://127.0.0.1:{other}")).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn last_release_candidate_is_served() {
+        let body = "x".repeat(3 << 20);
+        assert!(ask(&Weft::start(&[CANDIDATE], &[]), "/", &body).await == body);
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_ready_with_its_head_is_sent_with_its_length() {
+        let weft = Weft::start(&[crate::support::guests::HELLO_ASYNC], &[]);
+        // On a busy machine, a single request may run long enough to be treated as a stream.
+        weft_servers::eventually("a response has a length", async || {
+            let reply = weft.get("/").await;
+            assert_eq!(reply.text(), "Hello from Weft\n");
+            reply.headers.get("content-length").is_some_and(|len| len == "16")
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn limits_and_failures_end_an_invocation_as_in_wasi_0_2() {
+        for sharing in ["", "reuse: 9, instanceConcurrency: 4"] {
+            let weft = serve(&service(
+                &format!("limits: {{ cpuTime: 100ms, memory: 8MiB, timeout: 3s, {sharing} }}"),
+                "",
+            ));
+            for (path, code) in [
+                ("/refuse", "refused-by-guest"),
+                ("/trap", "trap"),
+                ("/burn", "cpu"),
+                ("/hoard", "memory"),
+                ("/call-burn", "trap"),
+                ("/call-many/600000", "deadline"),
+            ] {
+                assert_eq!(weft.get(path).await.problem().1, code, "{path} {sharing}");
+            }
+            weft.wait_until_idle().await;
+        }
+    }
 }

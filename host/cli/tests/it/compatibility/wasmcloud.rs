@@ -23,24 +23,6 @@ async fn messages_as_resources_have_metadata_and_several_replies() {
 }
 
 #[tokio::test]
-async fn messages_as_streams_arrive_whole_or_are_refused() {
-    let weft = serve(MESSENGER_STREAMS).await;
-    for len in [0, 5, 500_000] {
-        assert_eq!(ask(&weft, "/request/echo", &"x".repeat(len)).await.len(), len);
-    }
-    assert_eq!(
-        ask(&weft, "/request/echo", &"x".repeat(2 << 20)).await,
-        "Error::MessageTooLarge"
-    );
-    assert_eq!(ask(&weft, "/request/a..b", "").await, "Error::SubjectInvalid");
-    assert_eq!(
-        ask(&weft, "/secret/key", "").await,
-        r#"SecretValue::String("value")"#
-    );
-    assert_eq!(ask(&weft, "/secret/other", "").await, "SecretsError::NotFound");
-}
-
-#[tokio::test]
 async fn secret_is_imported_under_its_key() {
     let component = r#"(component
         (import "wasmcloud:secrets/store@2.1.0" (instance $store (export "secret" (type (sub resource)))))
@@ -68,4 +50,26 @@ async fn secret_is_imported_under_its_key() {
         .await;
     assert_has(&weft.cli_fails(1, &call).await, "failed");
     weft.wait_for_log("the secret `api-key` has no value").await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn messages_as_streams_arrive_whole_or_are_refused() {
+        let weft = serve(MESSENGER_STREAMS).await;
+        for len in [0, 5, 500_000] {
+            assert_eq!(ask(&weft, "/request/echo", &"x".repeat(len)).await.len(), len);
+        }
+        assert_eq!(
+            ask(&weft, "/request/echo", &"x".repeat(2 << 20)).await,
+            "Error::MessageTooLarge"
+        );
+        assert_eq!(ask(&weft, "/request/a..b", "").await, "Error::SubjectInvalid");
+        assert_eq!(
+            ask(&weft, "/secret/key", "").await,
+            r#"SecretValue::String("value")"#
+        );
+        assert_eq!(ask(&weft, "/secret/other", "").await, "SecretsError::NotFound");
+    }
 }

@@ -242,153 +242,6 @@ async fn pushes_over_the_size_limit_evict_undeployed_components() {
     assert_eq!(all["artifacts"][0]["digest"], kept);
 }
 
-#[tokio::test]
-async fn deployed_registry_tag_stays_at_its_digest() {
-    let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
-    let reference = format!("oci://{}/test/hello:1", registry.address());
-    let push = |name: &str| as_user(folder.path(), &[], &["push", &path(name), "--to", &reference]);
-    let pinned = done(&push(HELLO));
-    assert!(pinned.starts_with(&format!("{reference}@sha256:")), "{pinned}");
-    assert_eq!(
-        done(&push(HELLO)),
-        pinned,
-        "the same component was given another name"
-    );
-
-    let app = |component: &str| {
-        AppFile::new(&format!(
-            "apiVersion: weft/v1\nname: hello\nactors:\n  hello: {{ component: \"{component}\" }}\nroutes:\n  - {{ path: /, actor: hello }}\n"
-        ))
-    };
-    let file = app(&reference);
-    let host = Weft::up(&[file.path()], &[], &[], Arc::new(tempfile::tempdir().unwrap()));
-    assert_eq!(host.get("/").await.status, 200);
-    let runs = || {
-        let actors = done(&on(&host, &["get", "actors", "--output", "json"]));
-        serde_json::from_str::<Value>(&actors).unwrap()["actors"][0]["component"].clone()
-    };
-    let hello = done(&on(&host, &["push", &path(HELLO)]));
-    assert_eq!(runs(), json!(hello));
-
-    // The tag names another component, but the deployed one stays until the next deploy.
-    done(&push(ECHO));
-    assert_eq!(runs(), json!(hello));
-    done(&on(&host, &["deploy", file.path().to_str().unwrap()]));
-    assert_ne!(runs(), json!(hello));
-    done(&on(&host, &["deploy", app(&pinned).path().to_str().unwrap()]));
-    assert_eq!(runs(), json!(hello));
-    assert_eq!(done(&on(&host, &["push", &pinned])), hello);
-
-    // Damages the component in the registry's storage.
-    let hex = hello.strip_prefix("sha256:").unwrap();
-    let mut bytes = std::fs::read(registry.blob(hex)).unwrap();
-    bytes[100] ^= 1;
-    std::fs::write(registry.blob(hex), bytes).unwrap();
-    let refused = on(&host, &["push", &pinned]);
-    assert!(said(&refused).contains("damaged"), "{}", said(&refused));
-}
-
-#[test]
-fn missing_artifact_or_invalid_reference_is_reported_with_the_remedy() {
-    let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
-    let push = |args: &[&str]| as_user(folder.path(), &[], &[&["push"], args].concat());
-    let reference = format!("oci://{}/test/none:1", registry.address());
-    let failed = push(&[&reference]);
-    for part in [
-        reference.as_str(),
-        "404",
-        "MANIFEST_UNKNOWN",
-        "are the repository and the tag right?",
-    ] {
-        assert!(said(&failed).contains(part), "{}", said(&failed));
-    }
-    for (wrong, part) in [
-        ("oci://x", "the repository is missing"),
-        ("oci://127.0.0.1:1/a:b", "can't be reached"),
-    ] {
-        let failed = push(&[wrong]);
-        assert!(
-            !failed.status.success() && said(&failed).contains(part),
-            "{}",
-            said(&failed)
-        );
-    }
-    let to = format!("oci://{}/a:b@sha256:{}", registry.address(), "0".repeat(64));
-    let failed = push(&[&path(HELLO), "--to", &to]);
-    assert!(said(&failed).contains("use only a tag"), "{}", said(&failed));
-}
-
-#[test]
-fn registry_credentials_come_from_the_flag_or_from_docker_login() {
-    let registry = Registry::start_for(ME);
-    let folder = tempfile::tempdir().unwrap();
-    let to = format!("oci://{}/mine/hello:1", registry.address());
-    let push = |env: &[(&str, &str)], args: &[&str]| {
-        as_user(
-            folder.path(),
-            env,
-            &[&["push", &path(HELLO), "--to", &to], args].concat(),
-        )
-    };
-    let nobody = push(&[], &[]);
-    assert!(
-        said(&nobody).contains("401") && said(&nobody).contains("--registry-user"),
-        "{}",
-        said(&nobody)
-    );
-    let wrong = push(&[("WEFT_REGISTRY_PASSWORD", "other")], &["--registry-user", "me"]);
-    assert!(
-        said(&wrong).contains("401") && !said(&wrong).contains("other"),
-        "{}",
-        said(&wrong)
-    );
-    let no_password = push(&[], &["--registry-user", "me"]);
-    assert!(
-        said(&no_password).contains("WEFT_REGISTRY_PASSWORD"),
-        "{}",
-        said(&no_password)
-    );
-    done(&push(
-        &[("WEFT_REGISTRY_PASSWORD", "secret:1")],
-        &["--registry-user", "me"],
-    ));
-    // `me:secret:1` in base64, as docker stores it.
-    let config = json!({ "auths": { registry.address(): { "auth": "bWU6c2VjcmV0OjE=" } } });
-    std::fs::write(folder.path().join("config.json"), config.to_string()).unwrap();
-    done(&push(&[], &[]));
-}
-
-#[tokio::test]
-async fn deploy_honours_registry_user_and_plain_http() {
-    let (registry, folder) = (Registry::start_for(ME), tempfile::tempdir().unwrap());
-    // This address leads to this machine as well, but is not exempt from TLS.
-    let address = registry.address().replace("127.0.0.1", "0.0.0.0");
-    let reference = format!("oci://{address}/mine/hello:1");
-    let password = [("WEFT_REGISTRY_PASSWORD", "secret:1")];
-    let flags = ["--plain-http", &address, "--registry-user", "me"];
-    let run = |args: &[&str], flags: &[&str]| as_user(folder.path(), &password, &[args, flags].concat());
-    done(&run(&["push", &path(HELLO), "--to", &reference], &flags));
-
-    let app = AppFile::new(&format!(
-        "apiVersion: weft/v1\nname: app\nactors:\n  hello: {{ component: \"{reference}\" }}\nroutes:\n  - {{ path: /app, actor: hello, stripPrefix: true }}\n"
-    ));
-    let host = Weft::up(&[], &[], &[], Arc::new(tempfile::tempdir().unwrap()));
-    let data = host.data.path().to_str().unwrap();
-    for (file, served) in [(reference.as_str(), "/"), (app.path().to_str().unwrap(), "/app")] {
-        let deploy = |flags: &[&str]| run(&["deploy", file, "--data", data], flags);
-        let with_tls = deploy(&flags[2..]);
-        assert!(
-            said(&with_tls).contains(&format!("--plain-http {address}")),
-            "{}",
-            said(&with_tls)
-        );
-        let without_user = deploy(&flags[..2]);
-        assert!(said(&without_user).contains("401"), "{}", said(&without_user));
-        done(&deploy(&flags));
-        assert_eq!(host.get(served).await.status, 200, "{file}");
-    }
-}
-
 #[test]
 fn a_password_for_several_registries_is_refused_before_any_request() {
     let registries = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -467,5 +320,156 @@ async fn size_limit_of_components_and_files_is_a_setting_of_hosts_and_commands()
             "{}",
             said(&output)
         );
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn deployed_registry_tag_stays_at_its_digest() {
+        let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
+        let reference = format!("oci://{}/test/hello:1", registry.address());
+        let push = |name: &str| as_user(folder.path(), &[], &["push", &path(name), "--to", &reference]);
+        let pinned = done(&push(HELLO));
+        assert!(pinned.starts_with(&format!("{reference}@sha256:")), "{pinned}");
+        assert_eq!(
+            done(&push(HELLO)),
+            pinned,
+            "the same component was given another name"
+        );
+
+        let app = |component: &str| {
+            AppFile::new(&format!(
+                "apiVersion: weft/v1\nname: hello\nactors:\n  hello: {{ component: \"{component}\" }}\nroutes:\n  - {{ path: /, actor: hello }}\n"
+            ))
+        };
+        let file = app(&reference);
+        let host = Weft::up(&[file.path()], &[], &[], Arc::new(tempfile::tempdir().unwrap()));
+        assert_eq!(host.get("/").await.status, 200);
+        let runs = || {
+            let actors = done(&on(&host, &["get", "actors", "--output", "json"]));
+            serde_json::from_str::<Value>(&actors).unwrap()["actors"][0]["component"].clone()
+        };
+        let hello = done(&on(&host, &["push", &path(HELLO)]));
+        assert_eq!(runs(), json!(hello));
+
+        // The tag names another component, but the deployed one stays until the next deploy.
+        done(&push(ECHO));
+        assert_eq!(runs(), json!(hello));
+        done(&on(&host, &["deploy", file.path().to_str().unwrap()]));
+        assert_ne!(runs(), json!(hello));
+        done(&on(&host, &["deploy", app(&pinned).path().to_str().unwrap()]));
+        assert_eq!(runs(), json!(hello));
+        assert_eq!(done(&on(&host, &["push", &pinned])), hello);
+
+        // Damages the component in the registry's storage.
+        let hex = hello.strip_prefix("sha256:").unwrap();
+        let mut bytes = std::fs::read(registry.blob(hex)).unwrap();
+        bytes[100] ^= 1;
+        std::fs::write(registry.blob(hex), bytes).unwrap();
+        let refused = on(&host, &["push", &pinned]);
+        assert!(said(&refused).contains("damaged"), "{}", said(&refused));
+    }
+
+    #[test]
+    fn missing_artifact_or_invalid_reference_is_reported_with_the_remedy() {
+        let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
+        let push = |args: &[&str]| as_user(folder.path(), &[], &[&["push"], args].concat());
+        let reference = format!("oci://{}/test/none:1", registry.address());
+        let failed = push(&[&reference]);
+        for part in [
+            reference.as_str(),
+            "404",
+            "MANIFEST_UNKNOWN",
+            "are the repository and the tag right?",
+        ] {
+            assert!(said(&failed).contains(part), "{}", said(&failed));
+        }
+        for (wrong, part) in [
+            ("oci://x", "the repository is missing"),
+            ("oci://127.0.0.1:1/a:b", "can't be reached"),
+        ] {
+            let failed = push(&[wrong]);
+            assert!(
+                !failed.status.success() && said(&failed).contains(part),
+                "{}",
+                said(&failed)
+            );
+        }
+        let to = format!("oci://{}/a:b@sha256:{}", registry.address(), "0".repeat(64));
+        let failed = push(&[&path(HELLO), "--to", &to]);
+        assert!(said(&failed).contains("use only a tag"), "{}", said(&failed));
+    }
+
+    #[test]
+    fn registry_credentials_come_from_the_flag_or_from_docker_login() {
+        let registry = Registry::start_for(ME);
+        let folder = tempfile::tempdir().unwrap();
+        let to = format!("oci://{}/mine/hello:1", registry.address());
+        let push = |env: &[(&str, &str)], args: &[&str]| {
+            as_user(
+                folder.path(),
+                env,
+                &[&["push", &path(HELLO), "--to", &to], args].concat(),
+            )
+        };
+        let nobody = push(&[], &[]);
+        assert!(
+            said(&nobody).contains("401") && said(&nobody).contains("--registry-user"),
+            "{}",
+            said(&nobody)
+        );
+        let wrong = push(&[("WEFT_REGISTRY_PASSWORD", "other")], &["--registry-user", "me"]);
+        assert!(
+            said(&wrong).contains("401") && !said(&wrong).contains("other"),
+            "{}",
+            said(&wrong)
+        );
+        let no_password = push(&[], &["--registry-user", "me"]);
+        assert!(
+            said(&no_password).contains("WEFT_REGISTRY_PASSWORD"),
+            "{}",
+            said(&no_password)
+        );
+        done(&push(
+            &[("WEFT_REGISTRY_PASSWORD", "secret:1")],
+            &["--registry-user", "me"],
+        ));
+        // `me:secret:1` in base64, as docker stores it.
+        let config = json!({ "auths": { registry.address(): { "auth": "bWU6c2VjcmV0OjE=" } } });
+        std::fs::write(folder.path().join("config.json"), config.to_string()).unwrap();
+        done(&push(&[], &[]));
+    }
+
+    #[tokio::test]
+    async fn deploy_honours_registry_user_and_plain_http() {
+        let (registry, folder) = (Registry::start_for(ME), tempfile::tempdir().unwrap());
+        // This address leads to this machine as well, but is not exempt from TLS.
+        let address = registry.address().replace("127.0.0.1", "0.0.0.0");
+        let reference = format!("oci://{address}/mine/hello:1");
+        let password = [("WEFT_REGISTRY_PASSWORD", "secret:1")];
+        let flags = ["--plain-http", &address, "--registry-user", "me"];
+        let run = |args: &[&str], flags: &[&str]| as_user(folder.path(), &password, &[args, flags].concat());
+        done(&run(&["push", &path(HELLO), "--to", &reference], &flags));
+
+        let app = AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: app\nactors:\n  hello: {{ component: \"{reference}\" }}\nroutes:\n  - {{ path: /app, actor: hello, stripPrefix: true }}\n"
+        ));
+        let host = Weft::up(&[], &[], &[], Arc::new(tempfile::tempdir().unwrap()));
+        let data = host.data.path().to_str().unwrap();
+        for (file, served) in [(reference.as_str(), "/"), (app.path().to_str().unwrap(), "/app")] {
+            let deploy = |flags: &[&str]| run(&["deploy", file, "--data", data], flags);
+            let with_tls = deploy(&flags[2..]);
+            assert!(
+                said(&with_tls).contains(&format!("--plain-http {address}")),
+                "{}",
+                said(&with_tls)
+            );
+            let without_user = deploy(&flags[..2]);
+            assert!(said(&without_user).contains("401"), "{}", said(&without_user));
+            done(&deploy(&flags));
+            assert_eq!(host.get(served).await.status, 200, "{file}");
+        }
     }
 }

@@ -71,13 +71,6 @@ fn registry_reference_without_oci_scheme_is_refused_with_the_right_spelling() {
 }
 
 #[test]
-fn component_file_of_endless_length_is_refused() {
-    let (code, error) = up(Path::new("/dev/zero"), &[]);
-    assert_eq!(code, 3, "{error}");
-    assert!(error.contains("268435457 bytes or more"), "{error}");
-}
-
-#[test]
 fn exit_code_is_right_even_if_stderr_cannot_be_written() {
     let full = std::fs::File::create("/dev/full").unwrap();
     let status = command()
@@ -411,55 +404,6 @@ async fn machine_code_is_cached_and_damaged_files_are_recompiled() {
 }
 
 #[tokio::test]
-async fn anything_unexpected_at_the_path_of_machine_code_is_replaced() {
-    let data = Arc::new(tempfile::tempdir().unwrap());
-    // The machine code of another component, which is put in place of this one's.
-    drop(Weft::start_with(&[FAULT], &[], &[], data.clone()));
-    let other = machine_code(data.path());
-    drop(Weft::start_with(&[HELLO], &[], &[], data.clone()));
-    let folder = other.parent().unwrap().to_owned();
-    let all = std::fs::read_dir(&folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let own = all
-        .filter(|path| path.extension().is_some_and(|extension| extension == "cwasm"))
-        .find(|path| *path != other)
-        .unwrap();
-    let good = std::fs::read(&own).unwrap();
-    let code = own.with_extension("mac");
-    let copy = || {
-        std::fs::copy(&other, &own).unwrap();
-        std::fs::copy(other.with_extension("mac"), &code).unwrap();
-    };
-    let instead_by_folder = |path: &Path| {
-        std::fs::remove_file(path).unwrap();
-        std::fs::create_dir(path).unwrap();
-        std::fs::write(path.join("file"), "").unwrap();
-    };
-    let pipe = || {
-        std::fs::remove_file(&own).unwrap();
-        let made = std::process::Command::new("mkfifo").arg(&own).status().unwrap();
-        assert!(made.success());
-    };
-    let harms: [&dyn Fn(); 5] = [
-        &copy,
-        &|| instead_by_folder(&own),
-        &|| instead_by_folder(&code),
-        &|| std::fs::remove_file(&code).unwrap(),
-        &pipe,
-    ];
-    for harm in harms {
-        harm();
-        let weft = Weft::start_with(&[HELLO], &[], &[], data.clone());
-        // The component is loaded by its first call.
-        assert_eq!(weft.get("/plain").await.text(), "Hello from Weft!\n");
-        assert_eq!(cached(&weft, "corrupt").await, 1);
-        drop(weft);
-        assert_eq!(std::fs::read(&own).unwrap(), good);
-    }
-}
-
-#[tokio::test]
 async fn machine_code_of_another_build_is_ignored() {
     let data = Arc::new(tempfile::tempdir().unwrap());
     let start = || Weft::start_with(&[HELLO], &[], &[], data.clone());
@@ -486,4 +430,64 @@ async fn machine_code_compiled_by_another_host_is_not_run() {
     let weft = Weft::start_with(&[HELLO], &[], &[], ours);
     assert_eq!(weft.get("/plain").await.status, 200);
     weft.wait_for_log("the file failed its integrity check").await;
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn component_file_of_endless_length_is_refused() {
+        let (code, error) = up(Path::new("/dev/zero"), &[]);
+        assert_eq!(code, 3, "{error}");
+        assert!(error.contains("268435457 bytes or more"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn anything_unexpected_at_the_path_of_machine_code_is_replaced() {
+        let data = Arc::new(tempfile::tempdir().unwrap());
+        // The machine code of another component, which is put in place of this one's.
+        drop(Weft::start_with(&[FAULT], &[], &[], data.clone()));
+        let other = machine_code(data.path());
+        drop(Weft::start_with(&[HELLO], &[], &[], data.clone()));
+        let folder = other.parent().unwrap().to_owned();
+        let all = std::fs::read_dir(&folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let own = all
+            .filter(|path| path.extension().is_some_and(|extension| extension == "cwasm"))
+            .find(|path| *path != other)
+            .unwrap();
+        let good = std::fs::read(&own).unwrap();
+        let code = own.with_extension("mac");
+        let copy = || {
+            std::fs::copy(&other, &own).unwrap();
+            std::fs::copy(other.with_extension("mac"), &code).unwrap();
+        };
+        let instead_by_folder = |path: &Path| {
+            std::fs::remove_file(path).unwrap();
+            std::fs::create_dir(path).unwrap();
+            std::fs::write(path.join("file"), "").unwrap();
+        };
+        let pipe = || {
+            std::fs::remove_file(&own).unwrap();
+            let made = std::process::Command::new("mkfifo").arg(&own).status().unwrap();
+            assert!(made.success());
+        };
+        let harms: [&dyn Fn(); 5] = [
+            &copy,
+            &|| instead_by_folder(&own),
+            &|| instead_by_folder(&code),
+            &|| std::fs::remove_file(&code).unwrap(),
+            &pipe,
+        ];
+        for harm in harms {
+            harm();
+            let weft = Weft::start_with(&[HELLO], &[], &[], data.clone());
+            // The component is loaded by its first call.
+            assert_eq!(weft.get("/plain").await.text(), "Hello from Weft!\n");
+            assert_eq!(cached(&weft, "corrupt").await, 1);
+            drop(weft);
+            assert_eq!(std::fs::read(&own).unwrap(), good);
+        }
+    }
 }

@@ -250,24 +250,28 @@ routes:
     assert_eq!(weft.get("/bucket/key").await.text(), "v");
 }
 
-#[tokio::test]
-async fn change_that_is_too_large_is_refused_by_a_plan_and_an_app_of_any_size_is_deleted() {
-    let site = |count: usize| {
-        let routes = (0..count).map(|number| format!("  - {{ path: /{number}, redirect: /new }}\n"));
-        AppFile::new(&format!(
-            "apiVersion: weft/v1\nname: site\nroutes:\n{}",
-            String::from_iter(routes)
-        ))
-    };
-    let weft = Weft::start(&[], &[]);
-    for command in ["plan", "deploy"] {
-        let told = weft.cli_fails(3, &[command, &site(1_000).arg()]).await;
-        assert!(told.contains("writes or deletes 1001 records"), "{told}");
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn change_that_is_too_large_is_refused_by_a_plan_and_an_app_of_any_size_is_deleted() {
+        let site = |count: usize| {
+            let routes = (0..count).map(|number| format!("  - {{ path: /{number}, redirect: /new }}\n"));
+            AppFile::new(&format!(
+                "apiVersion: weft/v1\nname: site\nroutes:\n{}",
+                String::from_iter(routes)
+            ))
+        };
+        let weft = Weft::start(&[], &[]);
+        for command in ["plan", "deploy"] {
+            let told = weft.cli_fails(3, &[command, &site(1_000).arg()]).await;
+            assert!(told.contains("writes or deletes 1001 records"), "{told}");
+        }
+        for count in [999, 1_900] {
+            weft.cli(&["deploy", &site(count).arg()]).await;
+        }
+        weft.cli(&["delete", "app", "site"]).await;
+        assert_eq!(weft.get("/0").await.status, 404);
+        assert_eq!(weft.get("/1899").await.status, 404);
     }
-    for count in [999, 1_900] {
-        weft.cli(&["deploy", &site(count).arg()]).await;
-    }
-    weft.cli(&["delete", "app", "site"]).await;
-    assert_eq!(weft.get("/0").await.status, 404);
-    assert_eq!(weft.get("/1899").await.status, 404);
 }

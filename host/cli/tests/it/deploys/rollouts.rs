@@ -90,33 +90,6 @@ async fn a_release_over_a_bound_is_undone_and_its_number_is_not_used_again() {
 }
 
 #[tokio::test]
-async fn a_release_that_fails_its_probe_or_cannot_start_gets_no_call() {
-    let host = Weft::app(&version(1, ""), &[]);
-    let traps = web("config: { trap: yes }, probe: /health", "");
-    for (app, reason) in [
-        (&traps, "front failed its probe `GET /health`"),
-        (
-            &web("limits: { memory: 64KiB }", ""),
-            "front can't be instantiated",
-        ),
-    ] {
-        let (told, replies) =
-            under_requests(from_ref(&host), "/", host.cli_fails(1, &["deploy", &app.arg()])).await;
-        assert_has(&told, reason);
-        assert_all_ok(&replies);
-    }
-    // The probe that failed is not real traffic.
-    assert_eq!(host.api("/v1/stats")["actors"][0]["errors"], 0);
-    let unknown = web("probe: 'a:b/c.d'", "");
-    assert_has(
-        &host.cli_fails(3, &["deploy", &unknown.arg()]).await,
-        "exports no `a:b/c.d`",
-    );
-    host.cli(&["deploy", &traps.arg(), "--immediate"]).await;
-    assert_eq!(host.get("/").await.status, 500);
-}
-
-#[tokio::test]
 async fn a_missing_secret_is_a_condition_and_fails_no_rollout() {
     let host = Weft::app(&version(1, ""), &[]);
     host.cli(&[
@@ -128,39 +101,6 @@ async fn a_missing_secret_is_a_condition_and_fails_no_rollout() {
         &host.cli(&["get", "conditions"]).await,
         "secrets of default/web/front",
     );
-}
-
-#[tokio::test]
-async fn a_client_stays_with_its_revision_by_cookie_header_or_address() {
-    let host = Weft::app(&version(1, ""), &["--trusted-proxy", "127.0.0.1/32"]);
-    begin(&host, &version(2, HALF)).await;
-    assert_eq!(answers(&host, &[]).await, ["v=1", "v=2"]);
-    let first = host.get("/").await;
-    let cookie = format!("a=b; {}", first.header("set-cookie").split(';').next().unwrap());
-    assert_eq!(
-        answers(&host, &[("cookie", &cookie)]).await,
-        [first.text().trim()]
-    );
-
-    for (affinity, header) in [("header:X-User", "x-user"), ("address", "x-forwarded-for")] {
-        begin(
-            &host,
-            &version(
-                2,
-                &format!("rollout: {{ steps: [50%], each: 1h, affinity: '{affinity}' }}"),
-            ),
-        )
-        .await;
-        let mut seen = BTreeSet::new();
-        for client in 0..10 {
-            seen.insert(
-                answers(&host, &[(header, &format!("192.0.2.{client}"))])
-                    .await
-                    .concat(),
-            );
-        }
-        assert_eq!(Vec::from_iter(seen), ["v=1", "v=2"], "{affinity}");
-    }
 }
 
 #[tokio::test]
@@ -200,48 +140,6 @@ async fn only_clients_in_preview_networks_can_name_a_revision() {
 }
 
 #[tokio::test]
-async fn a_rollout_survives_a_restart_and_is_replaced_aborted_or_promoted() {
-    let first = version(1, "");
-    let host = Weft::app(&first, &[]);
-    begin(&host, &version(2, HALF)).await;
-    host.cli(&["rollout", "pause", "web"]).await;
-    let host = Weft::up(&[], &[], &[], host.kill());
-    assert_has(
-        &host.cli_until(&["get", "rollouts"], "0 calls").await,
-        "paused at 50%",
-    );
-    assert_eq!(answers(&host, &[]).await, ["v=1", "v=2"]);
-    assert_has(
-        &host.cli_fails(3, &["rollback", "web"]).await,
-        "weft rollout abort",
-    );
-
-    let third = version(3, HALF);
-    begin(&host, &third).await;
-    assert_has(
-        &host.cli(&["deploy", &third.arg(), "--detach"]).await,
-        "nothing to change",
-    );
-    assert_eq!(answers(&host, &[]).await, ["v=1", "v=3"]);
-    for (command, answer) in [
-        (&["rollout", "abort", "web"][..], "v=1"),
-        (&["deploy", &first.arg()], "v=1"),
-        (&["rollout", "promote", "web"], "v=3"),
-    ] {
-        begin(&host, &third).await;
-        host.cli(command).await;
-        assert_eq!(answers(&host, &[]).await, [answer]);
-    }
-
-    begin(&host, &version(4, HALF)).await;
-    host.cli(&["delete", "app", "web"]).await;
-    assert_eq!(
-        host.api("/v1/controller/records")["records"],
-        serde_json::json!([])
-    );
-}
-
-#[tokio::test]
 async fn a_new_provider_comes_and_goes_with_its_rollout_unless_another_app_uses_it() {
     let host = Weft::app(&version(1, ""), &[]);
     let next = version(
@@ -275,84 +173,6 @@ fn values_at(url: &str, actor: &str) -> AppFile {
          providers: {{ values: {{ capability: key-value, backend: redis, config: {{ url: '{url}' }} }} }}\nroutes: [{{ actor: kv }}]",
         guest(KV).display()
     ))
-}
-
-#[tokio::test]
-async fn a_release_whose_new_store_is_dead_or_fails_the_probe_is_not_promoted() {
-    const PROBE: &str = "probe: /default/marker";
-    let (current, next) = (Redis::start(), Redis::start());
-    let host = Weft::app(&values_at(&current.url(), ""), &[]);
-    let put =
-        async |value: &'static str| assert_eq!(host.send("PUT", "/default/marker", value).await.status, 200);
-    put("current").await;
-    let dead = format!("redis://127.0.0.1:{}", free_port());
-    let renamed = AppFile::new(
-        &std::fs::read_to_string(values_at(&dead, "").path())
-            .unwrap()
-            .replace("provider: values", "provider: added")
-            .replace("{ values:", "{ added:"),
-    );
-    for (app, reason) in [
-        (renamed, "server of the provider added does not answer"),
-        (
-            values_at(&dead, ""),
-            "server of the provider values does not answer",
-        ),
-        (
-            values_at(&next.url(), PROBE),
-            "kv failed its probe `GET /default/marker`: status 404",
-        ),
-    ] {
-        assert_has(&host.cli_fails(1, &["deploy", &app.arg()]).await, reason);
-        assert_eq!(host.get("/default/marker").await.text(), "current");
-    }
-
-    host.cli(&["deploy", &values_at(&next.url(), "").arg()]).await;
-    put("next").await;
-    host.cli(&["deploy", &values_at(&current.url(), PROBE).arg()])
-        .await;
-    assert_eq!(host.get("/default/marker").await.text(), "current");
-}
-
-#[tokio::test]
-async fn calls_of_other_apps_try_a_release() {
-    let back = |limits: &str| {
-        AppFile::new(&format!(
-            "
-apiVersion: weft/v1
-name: back
-{HALF}
-actors:
-  callee:
-    component: {}
-    limits: {{ {limits} }}
-    probe: test:call/echo.nothing
-    allowFrom: [front]
-    links: {{ test:call/echo: {{ actor: callee }} }}
-",
-            guest(CALLEE).display()
-        ))
-    };
-    let front = AppFile::new(&format!(
-        "
-apiVersion: weft/v1
-name: front
-actors:
-  caller: {{ component: {}, links: {{ test:call: {{ actor: default/back/callee }} }} }}
-routes: [{{ actor: caller }}]
-",
-        guest(CALLER).display()
-    ));
-    let host = Weft::app(&back(""), &[]);
-    host.cli(&["deploy", &front.arg()]).await;
-    let hasty = back("timeout: 100ms");
-    let (told, _) = under_requests(
-        from_ref(&host),
-        "/wait?ms=150",
-        host.cli_fails(1, &["deploy", &hasty.arg()]),
-    )
-    .await;
-    assert_has(&told, "more than maxErrors");
 }
 
 #[tokio::test]
@@ -398,25 +218,210 @@ subscriptions: [{{ provider: events, subject: orders.*, actor: post }}]
     assert!(old > 0 && new > 0 && old + new == 40, "{old} and {new}");
 }
 
-#[tokio::test]
-async fn a_release_is_exported_with_its_component_and_undone_if_its_responses_break_off() {
-    let host = Weft::app(&version(1, ""), &[]);
-    let next = web("limits: { streamTimeout: 100ms }", HALF);
-    let component = format!("actors.front.component={}", guest(FAULT).display());
-    host.cli(&["deploy", &next.arg(), "--set", &component, "--detach"])
-        .await;
-    let archive = next.path().with_extension("tar").display().to_string();
-    assert_has(
-        &host.cli(&["controller", "export", &archive]).await,
-        "2 components",
-    );
-    let requests = async {
-        loop {
-            host.try_send("GET", "/stall-body", "").await;
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_release_that_fails_its_probe_or_cannot_start_gets_no_call() {
+        let host = Weft::app(&version(1, ""), &[]);
+        let traps = web("config: { trap: yes }, probe: /health", "");
+        for (app, reason) in [
+            (&traps, "front failed its probe `GET /health`"),
+            (
+                &web("limits: { memory: 64KiB }", ""),
+                "front can't be instantiated",
+            ),
+        ] {
+            let (told, replies) =
+                under_requests(from_ref(&host), "/", host.cli_fails(1, &["deploy", &app.arg()])).await;
+            assert_has(&told, reason);
+            assert_all_ok(&replies);
         }
-    };
-    tokio::select! {
-        told = host.cli_fails(1, &["rollout", "status", "web"]) => assert_has(&told, "more than maxErrors"),
-        () = requests => {}
+        // The probe that failed is not real traffic.
+        assert_eq!(host.api("/v1/stats")["actors"][0]["errors"], 0);
+        let unknown = web("probe: 'a:b/c.d'", "");
+        assert_has(
+            &host.cli_fails(3, &["deploy", &unknown.arg()]).await,
+            "exports no `a:b/c.d`",
+        );
+        host.cli(&["deploy", &traps.arg(), "--immediate"]).await;
+        assert_eq!(host.get("/").await.status, 500);
+    }
+
+    #[tokio::test]
+    async fn a_client_stays_with_its_revision_by_cookie_header_or_address() {
+        let host = Weft::app(&version(1, ""), &["--trusted-proxy", "127.0.0.1/32"]);
+        begin(&host, &version(2, HALF)).await;
+        assert_eq!(answers(&host, &[]).await, ["v=1", "v=2"]);
+        let first = host.get("/").await;
+        let cookie = format!("a=b; {}", first.header("set-cookie").split(';').next().unwrap());
+        assert_eq!(
+            answers(&host, &[("cookie", &cookie)]).await,
+            [first.text().trim()]
+        );
+
+        for (affinity, header) in [("header:X-User", "x-user"), ("address", "x-forwarded-for")] {
+            begin(
+                &host,
+                &version(
+                    2,
+                    &format!("rollout: {{ steps: [50%], each: 1h, affinity: '{affinity}' }}"),
+                ),
+            )
+            .await;
+            let mut seen = BTreeSet::new();
+            for client in 0..10 {
+                seen.insert(
+                    answers(&host, &[(header, &format!("192.0.2.{client}"))])
+                        .await
+                        .concat(),
+                );
+            }
+            assert_eq!(Vec::from_iter(seen), ["v=1", "v=2"], "{affinity}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rollout_survives_a_restart_and_is_replaced_aborted_or_promoted() {
+        let first = version(1, "");
+        let host = Weft::app(&first, &[]);
+        begin(&host, &version(2, HALF)).await;
+        host.cli(&["rollout", "pause", "web"]).await;
+        let host = Weft::up(&[], &[], &[], host.kill());
+        assert_has(
+            &host.cli_until(&["get", "rollouts"], "0 calls").await,
+            "paused at 50%",
+        );
+        assert_eq!(answers(&host, &[]).await, ["v=1", "v=2"]);
+        assert_has(
+            &host.cli_fails(3, &["rollback", "web"]).await,
+            "weft rollout abort",
+        );
+
+        let third = version(3, HALF);
+        begin(&host, &third).await;
+        assert_has(
+            &host.cli(&["deploy", &third.arg(), "--detach"]).await,
+            "nothing to change",
+        );
+        assert_eq!(answers(&host, &[]).await, ["v=1", "v=3"]);
+        for (command, answer) in [
+            (&["rollout", "abort", "web"][..], "v=1"),
+            (&["deploy", &first.arg()], "v=1"),
+            (&["rollout", "promote", "web"], "v=3"),
+        ] {
+            begin(&host, &third).await;
+            host.cli(command).await;
+            assert_eq!(answers(&host, &[]).await, [answer]);
+        }
+
+        begin(&host, &version(4, HALF)).await;
+        host.cli(&["delete", "app", "web"]).await;
+        assert_eq!(
+            host.api("/v1/controller/records")["records"],
+            serde_json::json!([])
+        );
+    }
+
+    #[tokio::test]
+    async fn a_release_whose_new_store_is_dead_or_fails_the_probe_is_not_promoted() {
+        const PROBE: &str = "probe: /default/marker";
+        let (current, next) = (Redis::start(), Redis::start());
+        let host = Weft::app(&values_at(&current.url(), ""), &[]);
+        let put = async |value: &'static str| {
+            assert_eq!(host.send("PUT", "/default/marker", value).await.status, 200)
+        };
+        put("current").await;
+        let dead = format!("redis://127.0.0.1:{}", free_port());
+        let renamed = AppFile::new(
+            &std::fs::read_to_string(values_at(&dead, "").path())
+                .unwrap()
+                .replace("provider: values", "provider: added")
+                .replace("{ values:", "{ added:"),
+        );
+        for (app, reason) in [
+            (renamed, "server of the provider added does not answer"),
+            (
+                values_at(&dead, ""),
+                "server of the provider values does not answer",
+            ),
+            (
+                values_at(&next.url(), PROBE),
+                "kv failed its probe `GET /default/marker`: status 404",
+            ),
+        ] {
+            assert_has(&host.cli_fails(1, &["deploy", &app.arg()]).await, reason);
+            assert_eq!(host.get("/default/marker").await.text(), "current");
+        }
+
+        host.cli(&["deploy", &values_at(&next.url(), "").arg()]).await;
+        put("next").await;
+        host.cli(&["deploy", &values_at(&current.url(), PROBE).arg()])
+            .await;
+        assert_eq!(host.get("/default/marker").await.text(), "current");
+    }
+
+    #[tokio::test]
+    async fn calls_of_other_apps_try_a_release() {
+        let back = |limits: &str| {
+            AppFile::new(&format!(
+                "
+apiVersion: weft/v1
+name: back
+{HALF}
+actors:
+  callee:
+    component: {}
+    limits: {{ {limits} }}
+    probe: test:call/echo.nothing
+    allowFrom: [front]
+    links: {{ test:call/echo: {{ actor: callee }} }}
+",
+                guest(CALLEE).display()
+            ))
+        };
+        let front = AppFile::new(&format!(
+            "
+apiVersion: weft/v1
+name: front
+actors:
+  caller: {{ component: {}, links: {{ test:call: {{ actor: default/back/callee }} }} }}
+routes: [{{ actor: caller }}]
+",
+            guest(CALLER).display()
+        ));
+        let host = Weft::app(&back(""), &[]);
+        host.cli(&["deploy", &front.arg()]).await;
+        let hasty = back("timeout: 100ms");
+        let (told, _) = under_requests(
+            from_ref(&host),
+            "/wait?ms=150",
+            host.cli_fails(1, &["deploy", &hasty.arg()]),
+        )
+        .await;
+        assert_has(&told, "more than maxErrors");
+    }
+
+    #[tokio::test]
+    async fn a_release_is_exported_with_its_component_and_undone_if_its_responses_break_off() {
+        let host = Weft::app(&version(1, ""), &[]);
+        let next = web("limits: { streamTimeout: 100ms }", HALF);
+        let component = format!("actors.front.component={}", guest(FAULT).display());
+        host.cli(&["deploy", &next.arg(), "--set", &component, "--detach"])
+            .await;
+        let archive = next.path().with_extension("tar").display().to_string();
+        assert_has(
+            &host.cli(&["controller", "export", &archive]).await,
+            "2 components",
+        );
+        let requests = async {
+            loop {
+                host.try_send("GET", "/stall-body", "").await;
+            }
+        };
+        tokio::select! {
+            told = host.cli_fails(1, &["rollout", "status", "web"]) => assert_has(&told, "more than maxErrors"),
+            () = requests => {}
+        }
     }
 }

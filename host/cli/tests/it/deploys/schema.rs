@@ -91,65 +91,6 @@ async fn check(lattice: &Lattice, backend: &str, own: &str) -> AppFile {
 }
 
 #[tokio::test]
-async fn sqlite_migrations_run_once_at_home_and_replace_a_table_without_losing_rows() {
-    let mut lattice = Lattice::of(2).await;
-    let own = "PRAGMA foreign_keys = OFF; PRAGMA optimize;
-        CREATE TABLE child (n REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1);
-        ALTER TABLE child ADD COLUMN m INTEGER NOT NULL DEFAULT 1 CHECK (m > 0);
-        CREATE TEMP TABLE old AS SELECT * FROM t; CREATE TABLE new (n INTEGER PRIMARY KEY); INSERT INTO new SELECT * FROM old;
-        DROP TABLE t; ALTER TABLE new RENAME TO t;
-        CREATE TRIGGER noted AFTER INSERT ON t BEGIN SELECT ';'; END; INSERT INTO t VALUES (2)";
-    let app = check(&lattice, "sqlite, host: h2", own).await;
-    assert_eq!(sql(&lattice.hosts[0], "select n from child").await, "n\n1\n");
-    for (text, reason) in [
-        ("DELETE FROM t", "rows of child refer"),
-        ("ATTACH ':memory:' AS other", "not authorized"),
-    ] {
-        app.beside("11.sql", text);
-        assert_has(
-            &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
-            reason,
-        );
-    }
-    lattice.hosts.remove(1).stop();
-    assert_has(
-        &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
-        "on h2, which stores the database",
-    );
-    assert!(
-        !lattice.hosts[0]
-            .data
-            .path()
-            .join("providers/default/books")
-            .exists()
-    );
-}
-
-#[tokio::test]
-async fn postgres_migrations_run_once_with_what_actors_may_not_use() {
-    let (server, lattice) = (Postgres::start(), Lattice::of(2).await);
-    let own =
-        "SET search_path = ''; DO $$ BEGIN INSERT INTO public.t VALUES (2); PERFORM pg_sleep(0.5); END $$";
-    let app = check(
-        &lattice,
-        &format!("postgres, config: {{ url: '{}' }}", server.url()),
-        own,
-    )
-    .await;
-    app.beside("11.sql", "-- no-transaction\nCREATE INDEX CONCURRENTLY ON t (n);");
-    app.beside("12.sql", "INSERT INTO t VALUES (4); COMMIT; SELECT 1 / 0");
-    for reason in [
-        "after 11.sql had run, 12.sql failed",
-        "12.sql is running, or has run in part",
-    ] {
-        assert_has(
-            &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
-            reason,
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_host_that_starts_with_an_app_runs_its_new_migrations() {
     let app = AppFile::new(&manifest("sqlite"));
     app.beside("1.sql", "CREATE TABLE t (n)");
@@ -244,4 +185,66 @@ async fn full_text_search_works_in_sqlite_and_other_virtual_tables_are_denied() 
         &refused,
         "line 2: `CREATE VIRTUAL TABLE pages USING dbstat;` is not authorized",
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn sqlite_migrations_run_once_at_home_and_replace_a_table_without_losing_rows() {
+        let mut lattice = Lattice::of(2).await;
+        let own = "PRAGMA foreign_keys = OFF; PRAGMA optimize;
+        CREATE TABLE child (n REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1);
+        ALTER TABLE child ADD COLUMN m INTEGER NOT NULL DEFAULT 1 CHECK (m > 0);
+        CREATE TEMP TABLE old AS SELECT * FROM t; CREATE TABLE new (n INTEGER PRIMARY KEY); INSERT INTO new SELECT * FROM old;
+        DROP TABLE t; ALTER TABLE new RENAME TO t;
+        CREATE TRIGGER noted AFTER INSERT ON t BEGIN SELECT ';'; END; INSERT INTO t VALUES (2)";
+        let app = check(&lattice, "sqlite, host: h2", own).await;
+        assert_eq!(sql(&lattice.hosts[0], "select n from child").await, "n\n1\n");
+        for (text, reason) in [
+            ("DELETE FROM t", "rows of child refer"),
+            ("ATTACH ':memory:' AS other", "not authorized"),
+        ] {
+            app.beside("11.sql", text);
+            assert_has(
+                &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
+                reason,
+            );
+        }
+        lattice.hosts.remove(1).stop();
+        assert_has(
+            &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
+            "on h2, which stores the database",
+        );
+        assert!(
+            !lattice.hosts[0]
+                .data
+                .path()
+                .join("providers/default/books")
+                .exists()
+        );
+    }
+
+    #[tokio::test]
+    async fn postgres_migrations_run_once_with_what_actors_may_not_use() {
+        let (server, lattice) = (Postgres::start(), Lattice::of(2).await);
+        let own = "SET search_path = ''; DO $$ BEGIN INSERT INTO public.t VALUES (2); PERFORM pg_sleep(0.5); END $$";
+        let app = check(
+            &lattice,
+            &format!("postgres, config: {{ url: '{}' }}", server.url()),
+            own,
+        )
+        .await;
+        app.beside("11.sql", "-- no-transaction\nCREATE INDEX CONCURRENTLY ON t (n);");
+        app.beside("12.sql", "INSERT INTO t VALUES (4); COMMIT; SELECT 1 / 0");
+        for reason in [
+            "after 11.sql had run, 12.sql failed",
+            "12.sql is running, or has run in part",
+        ] {
+            assert_has(
+                &lattice.hosts[0].cli_fails(3, &["deploy", &app.arg()]).await,
+                reason,
+            );
+        }
+    }
 }

@@ -402,24 +402,6 @@ async fn scheme_is_taken_from_trusted_proxies_only() {
 }
 
 #[tokio::test]
-async fn request_body_may_pause_up_to_the_pause_limit() {
-    for (pause, served) in [("30s", true), ("1s", false)] {
-        let weft = Weft::start(&[ECHO], &["--body-pause", pause]);
-        let mut stream = TcpStream::connect(weft.http).await.unwrap();
-        let head = b"POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 10\r\n\r\nfirst";
-        stream.write_all(head).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        // The host may have closed the connection already.
-        let _ = stream.write_all(b"later").await;
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        let answer = String::from_utf8_lossy(&answer);
-        assert_eq!(answer.contains("later"), served, "{answer}");
-        assert_eq!(weft.log().contains("--body-pause"), !served, "{}", weft.log());
-    }
-}
-
-#[tokio::test]
 async fn a_body_that_is_finished_while_its_stream_is_open_is_delivered() {
     let weft = Weft::start(&[FAULT], &[]);
     for length in [0, 1, 0] {
@@ -427,4 +409,26 @@ async fn a_body_that_is_finished_while_its_stream_is_open_is_delivered() {
         assert_eq!((reply.status, reply.text()), (200, "whole\n"));
     }
     weft.wait_for_log("a write after the end fails: true").await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn request_body_may_pause_up_to_the_pause_limit() {
+        for (pause, served) in [("30s", true), ("1s", false)] {
+            let weft = Weft::start(&[ECHO], &["--body-pause", pause]);
+            let mut stream = TcpStream::connect(weft.http).await.unwrap();
+            let head = b"POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 10\r\n\r\nfirst";
+            stream.write_all(head).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            // The host may have closed the connection already.
+            let _ = stream.write_all(b"later").await;
+            let mut answer = Vec::new();
+            let _ = stream.read_to_end(&mut answer).await;
+            let answer = String::from_utf8_lossy(&answer);
+            assert_eq!(answer.contains("later"), served, "{answer}");
+            assert_eq!(weft.log().contains("--body-pause"), !served, "{}", weft.log());
+        }
+    }
 }

@@ -17,17 +17,10 @@ use crate::support::guests::{ECHO, HELLO, HELLO_JS, HELLO_PYTHON};
 use crate::support::{Reply, WAIT_MAX, Weft, empty, full, http1, http2, request, send};
 
 #[tokio::test]
-async fn serves_components_of_rust_javascript_and_python() {
-    let weft = Weft::start(&[HELLO, HELLO_JS, HELLO_PYTHON], &[]);
-    for (path, text) in [
-        ("/hello/plain", "Hello from Weft"),
-        ("/hello-js", "Hello from JavaScript"),
-        ("/hello-python", "Hello from Python"),
-    ] {
-        let reply = weft.get(path).await;
-        assert_eq!(reply.status, 200, "{path}: {} {}", reply.text(), weft.log());
-        assert!(reply.text().contains(text), "{path}: {}", reply.text());
-    }
+async fn serves_each_of_several_components_under_its_name() {
+    let weft = Weft::start(&[HELLO, ECHO], &[]);
+    assert!(weft.get("/hello/plain").await.text().contains("Hello from Weft"));
+    assert!(weft.get("/echo/headers").await.text().contains("weft.test"));
 }
 
 #[tokio::test]
@@ -118,22 +111,6 @@ fn mebibytes(count: usize) -> http_body_util::combinators::UnsyncBoxBody<Bytes, 
     let chunk = Bytes::from(vec![b'x'; 1 << 20]);
     let frames = std::iter::repeat_n(chunk, count).map(|chunk| Ok(Frame::data(chunk)));
     StreamBody::new(futures::stream::iter(frames)).boxed_unsync()
-}
-
-#[tokio::test]
-async fn upload_of_a_gigabyte_takes_bounded_memory() {
-    // An unoptimized build copies bytes into a guest one by one, which counts as the guest's processor time.
-    let weft = Weft::start(&[ECHO], &["--cpu-time", "100s", "--timeout", "100s"]);
-    weft.get("/headers").await;
-    let before = weft.memory_kib("VmHWM");
-    let reply = send(
-        weft.http,
-        request("POST", "/count").body(mebibytes(1_000)).unwrap(),
-    )
-    .await;
-    assert_eq!((reply.status, reply.text().trim()), (200, "1048576000"));
-    let grown = weft.memory_kib("VmHWM") - before;
-    assert!(grown < 32 << 10, "resident memory grew by {grown} KiB");
 }
 
 #[tokio::test]
@@ -259,54 +236,6 @@ async fn client_that_sends_its_head_bytewise_is_disconnected_at_the_head_timeout
         started.elapsed()
     );
     assert_eq!(weft.get("/plain").await.status, 200);
-}
-
-#[tokio::test]
-async fn idle_http2_connection_is_closed_and_a_used_one_is_not() {
-    let weft = Weft::start(&[ECHO], &["--idle-timeout", "1s"]);
-    let mut used = http2(weft.http).await;
-    let mut idle = TcpStream::connect(weft.http).await.unwrap();
-    let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    let opening = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &settings].concat();
-    idle.write_all(&opening).await.unwrap();
-    let use_it = async {
-        for _ in 0..10 {
-            tokio::time::sleep(Duration::from_millis(400)).await;
-            let request = request("GET", "http://weft.test/headers").body(empty()).unwrap();
-            let reply = Reply::read(used.send_request(request).await.unwrap()).await;
-            assert_eq!(reply.status, 200);
-        }
-        // A single response that takes longer than the idle timeout.
-        let request = request("GET", "http://weft.test/sse?n=3&ms=2500")
-            .body(empty())
-            .unwrap();
-        let reply = Reply::read(used.send_request(request).await.unwrap()).await;
-        assert!(reply.text().contains("data: 2"), "{}", reply.text());
-    };
-    let ((), _) = tokio::join!(use_it, read_to_close(&mut idle));
-}
-
-#[tokio::test]
-async fn client_that_sends_its_body_bytewise_is_disconnected_and_frees_the_actor() {
-    let weft = Weft::start(&[ECHO], &["--concurrency", "1"]);
-    let mut stream = TcpStream::connect(weft.http).await.unwrap();
-    stream
-        .write_all(b"POST /count HTTP/1.1\r\nhost: weft.test\r\ncontent-length: 1000\r\n\r\n")
-        .await
-        .unwrap();
-    let started = Instant::now();
-    while started.elapsed() < WAIT_MAX && stream.write_all(b"x").await.is_ok() {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        if weft.live_instances() == 0 && started.elapsed() > Duration::from_secs(2) {
-            break;
-        }
-    }
-    let lasted = started.elapsed();
-    assert!(
-        (Duration::from_secs(4)..Duration::from_secs(15)).contains(&lasted),
-        "{lasted:?}"
-    );
-    assert_eq!(weft.get("/headers").await.status, 200);
 }
 
 #[tokio::test]
@@ -471,5 +400,91 @@ mod tls {
         })
         .await;
         connect(https, "a.test", &[renewed]).await.unwrap();
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn upload_of_a_gigabyte_takes_bounded_memory() {
+        // An unoptimized build copies bytes into a guest one by one, which counts as the guest's processor time.
+        let weft = Weft::start(&[ECHO], &["--cpu-time", "100s", "--timeout", "100s"]);
+        weft.get("/headers").await;
+        let before = weft.memory_kib("VmHWM");
+        let reply = send(
+            weft.http,
+            request("POST", "/count").body(mebibytes(1_000)).unwrap(),
+        )
+        .await;
+        assert_eq!((reply.status, reply.text().trim()), (200, "1048576000"));
+        let grown = weft.memory_kib("VmHWM") - before;
+        assert!(grown < 32 << 10, "resident memory grew by {grown} KiB");
+    }
+
+    #[tokio::test]
+    async fn idle_http2_connection_is_closed_and_a_used_one_is_not() {
+        let weft = Weft::start(&[ECHO], &["--idle-timeout", "1s"]);
+        let mut used = http2(weft.http).await;
+        let mut idle = TcpStream::connect(weft.http).await.unwrap();
+        let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let opening = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &settings].concat();
+        idle.write_all(&opening).await.unwrap();
+        let use_it = async {
+            for _ in 0..10 {
+                tokio::time::sleep(Duration::from_millis(400)).await;
+                let request = request("GET", "http://weft.test/headers").body(empty()).unwrap();
+                let reply = Reply::read(used.send_request(request).await.unwrap()).await;
+                assert_eq!(reply.status, 200);
+            }
+            // A single response that takes longer than the idle timeout.
+            let request = request("GET", "http://weft.test/sse?n=3&ms=2500")
+                .body(empty())
+                .unwrap();
+            let reply = Reply::read(used.send_request(request).await.unwrap()).await;
+            assert!(reply.text().contains("data: 2"), "{}", reply.text());
+        };
+        let ((), _) = tokio::join!(use_it, read_to_close(&mut idle));
+    }
+
+    #[tokio::test]
+    async fn client_that_sends_its_body_bytewise_is_disconnected_and_frees_the_actor() {
+        let weft = Weft::start(&[ECHO], &["--concurrency", "1"]);
+        let mut stream = TcpStream::connect(weft.http).await.unwrap();
+        stream
+            .write_all(b"POST /count HTTP/1.1\r\nhost: weft.test\r\ncontent-length: 1000\r\n\r\n")
+            .await
+            .unwrap();
+        let started = Instant::now();
+        while started.elapsed() < WAIT_MAX && stream.write_all(b"x").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            if weft.live_instances() == 0 && started.elapsed() > Duration::from_secs(2) {
+                break;
+            }
+        }
+        let lasted = started.elapsed();
+        assert!(
+            (Duration::from_secs(4)..Duration::from_secs(15)).contains(&lasted),
+            "{lasted:?}"
+        );
+        assert_eq!(weft.get("/headers").await.status, 200);
+    }
+}
+
+mod languages {
+    use super::*;
+
+    #[tokio::test]
+    async fn serves_components_of_rust_javascript_and_python() {
+        let weft = Weft::start(&[HELLO, HELLO_JS, HELLO_PYTHON], &[]);
+        for (path, text) in [
+            ("/hello/plain", "Hello from Weft"),
+            ("/hello-js", "Hello from JavaScript"),
+            ("/hello-python", "Hello from Python"),
+        ] {
+            let reply = weft.get(path).await;
+            assert_eq!(reply.status, 200, "{path}: {} {}", reply.text(), weft.log());
+            assert!(reply.text().contains(text), "{path}: {}", reply.text());
+        }
     }
 }

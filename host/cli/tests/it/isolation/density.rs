@@ -76,36 +76,6 @@ async fn components_are_loaded_once_by_their_first_calls_and_not_at_start() {
 }
 
 #[tokio::test]
-async fn an_idle_component_is_unloaded_while_a_call_still_runs_and_loaded_by_the_next_one() {
-    let weft = again(deployed(&[FAULT]), &["--unload-after", "40ms"]);
-    let running = weft.get("/fault/sleep?ms=2000");
-    let cold = wait_for_metric(&weft, EVICTED_IDLE, |evicted| evicted > 0);
-    let (reply, ()) = tokio::join!(running, cold);
-    assert_eq!(reply.status, 200);
-    wait_for_metric(&weft, LOADED, |loaded| loaded == 0).await;
-    assert_eq!(weft.get("/fault/ok").await.status, 200);
-    assert!(metric(&weft, LOADS).await >= 2);
-}
-
-/// Releasing memory after a peak depends on this behaviour of wasmtime 48: its pool keeps the pages of unused slots
-/// until their component is unloaded.
-#[tokio::test]
-async fn memory_of_unused_slots_is_reused_and_released_when_the_component_is_unloaded() {
-    const HELD: &str = "weft_pool_memories_warm_size_bytes ";
-    let data = deployed(&[HELLO]);
-    for (unload_after, goes) in [("1h", false), ("40ms", true)] {
-        let weft = again(data.clone(), &["--unload-after", unload_after]);
-        let replies = join_all((0..50).map(|_| weft.get("/hello/plain"))).await;
-        assert!(replies.iter().all(|reply| reply.status == 200));
-        if goes {
-            wait_for_metric(&weft, LOADED, |loaded| loaded == 0).await;
-        }
-        wait_for_metric(&weft, HELD, |bytes| (bytes == 0) == goes).await;
-        weft.stop();
-    }
-}
-
-#[tokio::test]
 async fn the_least_recently_called_component_is_unloaded_when_too_many_are_loaded() {
     let weft = again(
         deployed(&[HELLO, CONFIG, FAULT]),
@@ -205,4 +175,38 @@ routes:
         .await;
     assert_eq!(metric(&weft, "weft_condition_count ").await, 0);
     assert_eq!(weft.send("POST", "/text", "again").await.text(), "again\n");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_component_is_unloaded_while_a_call_still_runs_and_loaded_by_the_next_one() {
+        let weft = again(deployed(&[FAULT]), &["--unload-after", "40ms"]);
+        let running = weft.get("/fault/sleep?ms=2000");
+        let cold = wait_for_metric(&weft, EVICTED_IDLE, |evicted| evicted > 0);
+        let (reply, ()) = tokio::join!(running, cold);
+        assert_eq!(reply.status, 200);
+        wait_for_metric(&weft, LOADED, |loaded| loaded == 0).await;
+        assert_eq!(weft.get("/fault/ok").await.status, 200);
+        assert!(metric(&weft, LOADS).await >= 2);
+    }
+
+    /// Releasing memory after a peak depends on this behaviour of wasmtime 48: its pool keeps the pages of unused slots
+    /// until their component is unloaded.
+    #[tokio::test]
+    async fn memory_of_unused_slots_is_reused_and_released_when_the_component_is_unloaded() {
+        const HELD: &str = "weft_pool_memories_warm_size_bytes ";
+        let data = deployed(&[HELLO]);
+        for (unload_after, goes) in [("1h", false), ("40ms", true)] {
+            let weft = again(data.clone(), &["--unload-after", unload_after]);
+            let replies = join_all((0..50).map(|_| weft.get("/hello/plain"))).await;
+            assert!(replies.iter().all(|reply| reply.status == 200));
+            if goes {
+                wait_for_metric(&weft, LOADED, |loaded| loaded == 0).await;
+            }
+            wait_for_metric(&weft, HELD, |bytes| (bytes == 0) == goes).await;
+            weft.stop();
+        }
+    }
 }

@@ -181,14 +181,6 @@ async fn a_guest_has_no_network_no_environment_and_no_files() {
 }
 
 #[tokio::test]
-async fn excess_log_lines_are_dropped_and_counted_in_the_log() {
-    let weft = Weft::start(&[FAULT], &[]);
-    assert_eq!(weft.get("/log?n=100000&len=100").await.status, 200);
-    weft.wait_for_log("log cut").await;
-    assert!(weft.log().len() < 2 << 20, "{} bytes", weft.log().len());
-}
-
-#[tokio::test]
 async fn guest_lines_carry_the_actor_and_the_level() {
     let weft = Weft::start(&[LOGGER, FAULT], &[]);
     assert_eq!(weft.get("/logger/logging").await.status, 200);
@@ -233,4 +225,16 @@ async fn number_of_timers_is_limited_by_the_guests_handles() {
     assert_eq!(weft.get("/subtask-many?n=100").await.status, 200);
     assert_eq!(weft.get("/subtask-many?n=100000").await.status, 500);
     assert_eq!(weft.get("/ok").await.status, 200);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn excess_log_lines_are_dropped_and_counted_in_the_log() {
+        let weft = Weft::start(&[FAULT], &[]);
+        assert_eq!(weft.get("/log?n=100000&len=100").await.status, 200);
+        weft.wait_for_log("log cut").await;
+        assert!(weft.log().len() < 2 << 20, "{} bytes", weft.log().len());
+    }
 }

@@ -179,14 +179,6 @@ async fn exhaust(budget: &Budget, requests: usize) -> [Duration; 2] {
 }
 
 #[tokio::test]
-async fn app_that_exhausts_a_budget_leaves_a_second_app_served() {
-    weft_engine::system::raise_open_files();
-    for budget in &BUDGETS {
-        exhaust(budget, 10).await;
-    }
-}
-
-#[tokio::test]
 #[ignore = "takes minutes: run `cargo xtask soak --only neighbours`"]
 async fn second_app_has_no_failure_in_a_long_run() {
     weft_engine::system::raise_open_files();
@@ -197,86 +189,6 @@ async fn second_app_has_no_failure_in_a_long_run() {
             budget.name
         );
     }
-}
-
-#[tokio::test]
-async fn what_a_guest_makes_the_host_keep_counts_against_its_memory() {
-    let app = app("greedy", "127.0.0.1:1".parse().unwrap());
-    for number in 0..1_000 {
-        app.beside(&format!("root/{number:0200}"), "");
-    }
-    app.write(
-        &std::fs::read_to_string(app.path())
-            .unwrap()
-            .replace("[files]", "['root:/']"),
-    );
-    let weft = Weft::app(&app, &[]);
-    assert_eq!(weft.get("/greedy/a/store").await.text(), "1");
-    for path in ["swap", "bucket", "listing", "head"] {
-        assert_eq!(
-            weft.get(&format!("/greedy/a/{path}?n=20")).await.text(),
-            "20",
-            "{path}"
-        );
-        let reply = weft.get(&format!("/greedy/a/{path}?n=1000")).await;
-        assert_eq!(reply.problem(), (500, "memory".to_owned()), "{path}");
-    }
-    assert_eq!(weft.get("/greedy/a/method").await.text(), "0");
-}
-
-#[tokio::test]
-async fn concurrency_holds_across_a_deploy() {
-    let text = |version: u32, concurrency: u32| {
-        format!(
-            "{{ apiVersion: weft/v1, name: app, routes: [{{ actor: web }}], providers: {{ store: {{ capability: key-value, backend: memory }} }},
-               actors: {{ web: {{ component: {}, config: {{ v: '{version}' }}, limits: {{ concurrency: {concurrency}, queue: 0 }},
-                                 links: {{ wasi:keyvalue: {{ provider: store }} }} }} }} }}",
-            guest(GREEDY).display()
-        )
-    };
-    let app = AppFile::new(&text(1, 1));
-    let weft = Weft::app(&app, &[]);
-    assert_eq!(weft.get("/instance?hold=1").await.status, 200);
-    for (version, concurrency, status) in [(2, 1, 503), (3, 2, 200)] {
-        app.write(&text(version, concurrency));
-        weft.cli(&["deploy", &app.arg()]).await;
-        assert_eq!(weft.get("/instance").await.status, status, "version {version}");
-    }
-}
-
-#[tokio::test]
-async fn host_whose_log_is_not_read_counts_the_dropped_lines_and_still_stops() {
-    let app = app("greedy", "127.0.0.1:1".parse().unwrap());
-    app.write(
-        &std::fs::read_to_string(app.path())
-            .unwrap()
-            .replace("memory: 16MiB", "log: 32MiB"),
-    );
-    let mut weft = Weft::app(&app, &[]);
-    let stalled = weft.stall_log();
-    for _ in 0..8 {
-        assert_eq!(weft.get("/greedy/a/log?n=500").await.text(), "500");
-    }
-    let metrics = crate::support::get(weft.monitor, "/metrics").await;
-    let dropped = metrics
-        .text()
-        .split_once(r#"weft_signal="stderr",weft_outcome="dropped"} "#)
-        .unwrap()
-        .1;
-    assert!(!dropped.starts_with('0'), "no line was dropped");
-    drop(stalled);
-    weft.wait_for_log("log lines were dropped").await;
-    assert_has(
-        &weft.cli(&["logs", "--tail", "10000"]).await,
-        "deployment changed",
-    );
-
-    let stalled = weft.stall_log();
-    weft.get("/greedy/a/log?n=500").await;
-    weft.signal("-TERM");
-    weft_servers::eventually("the host has exited", async || weft.has_exited()).await;
-    drop(stalled);
-    assert!(weft.wait().success());
 }
 
 #[tokio::test]
@@ -306,5 +218,97 @@ async fn lines_of_a_shared_instance_belong_to_their_requests() {
             log.lines().find(|logged| logged.contains(line)).unwrap(),
             &format!("{number:032x}"),
         );
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn app_that_exhausts_a_budget_leaves_a_second_app_served() {
+        weft_engine::system::raise_open_files();
+        for budget in &BUDGETS {
+            exhaust(budget, 10).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn what_a_guest_makes_the_host_keep_counts_against_its_memory() {
+        let app = app("greedy", "127.0.0.1:1".parse().unwrap());
+        for number in 0..1_000 {
+            app.beside(&format!("root/{number:0200}"), "");
+        }
+        app.write(
+            &std::fs::read_to_string(app.path())
+                .unwrap()
+                .replace("[files]", "['root:/']"),
+        );
+        let weft = Weft::app(&app, &[]);
+        assert_eq!(weft.get("/greedy/a/store").await.text(), "1");
+        for path in ["swap", "bucket", "listing", "head"] {
+            assert_eq!(
+                weft.get(&format!("/greedy/a/{path}?n=20")).await.text(),
+                "20",
+                "{path}"
+            );
+            let reply = weft.get(&format!("/greedy/a/{path}?n=1000")).await;
+            assert_eq!(reply.problem(), (500, "memory".to_owned()), "{path}");
+        }
+        assert_eq!(weft.get("/greedy/a/method").await.text(), "0");
+    }
+
+    #[tokio::test]
+    async fn concurrency_holds_across_a_deploy() {
+        let text = |version: u32, concurrency: u32| {
+            format!(
+                "{{ apiVersion: weft/v1, name: app, routes: [{{ actor: web }}], providers: {{ store: {{ capability: key-value, backend: memory }} }},
+               actors: {{ web: {{ component: {}, config: {{ v: '{version}' }}, limits: {{ concurrency: {concurrency}, queue: 0 }},
+                                 links: {{ wasi:keyvalue: {{ provider: store }} }} }} }} }}",
+                guest(GREEDY).display()
+            )
+        };
+        let app = AppFile::new(&text(1, 1));
+        let weft = Weft::app(&app, &[]);
+        assert_eq!(weft.get("/instance?hold=1").await.status, 200);
+        for (version, concurrency, status) in [(2, 1, 503), (3, 2, 200)] {
+            app.write(&text(version, concurrency));
+            weft.cli(&["deploy", &app.arg()]).await;
+            assert_eq!(weft.get("/instance").await.status, status, "version {version}");
+        }
+    }
+
+    #[tokio::test]
+    async fn host_whose_log_is_not_read_counts_the_dropped_lines_and_still_stops() {
+        let app = app("greedy", "127.0.0.1:1".parse().unwrap());
+        app.write(
+            &std::fs::read_to_string(app.path())
+                .unwrap()
+                .replace("memory: 16MiB", "log: 32MiB"),
+        );
+        let mut weft = Weft::app(&app, &[]);
+        let stalled = weft.stall_log();
+        for _ in 0..8 {
+            assert_eq!(weft.get("/greedy/a/log?n=500").await.text(), "500");
+        }
+        let metrics = crate::support::get(weft.monitor, "/metrics").await;
+        let dropped = metrics
+            .text()
+            .split_once(r#"weft_signal="stderr",weft_outcome="dropped"} "#)
+            .unwrap()
+            .1;
+        assert!(!dropped.starts_with('0'), "no line was dropped");
+        drop(stalled);
+        weft.wait_for_log("log lines were dropped").await;
+        assert_has(
+            &weft.cli(&["logs", "--tail", "10000"]).await,
+            "deployment changed",
+        );
+
+        let stalled = weft.stall_log();
+        weft.get("/greedy/a/log?n=500").await;
+        weft.signal("-TERM");
+        weft_servers::eventually("the host has exited", async || weft.has_exited()).await;
+        drop(stalled);
+        assert!(weft.wait().success());
     }
 }

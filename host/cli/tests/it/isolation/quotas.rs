@@ -41,50 +41,6 @@ async fn say(weft: &Weft, namespace: &str, messages: usize) -> (usize, String) {
 }
 
 #[tokio::test]
-async fn message_quota_limits_its_namespace_and_no_other() {
-    let weft = Weft::app(&talks("press"), &[]);
-    weft.cli(&["deploy", talks("free").path().to_str().unwrap()])
-        .await;
-    assert_eq!(say(&weft, "press", 50).await.0, 50);
-    weft.cli(&["quota", "put", "press", "--messages-per-s", "1"])
-        .await;
-    let (said, refused) = say(&weft, "press", 50).await;
-    // One message is accepted at once, and one more for each second that passes.
-    assert!((1..25).contains(&said), "{said}");
-    assert!(
-        refused.contains("overloaded: the actors of the namespace press"),
-        "{refused}"
-    );
-    assert_eq!(say(&weft, "free", 50).await.0, 50);
-
-    let listed = weft.cli(&["get", "quotas", "--output", "json"]).await;
-    let listed: Value = serde_json::from_str(&listed).unwrap();
-    let quota = &listed["quotas"][0];
-    assert_eq!(
-        (&quota["namespace"], &quota["messages_per_s"]),
-        (&"press".into(), &1.into())
-    );
-    assert_eq!(quota["refused"]["messages"], 50 - said);
-    let metrics = get(weft.monitor, "/metrics").await.text().to_owned();
-    let series = format!(
-        "weft_quota_refused_total{{weft_namespace=\"press\",weft_quota=\"messages\"}} {}\n",
-        50 - said
-    );
-    assert!(metrics.contains(&series), "{series}{metrics}");
-    let conditions = weft.cli(&["get", "conditions"]).await;
-    assert!(
-        conditions.contains("quota press") && conditions.contains("may send 1 messages a second"),
-        "{conditions}"
-    );
-
-    weft.cli(&["quota", "delete", "press"]).await;
-    assert_eq!(say(&weft, "press", 50).await.0, 50);
-    let again = weft.try_cli(&["quota", "delete", "press"]).await;
-    let error = String::from_utf8(again.stderr).unwrap();
-    assert!(error.contains("the namespace `press` has no quota"), "{error}");
-}
-
-#[tokio::test]
 async fn object_bytes_over_the_quota_are_refused_but_started_writes_finish() {
     let guest = component(BLOB);
     let keeps = |namespace: &str| {
@@ -220,4 +176,52 @@ providers:
         conditions.contains("providers may open up to 10 connections on this host, but their quota is 9"),
         "{conditions}"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn message_quota_limits_its_namespace_and_no_other() {
+        let weft = Weft::app(&talks("press"), &[]);
+        weft.cli(&["deploy", talks("free").path().to_str().unwrap()])
+            .await;
+        assert_eq!(say(&weft, "press", 50).await.0, 50);
+        weft.cli(&["quota", "put", "press", "--messages-per-s", "1"])
+            .await;
+        let (said, refused) = say(&weft, "press", 50).await;
+        // One message is accepted at once, and one more for each second that passes.
+        assert!((1..25).contains(&said), "{said}");
+        assert!(
+            refused.contains("overloaded: the actors of the namespace press"),
+            "{refused}"
+        );
+        assert_eq!(say(&weft, "free", 50).await.0, 50);
+
+        let listed = weft.cli(&["get", "quotas", "--output", "json"]).await;
+        let listed: Value = serde_json::from_str(&listed).unwrap();
+        let quota = &listed["quotas"][0];
+        assert_eq!(
+            (&quota["namespace"], &quota["messages_per_s"]),
+            (&"press".into(), &1.into())
+        );
+        assert_eq!(quota["refused"]["messages"], 50 - said);
+        let metrics = get(weft.monitor, "/metrics").await.text().to_owned();
+        let series = format!(
+            "weft_quota_refused_total{{weft_namespace=\"press\",weft_quota=\"messages\"}} {}\n",
+            50 - said
+        );
+        assert!(metrics.contains(&series), "{series}{metrics}");
+        let conditions = weft.cli(&["get", "conditions"]).await;
+        assert!(
+            conditions.contains("quota press") && conditions.contains("may send 1 messages a second"),
+            "{conditions}"
+        );
+
+        weft.cli(&["quota", "delete", "press"]).await;
+        assert_eq!(say(&weft, "press", 50).await.0, 50);
+        let again = weft.try_cli(&["quota", "delete", "press"]).await;
+        let error = String::from_utf8(again.stderr).unwrap();
+        assert!(error.contains("the namespace `press` has no quota"), "{error}");
+    }
 }

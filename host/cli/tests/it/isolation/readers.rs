@@ -118,99 +118,6 @@ fn hostile_inputs() -> AppFile {
     app
 }
 
-#[test]
-fn every_reader_refuses_what_exceeds_its_limits_before_it_costs() {
-    let (inputs, weft) = (hostile_inputs(), command());
-    let mut faults = Vec::new();
-    for (args, reason) in [
-        ("validate large.yaml", "limit of 4 MiB"),
-        ("validate /dev/zero", "limit of 4 MiB"),
-        ("validate aliases.yaml", "alias"),
-        ("validate deep.yaml", "deep"),
-        ("plan app.yaml --overlay large.yaml", "limit of 4 MiB"),
-        ("plan app.yaml --overlay aliases.yaml", "alias"),
-        ("plan app.yaml --overlay deep.yaml", "deep"),
-        ("import large/spin.toml", "limit of 4 MiB"),
-        ("import deep/spin.toml", "spin.toml"),
-        ("import wadm-aliases.yaml", "alias"),
-        ("import wadm-deep.yaml", "deep"),
-        ("test -- true", "more than 64 MiB"),
-        ("host --config large.yaml", "limit of 128 MiB"),
-        ("host --config deep.yaml", "deep"),
-        ("replay large.json", "128 MiB"),
-        ("inspect large.wasm", "a component is limited to"),
-        ("inspect deep.wasm", "more than 3000 modules"),
-        ("inspect components.wasm", "more than 3000 modules"),
-        ("inspect modules.wasm", "more than 3000 modules"),
-        ("validate large/app.yaml", "limit of 128 MiB"),
-        ("validate nested/app.yaml", "deep"),
-        ("validate doubled/app.yaml", "more than 64 MiB"),
-        ("validate named/app.yaml", "more than 64 MiB"),
-        ("validate long/app.yaml", "more than 4 MiB"),
-        ("validate included/app.yaml", "1499 includes"),
-        ("validate chained/app.yaml", "more than 1000 deep"),
-    ] {
-        let mut capped = Command::new("python3");
-        capped
-            .args(["-c", CAPPED])
-            .arg(weft.get_program())
-            .args(args.split(' '));
-        capped.envs(weft.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let said = capped
-            .current_dir(inputs.path().parent().unwrap())
-            .output()
-            .unwrap()
-            .stdout;
-        let said = String::from_utf8(said).unwrap();
-        let numbers: Vec<i32> = said
-            .split(' ')
-            .take(2)
-            .map(|number| number.parse().unwrap())
-            .collect();
-        if !matches!(numbers[..], [1..=5, ..256]) || !said.contains(reason) {
-            faults.push(format!("weft {args}: {said}"));
-        }
-    }
-    assert!(faults.is_empty(), "{}", faults.concat());
-}
-
-#[tokio::test]
-async fn host_refuses_too_many_values_and_takes_a_long_string() {
-    let app = AppFile::new(&format!(
-        "{{ apiVersion: weft/v1, name: a, actors: {{ b: {{ component: {}, links: {{ test:call: {{ actor: b }} }} }} }} }}",
-        guest(CALLEE).display()
-    ));
-    let weft = Weft::app(&app, &[]);
-    let call = |args: String| {
-        let body = json!({ "actor": "a/b", "interface": "test:call/echo", "function": "text", "args": args });
-        let mut curl = Command::new("curl");
-        curl.args([
-            "-s",
-            "-H",
-            "content-type: application/json",
-            "http://localhost/v1/call",
-            "--unix-socket",
-        ]);
-        curl.arg(weft.data.path().join("admin.sock")).arg("--data-binary");
-        let output = curl
-            .arg(format!(
-                "@{}",
-                app.beside("call.json", body.to_string()).display()
-            ))
-            .output()
-            .unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let before = weft.memory_kib("VmHWM");
-    assert_has(
-        &call(format!("[{}1]", "1,".repeat(3_500_000))),
-        "more than 3000000 values",
-    );
-    assert!(weft.memory_kib("VmHWM") - before < 128 << 10);
-    let long = "x,".repeat(500_000);
-    assert!(call(format!("\"{long}\"")).contains(&long));
-}
-
 #[tokio::test]
 async fn control_characters_reach_the_output_only_in_stored_values_and_json() {
     const TEXT: &str = "a\u{1b}[2J\u{9b}b\rc\nFORGED";
@@ -231,5 +138,103 @@ async fn control_characters_reach_the_output_only_in_stored_values_and_json() {
         assert_has(&text, "[2J");
         assert!(!text.contains("\nFORGED"), "{text}");
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_reader_refuses_what_exceeds_its_limits_before_it_costs() {
+        let (inputs, weft) = (hostile_inputs(), command());
+        let mut faults = Vec::new();
+        for (args, reason) in [
+            ("validate large.yaml", "limit of 4 MiB"),
+            ("validate /dev/zero", "limit of 4 MiB"),
+            ("validate aliases.yaml", "alias"),
+            ("validate deep.yaml", "deep"),
+            ("plan app.yaml --overlay large.yaml", "limit of 4 MiB"),
+            ("plan app.yaml --overlay aliases.yaml", "alias"),
+            ("plan app.yaml --overlay deep.yaml", "deep"),
+            ("import large/spin.toml", "limit of 4 MiB"),
+            ("import deep/spin.toml", "spin.toml"),
+            ("import wadm-aliases.yaml", "alias"),
+            ("import wadm-deep.yaml", "deep"),
+            ("test -- true", "more than 64 MiB"),
+            ("host --config large.yaml", "limit of 128 MiB"),
+            ("host --config deep.yaml", "deep"),
+            ("replay large.json", "128 MiB"),
+            ("inspect large.wasm", "a component is limited to"),
+            ("inspect deep.wasm", "more than 3000 modules"),
+            ("inspect components.wasm", "more than 3000 modules"),
+            ("inspect modules.wasm", "more than 3000 modules"),
+            ("validate large/app.yaml", "limit of 128 MiB"),
+            ("validate nested/app.yaml", "deep"),
+            ("validate doubled/app.yaml", "more than 64 MiB"),
+            ("validate named/app.yaml", "more than 64 MiB"),
+            ("validate long/app.yaml", "more than 4 MiB"),
+            ("validate included/app.yaml", "1499 includes"),
+            ("validate chained/app.yaml", "more than 1000 deep"),
+        ] {
+            let mut capped = Command::new("python3");
+            capped
+                .args(["-c", CAPPED])
+                .arg(weft.get_program())
+                .args(args.split(' '));
+            capped.envs(weft.get_envs().filter_map(|(name, value)| Some((name, value?))));
+            let said = capped
+                .current_dir(inputs.path().parent().unwrap())
+                .output()
+                .unwrap()
+                .stdout;
+            let said = String::from_utf8(said).unwrap();
+            let numbers: Vec<i32> = said
+                .split(' ')
+                .take(2)
+                .map(|number| number.parse().unwrap())
+                .collect();
+            if !matches!(numbers[..], [1..=5, ..256]) || !said.contains(reason) {
+                faults.push(format!("weft {args}: {said}"));
+            }
+        }
+        assert!(faults.is_empty(), "{}", faults.concat());
+    }
+
+    #[tokio::test]
+    async fn host_refuses_too_many_values_and_takes_a_long_string() {
+        let app = AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: a, actors: {{ b: {{ component: {}, links: {{ test:call: {{ actor: b }} }} }} }} }}",
+            guest(CALLEE).display()
+        ));
+        let weft = Weft::app(&app, &[]);
+        let call = |args: String| {
+            let body =
+                json!({ "actor": "a/b", "interface": "test:call/echo", "function": "text", "args": args });
+            let mut curl = Command::new("curl");
+            curl.args([
+                "-s",
+                "-H",
+                "content-type: application/json",
+                "http://localhost/v1/call",
+                "--unix-socket",
+            ]);
+            curl.arg(weft.data.path().join("admin.sock")).arg("--data-binary");
+            let output = curl
+                .arg(format!(
+                    "@{}",
+                    app.beside("call.json", body.to_string()).display()
+                ))
+                .output()
+                .unwrap();
+            String::from_utf8(output.stdout).unwrap()
+        };
+        let before = weft.memory_kib("VmHWM");
+        assert_has(
+            &call(format!("[{}1]", "1,".repeat(3_500_000))),
+            "more than 3000000 values",
+        );
+        assert!(weft.memory_kib("VmHWM") - before < 128 << 10);
+        let long = "x,".repeat(500_000);
+        assert!(call(format!("\"{long}\"")).contains(&long));
     }
 }

@@ -428,222 +428,226 @@ async fn assert_isolated(attacks: &[&Attack], form: Form) {
     }
 }
 
-#[tokio::test]
-async fn no_invocation_sees_what_an_earlier_one_left() {
-    assert_isolated(&Vec::from_iter(&ATTACKS), PLAIN).await;
-}
+mod kernel {
+    use super::*;
 
-#[tokio::test]
-async fn no_invocation_in_an_event_loop_sees_what_an_earlier_one_left() {
-    assert_isolated(
-        &Vec::from_iter(ATTACKS.iter().chain(&ASYNC_ATTACKS)),
-        Form {
-            is_async: true,
-            ..PLAIN
-        },
-    )
-    .await;
-}
+    #[tokio::test]
+    async fn no_invocation_sees_what_an_earlier_one_left() {
+        assert_isolated(&Vec::from_iter(&ATTACKS), PLAIN).await;
+    }
 
-#[tokio::test]
-async fn no_invocation_of_a_composed_component_sees_what_an_earlier_one_left() {
-    // The start function of an inner component cannot run ahead of time, and its memory gets no large reserve.
-    let attacks = Vec::from_iter(
-        ATTACKS
-            .iter()
-            .filter(|attack| !["start", "grown-to-the-large-reserve"].contains(&attack.name)),
-    );
-    assert_isolated(
-        &attacks,
-        Form {
-            is_composed: true,
-            ..PLAIN
-        },
-    )
-    .await;
-    let attacks = Vec::from_iter(ASYNC_ATTACKS.iter().chain(["memory", "free-list"].map(named)));
-    assert_isolated(
-        &attacks,
-        Form {
-            is_async: true,
-            is_composed: true,
-        },
-    )
-    .await;
-}
+    #[tokio::test]
+    async fn no_invocation_in_an_event_loop_sees_what_an_earlier_one_left() {
+        assert_isolated(
+            &Vec::from_iter(ATTACKS.iter().chain(&ASYNC_ATTACKS)),
+            Form {
+                is_async: true,
+                ..PLAIN
+            },
+        )
+        .await;
+    }
 
-#[tokio::test]
-async fn handles_that_earlier_invocations_left_do_not_move_the_limit() {
-    // The first calls leave three handles each; the last one takes as many as an instance may have, and `$extra` more.
-    const VISIT: &str = "(if (i32.lt_u (local.get $mark) (i32.const 9))
+    #[tokio::test]
+    async fn no_invocation_of_a_composed_component_sees_what_an_earlier_one_left() {
+        // The start function of an inner component cannot run ahead of time, and its memory gets no large reserve.
+        let attacks = Vec::from_iter(
+            ATTACKS
+                .iter()
+                .filter(|attack| !["start", "grown-to-the-large-reserve"].contains(&attack.name)),
+        );
+        assert_isolated(
+            &attacks,
+            Form {
+                is_composed: true,
+                ..PLAIN
+            },
+        )
+        .await;
+        let attacks = Vec::from_iter(ASYNC_ATTACKS.iter().chain(["memory", "free-list"].map(named)));
+        assert_isolated(
+            &attacks,
+            Form {
+                is_async: true,
+                is_composed: true,
+            },
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn handles_that_earlier_invocations_left_do_not_move_the_limit() {
+        // The first calls leave three handles each; the last one takes as many as an instance may have, and `$extra` more.
+        const VISIT: &str = "(if (i32.lt_u (local.get $mark) (i32.const 9))
         (then (drop (call $take (i32.const 3))))
         (else (drop (call $take (i32.add (global.get $extra) (i32.const 1024))))))";
-    for (is_async, within, beyond) in [
-        (
-            false,
-            "(global $extra i32 (i32.const 0))",
-            "(global $extra i32 (i32.const 1))",
-        ),
-        // In an asynchronous call, the call's thread occupies one handle.
-        (
-            true,
-            "(global $extra i32 (i32.const -1))",
-            "(global $extra i32 (i32.const 0))",
-        ),
-    ] {
-        let attacks = [&attack("within", within, VISIT), &attack("beyond", beyond, VISIT)];
-        let weft = serve(&attacks, Form { is_async, ..PLAIN }, "", &[]);
-        for (actor, result) in [("within", Some(0)), ("beyond", None)] {
-            assert_eq!(call(&weft, actor, "visit", 9).await, result, "{actor}, new");
-            assert_eq!(call(&weft, actor, "repeat", 9).await, result, "{actor}, restored");
-            assert!(restored(&weft, actor).await > 0);
+        for (is_async, within, beyond) in [
+            (
+                false,
+                "(global $extra i32 (i32.const 0))",
+                "(global $extra i32 (i32.const 1))",
+            ),
+            // In an asynchronous call, the call's thread occupies one handle.
+            (
+                true,
+                "(global $extra i32 (i32.const -1))",
+                "(global $extra i32 (i32.const 0))",
+            ),
+        ] {
+            let attacks = [&attack("within", within, VISIT), &attack("beyond", beyond, VISIT)];
+            let weft = serve(&attacks, Form { is_async, ..PLAIN }, "", &[]);
+            for (actor, result) in [("within", Some(0)), ("beyond", None)] {
+                assert_eq!(call(&weft, actor, "visit", 9).await, result, "{actor}, new");
+                assert_eq!(call(&weft, actor, "repeat", 9).await, result, "{actor}, restored");
+                assert!(restored(&weft, actor).await > 0);
+            }
         }
     }
-}
 
-#[tokio::test]
-async fn memory_grows_exactly_to_its_limit_within_and_beyond_the_reserve() {
-    let grow = attack(
-        "grow",
-        "",
-        "(loop $more (br_if $more (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))
+    #[tokio::test]
+    async fn memory_grows_exactly_to_its_limit_within_and_beyond_the_reserve() {
+        let grow = attack(
+            "grow",
+            "",
+            "(loop $more (br_if $more (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))
          (local.set $seen (i64.extend_i32_u (memory.size)))",
-    );
-    for pages in [8, 13, 24, 25, 136, 137] {
-        let weft = serve(&[&grow], PLAIN, &format!("memory: {}KiB", pages * 64), &[]);
-        assert_eq!(call(&weft, "grow", "visit", 1).await, Some(pages));
-        assert_eq!(call(&weft, "grow", "repeat", 4).await, Some(0));
-        assert_eq!(restored(&weft, "grow").await > 0, pages <= 136, "{pages}");
-    }
-}
-
-#[tokio::test]
-async fn restored_instances_give_way_to_calls_of_other_actors() {
-    // Each attack leaves two instances, which is half of the pool.
-    let attacks = ["memory", "beyond-size", "grown"].map(named);
-    let weft = serve(&attacks, PLAIN, "", &["--instances", "4"]);
-    for attack in attacks.iter().cycle().take(6) {
-        assert_eq!(call(&weft, attack.name, "repeat", 4).await, Some(0));
-    }
-    assert!(restored(&weft, attacks[2].name).await > 0);
-}
-
-#[tokio::test]
-async fn instance_is_restored_after_open_handles_and_not_after_a_trap() {
-    let weft = Weft::start(&[MEMO], &[]);
-    for path in ["/count", "/forget", "/unfinished", "/half-a-line", "/trap"].repeat(3) {
-        let reply = weft.get(path).await;
-        match path {
-            "/trap" => assert_eq!(reply.status, 500),
-            _ => assert_eq!(reply.text(), "1\n", "{path}"),
+        );
+        for pages in [8, 13, 24, 25, 136, 137] {
+            let weft = serve(&[&grow], PLAIN, &format!("memory: {}KiB", pages * 64), &[]);
+            assert_eq!(call(&weft, "grow", "visit", 1).await, Some(pages));
+            assert_eq!(call(&weft, "grow", "repeat", 4).await, Some(0));
+            assert_eq!(restored(&weft, "grow").await > 0, pages <= 136, "{pages}");
         }
     }
-    weft.wait_for_log("the other half").await;
-    assert!((1..=12).contains(&restored(&weft, "memo").await));
-    assert_eq!(discarded(&weft, "memo", "").await, 0);
-}
 
-#[tokio::test]
-async fn idle_instances_of_a_replaced_actor_are_dropped_while_a_long_call_holds_its_snapshot() {
-    let (memo, echo) = (guest(MEMO), guest(ECHO));
-    let app = AppFile::new(&format!(
-        "apiVersion: weft/v1\nname: app\nactors: {{ memo: {{ component: {} }}, echo: {{ component: {} }} }}
+    #[tokio::test]
+    async fn restored_instances_give_way_to_calls_of_other_actors() {
+        // Each attack leaves two instances, which is half of the pool.
+        let attacks = ["memory", "beyond-size", "grown"].map(named);
+        let weft = serve(&attacks, PLAIN, "", &["--instances", "4"]);
+        for attack in attacks.iter().cycle().take(6) {
+            assert_eq!(call(&weft, attack.name, "repeat", 4).await, Some(0));
+        }
+        assert!(restored(&weft, attacks[2].name).await > 0);
+    }
+
+    #[tokio::test]
+    async fn instance_is_restored_after_open_handles_and_not_after_a_trap() {
+        let weft = Weft::start(&[MEMO], &[]);
+        for path in ["/count", "/forget", "/unfinished", "/half-a-line", "/trap"].repeat(3) {
+            let reply = weft.get(path).await;
+            match path {
+                "/trap" => assert_eq!(reply.status, 500),
+                _ => assert_eq!(reply.text(), "1\n", "{path}"),
+            }
+        }
+        weft.wait_for_log("the other half").await;
+        assert!((1..=12).contains(&restored(&weft, "memo").await));
+        assert_eq!(discarded(&weft, "memo", "").await, 0);
+    }
+
+    #[tokio::test]
+    async fn idle_instances_of_a_replaced_actor_are_dropped_while_a_long_call_holds_its_snapshot() {
+        let (memo, echo) = (guest(MEMO), guest(ECHO));
+        let app = AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: app\nactors: {{ memo: {{ component: {} }}, echo: {{ component: {} }} }}
 routes: [{{ actor: memo }}, {{ actor: echo, path: /sse }}]",
-        memo.display(),
-        echo.display()
-    ));
-    let weft = Weft::app(&app, &[]);
-    let replace = async {
-        weft.wait_until_live(1).await;
-        assert_eq!(weft.get("/count").await.text(), "1\n");
-        weft.cli(&["deploy", &app.arg(), "--set", "actors.memo.limits.timeout=9s"])
-            .await;
-        while sum(&weft, "weft_pool_slots", &["restored"]).await > 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::select! {
-        _ = weft.get("/sse?n=600&ms=100") => panic!("the instance was held as long as the snapshot"),
-        () = replace => {}
-    }
-}
-
-#[tokio::test]
-async fn idle_instance_is_not_called_with_the_exports_of_a_component_that_was_loaded_again() {
-    let attacks = ["globals", "other-module"].map(named);
-    let weft = serve(&attacks, PLAIN, "", &["--loaded-components", "1"]);
-    for suffix in ["", "-reused"] {
-        for attack in attacks.repeat(3) {
-            let actor = format!("{}{suffix}", attack.name);
-            assert!(call(&weft, &actor, "visit", 1).await.is_some(), "{actor}");
+            memo.display(),
+            echo.display()
+        ));
+        let weft = Weft::app(&app, &[]);
+        let replace = async {
+            weft.wait_until_live(1).await;
+            assert_eq!(weft.get("/count").await.text(), "1\n");
+            weft.cli(&["deploy", &app.arg(), "--set", "actors.memo.limits.timeout=9s"])
+                .await;
+            while sum(&weft, "weft_pool_slots", &["restored"]).await > 0 {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::select! {
+            _ = weft.get("/sse?n=600&ms=100") => panic!("the instance was held as long as the snapshot"),
+            () = replace => {}
         }
     }
-}
 
-#[tokio::test]
-async fn guests_of_all_languages_are_restored() {
-    for name in [HELLO, HELLO_ASYNC, HELLO_JS, HELLO_PYTHON] {
-        let weft = Weft::start(&[name], &["--verify-restore"]);
-        let first = weft.get("/").await;
-        for _ in 0..10 {
-            let reply = weft.get("/").await;
-            assert_eq!((reply.status, reply.text()), (200, first.text()));
+    #[tokio::test]
+    async fn idle_instance_is_not_called_with_the_exports_of_a_component_that_was_loaded_again() {
+        let attacks = ["globals", "other-module"].map(named);
+        let weft = serve(&attacks, PLAIN, "", &["--loaded-components", "1"]);
+        for suffix in ["", "-reused"] {
+            for attack in attacks.repeat(3) {
+                let actor = format!("{}{suffix}", attack.name);
+                assert!(call(&weft, &actor, "visit", 1).await.is_some(), "{actor}");
+            }
         }
-        assert!(restored(&weft, name).await > 0, "{name}");
-        assert_eq!(discarded(&weft, name, "").await, 0, "{name}");
     }
-}
 
-#[tokio::test]
-async fn no_instance_is_restored_if_the_host_is_told_so() {
-    let weft = serve(&[named("memory")], PLAIN, "", &["--no-instance-restore"]);
-    assert_eq!(call(&weft, "memory", "repeat", 4).await, Some(0));
-    assert_eq!(restored(&weft, "memory").await, 0);
-}
-
-#[tokio::test]
-async fn thresholds_of_the_host_decide_which_instances_are_restored_or_reused() {
-    let attacks = ["memory", "grown-far"].map(named);
-    let flags = [
-        "--restore-changed=64KiB",
-        "--restore-growth=2MiB",
-        "--reuse-memory=256KiB",
-    ];
-    let weft = serve(&attacks, PLAIN, "", &flags);
-    for actor in ["memory", "grown-far", "memory-reused"] {
-        assert_eq!(call(&weft, actor, "repeat", VISITS).await, Some(0), "{actor}");
+    #[tokio::test]
+    async fn guests_of_all_languages_are_restored() {
+        for name in [HELLO, HELLO_ASYNC, HELLO_JS, HELLO_PYTHON] {
+            let weft = Weft::start(&[name], &["--verify-restore"]);
+            let first = weft.get("/").await;
+            for _ in 0..10 {
+                let reply = weft.get("/").await;
+                assert_eq!((reply.status, reply.text()), (200, first.text()));
+            }
+            assert!(restored(&weft, name).await > 0, "{name}");
+            assert_eq!(discarded(&weft, name, "").await, 0, "{name}");
+        }
     }
-    assert!(discarded(&weft, "memory", "dirty").await >= VISITS);
-    assert_eq!(discarded(&weft, "grown-far", "grown").await, 0);
-}
 
-#[test]
-fn inspect_says_why_instances_are_new() {
-    let file = AppFile::new("");
-    let table = file.beside("table.wasm", component(named("table"), PLAIN));
-    for (path, line) in [
-        (
-            table,
-            "instance new for each invocation, since the component uses `table.set`",
-        ),
-        (guest(HELLO), "instance restored after each invocation"),
-    ] {
-        let output = weft(&["inspect", path.to_str().unwrap()]);
-        assert_has(&String::from_utf8_lossy(&output.stdout), line);
+    #[tokio::test]
+    async fn no_instance_is_restored_if_the_host_is_told_so() {
+        let weft = serve(&[named("memory")], PLAIN, "", &["--no-instance-restore"]);
+        assert_eq!(call(&weft, "memory", "repeat", 4).await, Some(0));
+        assert_eq!(restored(&weft, "memory").await, 0);
     }
-}
 
-#[tokio::test]
-async fn component_can_not_pretend_to_be_rewritten() {
-    let app = AppFile::new("apiVersion: weft/v1\nname: app\nactors: { fake: { component: fake.wasm } }");
-    let fake = r#"(component
+    #[tokio::test]
+    async fn thresholds_of_the_host_decide_which_instances_are_restored_or_reused() {
+        let attacks = ["memory", "grown-far"].map(named);
+        let flags = [
+            "--restore-changed=64KiB",
+            "--restore-growth=2MiB",
+            "--reuse-memory=256KiB",
+        ];
+        let weft = serve(&attacks, PLAIN, "", &flags);
+        for actor in ["memory", "grown-far", "memory-reused"] {
+            assert_eq!(call(&weft, actor, "repeat", VISITS).await, Some(0), "{actor}");
+        }
+        assert!(discarded(&weft, "memory", "dirty").await >= VISITS);
+        assert_eq!(discarded(&weft, "grown-far", "grown").await, 0);
+    }
+
+    #[test]
+    fn inspect_says_why_instances_are_new() {
+        let file = AppFile::new("");
+        let table = file.beside("table.wasm", component(named("table"), PLAIN));
+        for (path, line) in [
+            (
+                table,
+                "instance new for each invocation, since the component uses `table.set`",
+            ),
+            (guest(HELLO), "instance restored after each invocation"),
+        ] {
+            let output = weft(&["inspect", path.to_str().unwrap()]);
+            assert_has(&String::from_utf8_lossy(&output.stdout), line);
+        }
+    }
+
+    #[tokio::test]
+    async fn component_can_not_pretend_to_be_rewritten() {
+        let app = AppFile::new("apiVersion: weft/v1\nname: app\nactors: { fake: { component: fake.wasm } }");
+        let fake = r#"(component
         (core module $m (func (export "f")))
         (core instance $m (instantiate $m))
         (func (export "weft-restore-pages16") (canon lift (core func $m "f"))))"#;
-    app.beside("fake.wasm", wat::parse_str(fake).unwrap());
-    let output = Weft::start(&[], &[]).try_cli(&["deploy", &app.arg()]).await;
-    assert_has(
-        &String::from_utf8_lossy(&output.stderr),
-        "is reserved for the host",
-    );
+        app.beside("fake.wasm", wat::parse_str(fake).unwrap());
+        let output = Weft::start(&[], &[]).try_cli(&["deploy", &app.arg()]).await;
+        assert_has(
+            &String::from_utf8_lossy(&output.stderr),
+            "is reserved for the host",
+        );
+    }
 }

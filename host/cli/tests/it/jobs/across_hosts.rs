@@ -140,33 +140,6 @@ async fn job_of_a_killed_host_is_taken_over() {
 }
 
 #[tokio::test]
-async fn host_that_only_counts_jobs_reports_that_it_cannot() {
-    let (lattice, mut server) = (Lattice::of(2).await, Postgres::start());
-    let db = postgres(&server.url());
-    lattice
-        .deploy(
-            &Work {
-                db: &db,
-                ..Work::with("queue: db")
-            }
-            .file(),
-        )
-        .await;
-    lattice.place("back", "h2").await;
-    server.kill();
-    lattice.hosts[0]
-        .wait_for_log("failed to use the table of jobs")
-        .await;
-    let metrics = crate::support::get(lattice.hosts[0].monitor, "/metrics").await;
-    assert!(!metrics.text().contains("weft_jobs_stored{"));
-}
-
-#[tokio::test]
-async fn jobs_survive_a_killed_host() {
-    every_committed_job_runs_and_no_other("sqlite", 150, 1, 1).await;
-}
-
-#[tokio::test]
 #[ignore = "takes minutes: `cargo xtask faults --only jobs`"]
 async fn ten_thousand_jobs_on_sqlite_survive_killed_hosts() {
     every_committed_job_runs_and_no_other("sqlite", 10_000, 8, 0).await;
@@ -179,78 +152,109 @@ async fn ten_thousand_jobs_on_postgres_survive_killed_hosts() {
     every_committed_job_runs_and_no_other(&postgres(&server.url()), 10_000, 8, 0).await;
 }
 
-#[tokio::test]
-async fn drain_waits_for_the_jobs_that_run_on_the_host() {
-    let (lattice, server) = (Lattice::of(2).await, Postgres::start());
-    let db = postgres(&server.url());
-    let work = Work {
-        db: &db,
-        ..Work::with("queue: db")
-    };
-    lattice.deploy(&work.file()).await;
-    lattice.place("back", "h2").await;
-    let host = &lattice.hosts[0];
-    create_tables(host).await;
-    enqueue(host, "name=slow&how=slow-5000").await;
-    lattice.hosts[1].wait_until_live(1).await;
-    host.cli(&["drain", "h2"]).await;
-    assert_eq!(ran(host).await, ["slow 1"]);
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn drain_fails_while_no_other_host_can_run_the_jobs() {
-    let (mut lattice, server) = (Lattice::of(1).await, Postgres::start());
-    let (url, db) = (server.url(), postgres("${env:WEFT_SECRET_DB}"));
-    let (nats, env) = (lattice.nats.url(), [("WEFT_SECRET_DB", url.as_str())]);
-    let join = |name: &str| Weft::host_with(&nats, name, &[], &env, fresh());
-    lattice.hosts.push(join("h2"));
-    lattice.wait_for_members(2).await;
-    let work = Work {
-        db: &db,
-        ..Work::with("queue: db")
-    };
-    lattice.hosts[0].cli(&["deploy", &work.file().arg()]).await;
-    enqueue(&lattice.hosts[1], "how=nothing").await;
-    until_counts(&lattice.hosts[1], [0; 4]).await;
-    let refused = lattice.hosts[0].try_cli(&["drain", "h2"]).await;
-    assert!(!refused.status.success());
-    assert_has(
-        &String::from_utf8_lossy(&refused.stderr),
-        "no other host can run the jobs of",
-    );
+    #[tokio::test]
+    async fn host_that_only_counts_jobs_reports_that_it_cannot() {
+        let (lattice, mut server) = (Lattice::of(2).await, Postgres::start());
+        let db = postgres(&server.url());
+        lattice
+            .deploy(
+                &Work {
+                    db: &db,
+                    ..Work::with("queue: db")
+                }
+                .file(),
+            )
+            .await;
+        lattice.place("back", "h2").await;
+        server.kill();
+        lattice.hosts[0]
+            .wait_for_log("failed to use the table of jobs")
+            .await;
+        let metrics = crate::support::get(lattice.hosts[0].monitor, "/metrics").await;
+        assert!(!metrics.text().contains("weft_jobs_stored{"));
+    }
 
-    lattice.hosts.push(join("h3"));
-    lattice.wait_for_members(3).await;
-    // A host that is only cordoned still runs jobs.
-    lattice.hosts[0].cli(&["cordon", "h3"]).await;
-    lattice.hosts[0].cli(&["drain", "h2"]).await;
-}
+    #[tokio::test]
+    async fn jobs_survive_a_killed_host() {
+        every_committed_job_runs_and_no_other("sqlite", 150, 1, 1).await;
+    }
 
-#[tokio::test]
-async fn copied_hosts_run_no_job_before_or_after_their_controller_starts() {
-    let (mut lattice, server) = (Lattice::of(2).await, Postgres::start());
-    let db = postgres(&server.url());
-    let work = Work {
-        db: &db,
-        ..Work::with("queue: db")
-    };
-    lattice.deploy(&work.file()).await;
-    create_tables(&lattice.hosts[1]).await;
-    enqueue(&lattice.hosts[1], "name=early").await;
-    until_counts(&lattice.hosts[1], [0; 4]).await;
-    let copies: Vec<_> = lattice
-        .hosts
-        .drain(..)
-        .rev()
-        .map(|host| copy_of_folder(host.stop().path()))
-        .collect();
+    #[tokio::test]
+    async fn drain_waits_for_the_jobs_that_run_on_the_host() {
+        let (lattice, server) = (Lattice::of(2).await, Postgres::start());
+        let db = postgres(&server.url());
+        let work = Work {
+            db: &db,
+            ..Work::with("queue: db")
+        };
+        lattice.deploy(&work.file()).await;
+        lattice.place("back", "h2").await;
+        let host = &lattice.hosts[0];
+        create_tables(host).await;
+        enqueue(host, "name=slow&how=slow-5000").await;
+        lattice.hosts[1].wait_until_live(1).await;
+        host.cli(&["drain", "h2"]).await;
+        assert_eq!(ran(host).await, ["slow 1"]);
+    }
 
-    let nats = Nats::start("");
-    let worker = Weft::host(&nats.url(), "h2", &[], copies[0].clone());
-    enqueue(&worker, "name=late").await;
-    // A worker that wrongly claims jobs does so as soon as it is woken.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let _controller = Weft::host(&nats.url(), "h1", &["--controller"], copies[1].clone());
-    worker.wait_for_log("another lattice owns this queue").await;
-    assert_eq!(ran(&worker).await, ["early 1"]);
+    #[tokio::test]
+    async fn drain_fails_while_no_other_host_can_run_the_jobs() {
+        let (mut lattice, server) = (Lattice::of(1).await, Postgres::start());
+        let (url, db) = (server.url(), postgres("${env:WEFT_SECRET_DB}"));
+        let (nats, env) = (lattice.nats.url(), [("WEFT_SECRET_DB", url.as_str())]);
+        let join = |name: &str| Weft::host_with(&nats, name, &[], &env, fresh());
+        lattice.hosts.push(join("h2"));
+        lattice.wait_for_members(2).await;
+        let work = Work {
+            db: &db,
+            ..Work::with("queue: db")
+        };
+        lattice.hosts[0].cli(&["deploy", &work.file().arg()]).await;
+        enqueue(&lattice.hosts[1], "how=nothing").await;
+        until_counts(&lattice.hosts[1], [0; 4]).await;
+        let refused = lattice.hosts[0].try_cli(&["drain", "h2"]).await;
+        assert!(!refused.status.success());
+        assert_has(
+            &String::from_utf8_lossy(&refused.stderr),
+            "no other host can run the jobs of",
+        );
+
+        lattice.hosts.push(join("h3"));
+        lattice.wait_for_members(3).await;
+        // A host that is only cordoned still runs jobs.
+        lattice.hosts[0].cli(&["cordon", "h3"]).await;
+        lattice.hosts[0].cli(&["drain", "h2"]).await;
+    }
+
+    #[tokio::test]
+    async fn copied_hosts_run_no_job_before_or_after_their_controller_starts() {
+        let (mut lattice, server) = (Lattice::of(2).await, Postgres::start());
+        let db = postgres(&server.url());
+        let work = Work {
+            db: &db,
+            ..Work::with("queue: db")
+        };
+        lattice.deploy(&work.file()).await;
+        create_tables(&lattice.hosts[1]).await;
+        enqueue(&lattice.hosts[1], "name=early").await;
+        until_counts(&lattice.hosts[1], [0; 4]).await;
+        let copies: Vec<_> = lattice
+            .hosts
+            .drain(..)
+            .rev()
+            .map(|host| copy_of_folder(host.stop().path()))
+            .collect();
+
+        let nats = Nats::start("");
+        let worker = Weft::host(&nats.url(), "h2", &[], copies[0].clone());
+        enqueue(&worker, "name=late").await;
+        // A worker that wrongly claims jobs does so as soon as it is woken.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let _controller = Weft::host(&nats.url(), "h1", &["--controller"], copies[1].clone());
+        worker.wait_for_log("another lattice owns this queue").await;
+        assert_eq!(ran(&worker).await, ["early 1"]);
+    }
 }

@@ -147,13 +147,6 @@ async fn jobs_on_postgres_follow_their_transactions_and_options() {
 }
 
 #[tokio::test]
-async fn jobs_behind_a_pooler_follow_their_transactions_and_options() {
-    let server = Postgres::start();
-    let pooler = PgBouncer::start(&server, "pool_mode = transaction");
-    jobs_follow_their_transactions_and_options(&postgres(&server.url_at(pooler.port()))).await;
-}
-
-#[tokio::test]
 async fn job_that_keeps_failing_is_kept_with_its_reason_until_it_is_retried_or_cancelled() {
     let host = start(Work::with("queue: db, retries: 1")).await;
     enqueue(&host, "name=flaky&how=flaky-2-k").await;
@@ -277,35 +270,6 @@ async fn plan_warns_about_stored_jobs_that_would_not_run_and_they_survive_deploy
 }
 
 #[tokio::test]
-async fn jobs_that_an_aborted_rollout_leaves_without_a_link_are_a_condition_and_can_be_cancelled() {
-    let host = start(Work::with("")).await;
-    let next = Work {
-        more: "rollout: { steps: [50%], each: 1h }",
-        ..Work::with("queue: db")
-    }
-    .file();
-    // An aborted revision keeps its links for as long as its calls can last.
-    let manifest = std::fs::read_to_string(next.arg()).unwrap();
-    next.write(&manifest.replace("component:", "limits: { timeout: 2s }, component:"));
-    host.cli(&["deploy", &next.arg(), "--detach"]).await;
-    // Only the new revision accepts the options of a job.
-    eventually("a job is stored", async || {
-        text(&host, "/enqueue?delay=3600000").await == "ended"
-    })
-    .await;
-    host.cli(&["rollout", "abort", "work"]).await;
-    host.cli_until(&["get", "conditions"], "stored jobs do not run")
-        .await;
-    host.cli(&["jobs", "cancel", "back", "--state", "scheduled"])
-        .await;
-    eventually("the condition ends", async || {
-        !host.cli(&["get", "conditions"]).await.contains("stored jobs")
-    })
-    .await;
-    assert_eq!(host.api("/v1/jobs")["queues"], serde_json::json!([]));
-}
-
-#[tokio::test]
 async fn deleted_link_takes_no_new_jobs_and_runs_the_stored_ones() {
     let host = start(Work::with("queue: db")).await;
     enqueue(&host, "name=stored&delay=3600000").await;
@@ -349,33 +313,77 @@ async fn row_that_no_link_covers_or_whose_arguments_do_not_fit_is_not_run() {
     assert_eq!(ran(&host).await, ["new 1"]);
 }
 
-#[tokio::test]
-async fn jobs_move_from_sqlite_to_postgres_and_an_outage_there_is_a_condition() {
-    let (host, mut server) = (start(Work::with("queue: db")).await, Postgres::start());
-    enqueue(&host, "name=moved&key=k&delay=3600000").await;
-    let db = postgres(&server.url());
-    host.cli(&[
-        "deploy",
-        &Work {
-            db: &db,
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn jobs_that_an_aborted_rollout_leaves_without_a_link_are_a_condition_and_can_be_cancelled() {
+        let host = start(Work::with("")).await;
+        let next = Work {
+            more: "rollout: { steps: [50%], each: 1h }",
             ..Work::with("queue: db")
         }
-        .file()
-        .arg(),
-        "--copy",
-    ])
-    .await;
-    enqueue(&host, "name=duplicate&key=k").await;
-    server.kill();
-    host.cli_until(&["get", "conditions"], "jobs do not run").await;
-    assert_eq!(
-        host.get("/enqueue?name=lost").await.status,
-        503,
-        "the caller learns that its job was not stored"
-    );
-    server.restart();
-    until_counts(&host, [0, 1, 0, 0]).await;
-    host.cli(&["jobs", "retry", "back", "--state", "scheduled"]).await;
-    until_counts(&host, [0; 4]).await;
-    assert_eq!(ran(&host).await, ["moved 1"]);
+        .file();
+        // An aborted revision keeps its links for as long as its calls can last.
+        let manifest = std::fs::read_to_string(next.arg()).unwrap();
+        next.write(&manifest.replace("component:", "limits: { timeout: 2s }, component:"));
+        host.cli(&["deploy", &next.arg(), "--detach"]).await;
+        // Only the new revision accepts the options of a job.
+        eventually("a job is stored", async || {
+            text(&host, "/enqueue?delay=3600000").await == "ended"
+        })
+        .await;
+        host.cli(&["rollout", "abort", "work"]).await;
+        host.cli_until(&["get", "conditions"], "stored jobs do not run")
+            .await;
+        host.cli(&["jobs", "cancel", "back", "--state", "scheduled"])
+            .await;
+        eventually("the condition ends", async || {
+            !host.cli(&["get", "conditions"]).await.contains("stored jobs")
+        })
+        .await;
+        assert_eq!(host.api("/v1/jobs")["queues"], serde_json::json!([]));
+    }
+
+    #[tokio::test]
+    async fn jobs_move_from_sqlite_to_postgres_and_an_outage_there_is_a_condition() {
+        let (host, mut server) = (start(Work::with("queue: db")).await, Postgres::start());
+        enqueue(&host, "name=moved&key=k&delay=3600000").await;
+        let db = postgres(&server.url());
+        host.cli(&[
+            "deploy",
+            &Work {
+                db: &db,
+                ..Work::with("queue: db")
+            }
+            .file()
+            .arg(),
+            "--copy",
+        ])
+        .await;
+        enqueue(&host, "name=duplicate&key=k").await;
+        server.kill();
+        host.cli_until(&["get", "conditions"], "jobs do not run").await;
+        assert_eq!(
+            host.get("/enqueue?name=lost").await.status,
+            503,
+            "the caller learns that its job was not stored"
+        );
+        server.restart();
+        until_counts(&host, [0, 1, 0, 0]).await;
+        host.cli(&["jobs", "retry", "back", "--state", "scheduled"]).await;
+        until_counts(&host, [0; 4]).await;
+        assert_eq!(ran(&host).await, ["moved 1"]);
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn jobs_behind_a_pooler_follow_their_transactions_and_options() {
+        let server = Postgres::start();
+        let pooler = PgBouncer::start(&server, "pool_mode = transaction");
+        jobs_follow_their_transactions_and_options(&postgres(&server.url_at(pooler.port()))).await;
+    }
 }

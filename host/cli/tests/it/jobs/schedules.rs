@@ -43,34 +43,6 @@ async fn more_ticks(host: &Weft) -> u64 {
 }
 
 #[tokio::test]
-async fn no_tick_runs_twice_through_deploys_and_a_change_of_the_leader() {
-    let lattice = three().await;
-    let (app, other, started) = (counter("h4"), &lattice.hosts[3], Instant::now());
-    lattice.deploy(&app).await;
-    lattice.place("kv", "h4").await;
-    other.cli(&["deploy", &app.arg()]).await;
-    more_ticks(other).await;
-    let leader = leader_of(other).await;
-    let leader = lattice
-        .hosts
-        .iter()
-        .find(|host| host.ready["host"] == leader.as_str())
-        .unwrap();
-    leader.signal("-STOP");
-    more_ticks(other).await;
-    // The resumed controller believes that it is still the leader, and that ticks are due.
-    leader.signal("-CONT");
-    let ticks = more_ticks(other).await;
-    // A slow machine can only lower the number of ticks, so this assertion does not depend on timing.
-    assert!(
-        ticks <= started.elapsed().as_secs() + 1,
-        "{ticks} in {:?}",
-        started.elapsed()
-    );
-    other.cli_until(&["get", "schedules"], "ok: status 200").await;
-}
-
-#[tokio::test]
 async fn ticks_and_events_wake_no_reconciler_and_are_in_no_copy() {
     let mut lattice = Lattice::of(2).await;
     lattice.deploy(&counter("h1")).await;
@@ -146,4 +118,36 @@ schedules: [{{ name: leap, actor: callee, every: '0 7 29 2 *', timezone: Asia/To
         &host.cli(&["events", "--tail", "1"]).await,
         "run of schedule leap (failed",
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_tick_runs_twice_through_deploys_and_a_change_of_the_leader() {
+        let lattice = three().await;
+        let (app, other, started) = (counter("h4"), &lattice.hosts[3], Instant::now());
+        lattice.deploy(&app).await;
+        lattice.place("kv", "h4").await;
+        other.cli(&["deploy", &app.arg()]).await;
+        more_ticks(other).await;
+        let leader = leader_of(other).await;
+        let leader = lattice
+            .hosts
+            .iter()
+            .find(|host| host.ready["host"] == leader.as_str())
+            .unwrap();
+        leader.signal("-STOP");
+        more_ticks(other).await;
+        // The resumed controller believes that it is still the leader, and that ticks are due.
+        leader.signal("-CONT");
+        let ticks = more_ticks(other).await;
+        // A slow machine can only lower the number of ticks, so this assertion does not depend on timing.
+        assert!(
+            ticks <= started.elapsed().as_secs() + 1,
+            "{ticks} in {:?}",
+            started.elapsed()
+        );
+        other.cli_until(&["get", "schedules"], "ok: status 200").await;
+    }
 }

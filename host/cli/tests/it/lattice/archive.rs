@@ -157,85 +157,89 @@ async fn an_exported_lattice_is_served_elsewhere_once_it_has_what_no_archive_can
     );
 }
 
-#[tokio::test]
-async fn hosts_with_copies_follow_an_import_and_newer_records_are_dropped_only_on_demand() {
-    let (_folder, file) = place();
-    let mut lattice = Lattice::of(2).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    lattice.cli(&["controller", "export", &file]);
-    for is_newer in [false, true] {
-        if is_newer {
-            lattice.cli(&["delete", "app", "hello"]);
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn hosts_with_copies_follow_an_import_and_newer_records_are_dropped_only_on_demand() {
+        let (_folder, file) = place();
+        let mut lattice = Lattice::of(2).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        lattice.cli(&["controller", "export", &file]);
+        for is_newer in [false, true] {
+            if is_newer {
+                lattice.cli(&["delete", "app", "hello"]);
+                lattice.settle().await;
+            }
+            // The controller is lost with its disk.
+            lattice.hosts.remove(0).kill();
+            let empty = controller(&lattice, "h1");
+            lattice.hosts.insert(0, empty);
+            let mut import = vec!["controller", "import", &file];
+            if is_newer {
+                let told = refusal(&lattice.hosts[0], &import).await;
+                assert!(told.contains("weft controller restore --from h2"), "{told}");
+                import.push("--replace");
+            }
+            lattice.cli(&import);
+            lattice.wait_for_members(2).await;
             lattice.settle().await;
-        }
-        // The controller is lost with its disk.
-        lattice.hosts.remove(0).kill();
-        let empty = controller(&lattice, "h1");
-        lattice.hosts.insert(0, empty);
-        let mut import = vec!["controller", "import", &file];
-        if is_newer {
-            let told = refusal(&lattice.hosts[0], &import).await;
-            assert!(told.contains("weft controller restore --from h2"), "{told}");
-            import.push("--replace");
-        }
-        lattice.cli(&import);
-        lattice.wait_for_members(2).await;
-        lattice.settle().await;
-        for host in &lattice.hosts {
-            assert_eq!(host.get("/").await.status, 200, "{is_newer}: {}", host.log());
+            for host in &lattice.hosts {
+                assert_eq!(host.get("/").await.status, 200, "{is_newer}: {}", host.log());
+            }
         }
     }
-}
 
-#[tokio::test]
-async fn a_host_exports_what_it_has_while_no_controller_is_there() {
-    let (_folder, file) = place();
-    let mut lattice = Lattice::of(2).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    assert_eq!(lattice.hosts[1].get("/").await.status, 200);
-    lattice.hosts.remove(0).kill();
-    // Both before and after the host has noticed that the controller is gone.
-    for _ in 0..2 {
-        let told = lattice.hosts[0]
-            .cli(&["controller", "export", &file, "--output", "json"])
-            .await;
-        let told: Value = serde_json::from_str(&told).unwrap();
-        assert_eq!(
-            (&told["components"], &told["missing"]["components"]),
-            (&json!(1), &json!([])),
+    #[tokio::test]
+    async fn a_host_exports_what_it_has_while_no_controller_is_there() {
+        let (_folder, file) = place();
+        let mut lattice = Lattice::of(2).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        assert_eq!(lattice.hosts[1].get("/").await.status, 200);
+        lattice.hosts.remove(0).kill();
+        // Both before and after the host has noticed that the controller is gone.
+        for _ in 0..2 {
+            let told = lattice.hosts[0]
+                .cli(&["controller", "export", &file, "--output", "json"])
+                .await;
+            let told: Value = serde_json::from_str(&told).unwrap();
+            assert_eq!(
+                (&told["components"], &told["missing"]["components"]),
+                (&json!(1), &json!([])),
+                "{told}"
+            );
+            lattice.wait_for_members(1).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn the_records_of_several_controllers_are_replaced_once_the_others_were_removed() {
+        let (_folder, file) = place();
+        let mut lattice = Lattice::of(1).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        lattice.cli(&["controller", "export", &file]);
+        let second = controller(&lattice, "h2");
+        lattice.hosts.push(second);
+        lattice.wait_for_members(2).await;
+        let import = ["controller", "import", &file, "--replace"];
+        let mut controllers = 0;
+        for _ in 0..300 {
+            let listed = lattice.cli(&["get", "controllers", "--output", "json"]);
+            let listed: Value = serde_json::from_str(&listed).unwrap();
+            controllers = listed["controllers"].as_array().unwrap().len();
+            if controllers == 2 {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(controllers, 2);
+        let told = refusal(&lattice.hosts[0], &import).await;
+        assert!(
+            told.contains("h1, h2") && told.contains("weft controller remove"),
             "{told}"
         );
-        lattice.wait_for_members(1).await;
+        lattice.hosts[0].cli(&["controller", "remove", "h2"]).await;
+        lattice.hosts[0].cli(&import).await;
+        assert_eq!(lattice.hosts[0].get("/").await.status, 200);
     }
-}
-
-#[tokio::test]
-async fn the_records_of_several_controllers_are_replaced_once_the_others_were_removed() {
-    let (_folder, file) = place();
-    let mut lattice = Lattice::of(1).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    lattice.cli(&["controller", "export", &file]);
-    let second = controller(&lattice, "h2");
-    lattice.hosts.push(second);
-    lattice.wait_for_members(2).await;
-    let import = ["controller", "import", &file, "--replace"];
-    let mut controllers = 0;
-    for _ in 0..300 {
-        let listed = lattice.cli(&["get", "controllers", "--output", "json"]);
-        let listed: Value = serde_json::from_str(&listed).unwrap();
-        controllers = listed["controllers"].as_array().unwrap().len();
-        if controllers == 2 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(controllers, 2);
-    let told = refusal(&lattice.hosts[0], &import).await;
-    assert!(
-        told.contains("h1, h2") && told.contains("weft controller remove"),
-        "{told}"
-    );
-    lattice.hosts[0].cli(&["controller", "remove", "h2"]).await;
-    lattice.hosts[0].cli(&import).await;
-    assert_eq!(lattice.hosts[0].get("/").await.status, 200);
 }

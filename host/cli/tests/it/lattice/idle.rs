@@ -25,32 +25,36 @@ fn counted(port: u16) -> BTreeMap<String, [u64; 2]> {
     hosts
 }
 
-#[tokio::test]
-async fn idle_lattice_of_three_hosts_sends_few_messages() {
-    let (port, config) = monitored();
-    let lattice = Lattice::with_real_timers(3, &config).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    // Ten seconds after it has joined, a host needs no echo of its own heartbeats.
-    tokio::time::sleep(Duration::from_secs(12)).await;
-    let (begin, before) = (Instant::now(), counted(port));
-    tokio::time::sleep(Duration::from_secs(8)).await;
-    let (seconds, after) = (begin.elapsed().as_secs_f64(), counted(port));
-    assert_eq!(after.len(), 3, "{after:?}");
-    let mut sums = [0.0, 0.0];
-    for (name, counts) in &after {
-        let a_second = [0, 1].map(|at| (counts[at] - before[name][at]) as f64 / seconds);
-        eprintln!(
-            "{name}: {:.2} messages and {:.0} bytes a second to and from it",
-            a_second[0], a_second[1]
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn idle_lattice_of_three_hosts_sends_few_messages() {
+        let (port, config) = monitored();
+        let lattice = Lattice::with_real_timers(3, &config).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        // Ten seconds after it has joined, a host needs no echo of its own heartbeats.
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        let (begin, before) = (Instant::now(), counted(port));
+        tokio::time::sleep(Duration::from_secs(8)).await;
+        let (seconds, after) = (begin.elapsed().as_secs_f64(), counted(port));
+        assert_eq!(after.len(), 3, "{after:?}");
+        let mut sums = [0.0, 0.0];
+        for (name, counts) in &after {
+            let a_second = [0, 1].map(|at| (counts[at] - before[name][at]) as f64 / seconds);
+            eprintln!(
+                "{name}: {:.2} messages and {:.0} bytes a second to and from it",
+                a_second[0], a_second[1]
+            );
+            sums = [sums[0] + a_second[0], sums[1] + a_second[1]];
+        }
+        let [messages, bytes] = sums.map(|sum| sum / 3.0);
+        eprintln!("a host: {messages:.2} messages and {bytes:.0} bytes a second");
+        // Heartbeats take 3.3 messages a second, plus 0.7 for one more that may fall into the measured time. Little else is
+        // allowed.
+        assert!(
+            messages <= 4.5 && bytes <= 2_000.0,
+            "{messages:.2} messages and {bytes:.0} bytes"
         );
-        sums = [sums[0] + a_second[0], sums[1] + a_second[1]];
     }
-    let [messages, bytes] = sums.map(|sum| sum / 3.0);
-    eprintln!("a host: {messages:.2} messages and {bytes:.0} bytes a second");
-    // Heartbeats take 3.3 messages a second, plus 0.7 for one more that may fall into the measured time. Little else is
-    // allowed.
-    assert!(
-        messages <= 4.5 && bytes <= 2_000.0,
-        "{messages:.2} messages and {bytes:.0} bytes"
-    );
 }

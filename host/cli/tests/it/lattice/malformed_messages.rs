@@ -75,42 +75,46 @@ fn subjects_of(name: &str, connections: &Value) -> Vec<String> {
     subjects.collect()
 }
 
-#[tokio::test]
-async fn host_survives_malformed_messages_on_all_its_subjects() {
-    let (port, config) = monitored();
-    let lattice = Lattice::of_with(2, &config, &[]).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    let subjects = subjects_of("h1", &monitor(port, "/connz?subs=1"));
-    // The list must at least have calls, control, streams, answers, artifacts, membership and the inboxes.
-    for part in [
-        ".call.", ".ctl", ".stream", ".answers", "_INBOX_", ".front.", ".api.",
-    ] {
-        assert!(
-            subjects.iter().any(|subject| subject.contains(part)),
-            "{part}: {subjects:?}"
-        );
-    }
-    let stranger = async_nats::connect(lattice.nats.url()).await.unwrap();
-    let garbage = garbage();
-    for subject in &subjects {
-        for (at, message) in garbage.iter().enumerate() {
-            if at % 2 == 0 {
-                stranger.publish(subject.clone(), message.clone()).await.unwrap();
-            } else {
-                let reply = format!("_INBOX.stranger.{at}");
-                let sent = stranger.publish_with_reply(subject.clone(), reply, message.clone());
-                sent.await.unwrap();
-            }
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn host_survives_malformed_messages_on_all_its_subjects() {
+        let (port, config) = monitored();
+        let lattice = Lattice::of_with(2, &config, &[]).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        let subjects = subjects_of("h1", &monitor(port, "/connz?subs=1"));
+        // The list must at least have calls, control, streams, answers, artifacts, membership and the inboxes.
+        for part in [
+            ".call.", ".ctl", ".stream", ".answers", "_INBOX_", ".front.", ".api.",
+        ] {
+            assert!(
+                subjects.iter().any(|subject| subject.contains(part)),
+                "{part}: {subjects:?}"
+            );
         }
-        stranger.flush().await.unwrap();
+        let stranger = async_nats::connect(lattice.nats.url()).await.unwrap();
+        let garbage = garbage();
+        for subject in &subjects {
+            for (at, message) in garbage.iter().enumerate() {
+                if at % 2 == 0 {
+                    stranger.publish(subject.clone(), message.clone()).await.unwrap();
+                } else {
+                    let reply = format!("_INBOX.stranger.{at}");
+                    let sent = stranger.publish_with_reply(subject.clone(), reply, message.clone());
+                    sent.await.unwrap();
+                }
+            }
+            stranger.flush().await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        for host in &lattice.hosts {
+            assert_eq!(host.get("/").await.status, 200);
+            assert!(!host.log().contains("panicked"), "{}", host.log());
+        }
+        lattice.wait_for_members(2).await;
+        lattice.cli(&["delete", "app", "hello"]);
+        lattice.settle().await;
+        assert_eq!(lattice.hosts[1].get("/").await.status, 404);
     }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    for host in &lattice.hosts {
-        assert_eq!(host.get("/").await.status, 200);
-        assert!(!host.log().contains("panicked"), "{}", host.log());
-    }
-    lattice.wait_for_members(2).await;
-    lattice.cli(&["delete", "app", "hello"]);
-    lattice.settle().await;
-    assert_eq!(lattice.hosts[1].get("/").await.status, 404);
 }

@@ -41,56 +41,6 @@ fn a_login_can_be_part_of_the_url_and_is_never_printed() {
     }
 }
 
-#[test]
-fn tls_first_and_websocket_servers_are_reached_and_no_scheme_drops_tls() {
-    let folder = tempfile::tempdir().unwrap();
-    let Certificate {
-        authority,
-        certificate,
-        key,
-        ..
-    } = &Certificate::make(folder.path());
-    let (files, ca) = (
-        format!(
-            "cert_file: {:?}, key_file: {:?}",
-            certificate.to_str().unwrap(),
-            key.to_str().unwrap()
-        ),
-        authority.to_str().unwrap(),
-    );
-    let (secure, plain) = (free_port(), free_port());
-    let first = Nats::start(&format!(
-        "tls {{ {files}, handshake_first: true }}\nwebsocket {{ listen: '127.0.0.1:{secure}', tls {{ {files} }} }}"
-    ));
-    let _host = Weft::host(
-        &format!("wss://localhost:{secure}"),
-        "h1",
-        &["--controller", "--nats-ca", ca],
-        fresh(),
-    );
-    for more in [&[][..], &["--nats-tls-first"]] {
-        let url = format!("tls://localhost:{}", first.port());
-        assert_has(
-            &hosts_at(&[&[url.as_str(), "--nats-ca", ca], more].concat()).unwrap(),
-            "h1",
-        );
-    }
-
-    let open = Nats::start(&format!(
-        "websocket {{ listen: '127.0.0.1:{plain}', no_tls: true }}"
-    ));
-    let _other = Weft::host(
-        &format!("ws://127.0.0.1:{plain}"),
-        "h2",
-        &["--controller"],
-        fresh(),
-    );
-    assert_has(&hosts_at(&[&open.url()]).unwrap(), "h2");
-    hosts_at(&[&open.url().replace("nats:", "tls:")]).unwrap_err();
-    hosts_at(&[&format!("wss://127.0.0.1:{plain}")]).unwrap_err();
-    hosts_at(&[&format!("ws://127.0.0.1:{plain}"), "--nats-ca", ca]).unwrap_err();
-}
-
 #[tokio::test]
 async fn a_new_host_waits_for_nats() {
     let (mut nats, data) = (Nats::start(""), fresh());
@@ -147,15 +97,6 @@ async fn wait_for_calls(lattice: &Lattice) {
     .await;
 }
 
-/// The other servers keep their routes to the hung server for longer than this test waits.
-#[tokio::test]
-async fn calls_recover_while_a_server_hangs() {
-    let [first, second, _third] = Nats::start_cluster("");
-    let lattice = across(&first, second).await;
-    first.freeze();
-    wait_for_calls(&lattice).await;
-}
-
 #[tokio::test]
 async fn hosts_follow_when_all_servers_are_replaced() {
     let route = free_port();
@@ -187,5 +128,68 @@ async fn doctor_reports_a_server_without_a_login() {
         );
         let report = String::from_utf8(host.try_cli(&["doctor"]).await.stdout).unwrap();
         assert_eq!(report.contains("weft lattice init"), is_reported, "{report}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn tls_first_and_websocket_servers_are_reached_and_no_scheme_drops_tls() {
+        let folder = tempfile::tempdir().unwrap();
+        let Certificate {
+            authority,
+            certificate,
+            key,
+            ..
+        } = &Certificate::make(folder.path());
+        let (files, ca) = (
+            format!(
+                "cert_file: {:?}, key_file: {:?}",
+                certificate.to_str().unwrap(),
+                key.to_str().unwrap()
+            ),
+            authority.to_str().unwrap(),
+        );
+        let (secure, plain) = (free_port(), free_port());
+        let first = Nats::start(&format!(
+            "tls {{ {files}, handshake_first: true }}\nwebsocket {{ listen: '127.0.0.1:{secure}', tls {{ {files} }} }}"
+        ));
+        let _host = Weft::host(
+            &format!("wss://localhost:{secure}"),
+            "h1",
+            &["--controller", "--nats-ca", ca],
+            fresh(),
+        );
+        for more in [&[][..], &["--nats-tls-first"]] {
+            let url = format!("tls://localhost:{}", first.port());
+            assert_has(
+                &hosts_at(&[&[url.as_str(), "--nats-ca", ca], more].concat()).unwrap(),
+                "h1",
+            );
+        }
+
+        let open = Nats::start(&format!(
+            "websocket {{ listen: '127.0.0.1:{plain}', no_tls: true }}"
+        ));
+        let _other = Weft::host(
+            &format!("ws://127.0.0.1:{plain}"),
+            "h2",
+            &["--controller"],
+            fresh(),
+        );
+        assert_has(&hosts_at(&[&open.url()]).unwrap(), "h2");
+        hosts_at(&[&open.url().replace("nats:", "tls:")]).unwrap_err();
+        hosts_at(&[&format!("wss://127.0.0.1:{plain}")]).unwrap_err();
+        hosts_at(&[&format!("ws://127.0.0.1:{plain}"), "--nats-ca", ca]).unwrap_err();
+    }
+
+    /// The other servers keep their routes to the hung server for longer than this test waits.
+    #[tokio::test]
+    async fn calls_recover_while_a_server_hangs() {
+        let [first, second, _third] = Nats::start_cluster("");
+        let lattice = across(&first, second).await;
+        first.freeze();
+        wait_for_calls(&lattice).await;
     }
 }

@@ -121,45 +121,6 @@ async fn round_trips(lattice: &Lattice) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn far_actor_is_reported_and_follows_its_store_once_it_is_placed_near() {
-    let (mut lattice, _line) = two_regions([&[]; 2]).await;
-    let (eu, us) = (&lattice.hosts[0], &lattice.hosts[1]);
-    let (everywhere, near) = (
-        ledger("", "backend: sqlite"),
-        ledger("near: db", "backend: sqlite"),
-    );
-    let advice = "add `placement: { near: db }`";
-    assert_has(&plan_warnings(eu, &everywhere).await, advice);
-    lattice.deploy(&everywhere).await;
-    for _ in 0..30 {
-        assert_eq!(query(us, "POST", &[], "SELECT 2").await.status, 200);
-    }
-    assert_eq!(round_trips(&lattice).await, 30);
-    // On a busy machine, the far operations may take less than half of the actor's time at first.
-    eventually("the doctor gives the advice", async || {
-        for _ in 0..10 {
-            assert_eq!(query(us, "POST", &[], "SELECT 2").await.status, 200);
-        }
-        let said = String::from_utf8(eu.try_cli(&["doctor"]).await.stdout).unwrap();
-        when(said, |said| said.contains(advice))
-    })
-    .await;
-
-    assert!(!plan_warnings(eu, &near).await.contains("crosses"));
-    lattice.deploy(&near).await;
-    until_placed_on(us, "eu-1").await;
-    lattice.cli(&["provider", "move", "ledger/db", "--to", "us-1"]);
-    until_placed_on(eu, "us-1").await;
-    assert_eq!(eu.api("/v1/providers")["providers"][0]["region"], "us");
-    lattice.hosts.remove(1).kill();
-    let actor = || lattice.hosts[0].api("/v1/actors")["actors"][0].clone();
-    eventually("the actor runs in eu", async || {
-        when(actor(), |actor| actor["placed_on"][0] == "eu-1")
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn new_store_starts_in_the_region_to_which_its_actor_is_confined() {
     let (lattice, _line) = two_regions([&[]; 2]).await;
     let (eu, confined) = (&lattice.hosts[0], "hostLabels: { region: us }");
@@ -189,4 +150,47 @@ async fn new_store_starts_in_the_region_to_which_its_actor_is_confined() {
     }
     lattice.deploy(&ledger(confined, "backend: sqlite")).await;
     assert_eq!(eu.api("/v1/providers")["providers"][0]["host"], "us-1");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn far_actor_is_reported_and_follows_its_store_once_it_is_placed_near() {
+        let (mut lattice, _line) = two_regions([&[]; 2]).await;
+        let (eu, us) = (&lattice.hosts[0], &lattice.hosts[1]);
+        let (everywhere, near) = (
+            ledger("", "backend: sqlite"),
+            ledger("near: db", "backend: sqlite"),
+        );
+        let advice = "add `placement: { near: db }`";
+        assert_has(&plan_warnings(eu, &everywhere).await, advice);
+        lattice.deploy(&everywhere).await;
+        for _ in 0..30 {
+            assert_eq!(query(us, "POST", &[], "SELECT 2").await.status, 200);
+        }
+        assert_eq!(round_trips(&lattice).await, 30);
+        // On a busy machine, the far operations may take less than half of the actor's time at first.
+        eventually("the doctor gives the advice", async || {
+            for _ in 0..10 {
+                assert_eq!(query(us, "POST", &[], "SELECT 2").await.status, 200);
+            }
+            let said = String::from_utf8(eu.try_cli(&["doctor"]).await.stdout).unwrap();
+            when(said, |said| said.contains(advice))
+        })
+        .await;
+
+        assert!(!plan_warnings(eu, &near).await.contains("crosses"));
+        lattice.deploy(&near).await;
+        until_placed_on(us, "eu-1").await;
+        lattice.cli(&["provider", "move", "ledger/db", "--to", "us-1"]);
+        until_placed_on(eu, "us-1").await;
+        assert_eq!(eu.api("/v1/providers")["providers"][0]["region"], "us");
+        lattice.hosts.remove(1).kill();
+        let actor = || lattice.hosts[0].api("/v1/actors")["actors"][0].clone();
+        eventually("the actor runs in eu", async || {
+            when(actor(), |actor| actor["placed_on"][0] == "eu-1")
+        })
+        .await;
+    }
 }

@@ -37,71 +37,75 @@ fn first_status(url: &str) -> String {
     status
 }
 
-/// A starting host once accepted TLS connections before it had any routes, and answered them with 404.
-#[tokio::test(flavor = "multi_thread")]
-async fn starting_host_answers_no_request_over_tls_before_it_has_the_routes() {
-    let lattice = Lattice::of(1).await;
-    lattice.deploy(&app()).await;
-    let folder = tempfile::tempdir().unwrap();
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    std::fs::write(folder.path().join("cert"), made.cert.pem()).unwrap();
-    std::fs::write(folder.path().join("key"), made.signing_key.serialize_pem()).unwrap();
-    let address = format!("127.0.0.1:{}", free_port());
-    let tls = format!("{0}/cert:{0}/key", folder.path().display());
-    let mut data = Arc::new(tempfile::tempdir().unwrap());
-    for run in ["start", "restart"] {
-        let url = format!("https://{address}/ok");
-        let client = tokio::task::spawn_blocking(move || first_status(&url));
-        let host = Weft::host(
-            &lattice.nats.url(),
-            "h2",
-            &["--https", &address, "--tls", &tls],
-            data,
-        );
-        assert_eq!(client.await.unwrap(), "200", "{run}");
-        data = host.stop();
-    }
-}
+mod slow {
+    use super::*;
 
-/// A new host often hears of other hosts before it hears of the controller.
-#[tokio::test(flavor = "multi_thread")]
-async fn host_that_has_just_joined_finds_the_controller() {
-    let mut lattice = Lattice::with_real_timers(1, "").await;
-    let app = app();
-    lattice.deploy(&app).await;
-    let (deploy, events, controllers) = (["deploy", &app.arg()], ["events"], ["get", "controllers"]);
-    for name in ["h2", "h3", "h4", "h5"] {
-        let data = Arc::new(tempfile::tempdir().unwrap());
-        let host = Weft::host_with(&lattice.nats.url(), name, &[], REAL_TIMERS, data);
-        let (_, events, controllers) =
-            tokio::join!(host.cli(&deploy), host.cli(&events), host.cli(&controllers));
-        assert_has(&events, "site");
-        assert_has(&controllers, "h1");
-        lattice.hosts.push(host);
+    /// A starting host once accepted TLS connections before it had any routes, and answered them with 404.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn starting_host_answers_no_request_over_tls_before_it_has_the_routes() {
+        let lattice = Lattice::of(1).await;
+        lattice.deploy(&app()).await;
+        let folder = tempfile::tempdir().unwrap();
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        std::fs::write(folder.path().join("cert"), made.cert.pem()).unwrap();
+        std::fs::write(folder.path().join("key"), made.signing_key.serialize_pem()).unwrap();
+        let address = format!("127.0.0.1:{}", free_port());
+        let tls = format!("{0}/cert:{0}/key", folder.path().display());
+        let mut data = Arc::new(tempfile::tempdir().unwrap());
+        for run in ["start", "restart"] {
+            let url = format!("https://{address}/ok");
+            let client = tokio::task::spawn_blocking(move || first_status(&url));
+            let host = Weft::host(
+                &lattice.nats.url(),
+                "h2",
+                &["--https", &address, "--tls", &tls],
+                data,
+            );
+            assert_eq!(client.await.unwrap(), "200", "{run}");
+            data = host.stop();
+        }
     }
-}
 
-/// A host once waited for the whole timeout for calls of other hosts, and then again for its own clients.
-#[tokio::test(flavor = "multi_thread")]
-async fn drain_timeout_counts_once_for_calls_of_other_hosts_and_own_requests() {
-    let mut lattice = Lattice::of_with(2, "", &["--drain-timeout", "6s"]).await;
-    lattice.deploy(&app()).await;
-    lattice.place("web", "h2").await;
-    let [other, draining] = &lattice.hosts[..] else {
-        unreachable!("the lattice has two hosts");
-    };
-    let forwarded = other.try_send("GET", "/sleep?ms=60000", "");
-    let own = async {
-        draining.wait_until_live(1).await;
-        // This would end within a second timeout, but not within the first.
-        draining.try_send("GET", "/sleep?ms=11000", "").await
-    };
-    let stop = async {
-        draining.wait_until_live(2).await;
-        draining.signal("-TERM");
-    };
-    let (_, own, ()) = tokio::join!(forwarded, own, stop);
-    assert_ne!(own.map(|reply| reply.status), Some(200));
-    lattice.hosts[1].wait();
-    assert!(lattice.hosts[1].log().contains("drain timeout"));
+    /// A new host often hears of other hosts before it hears of the controller.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn host_that_has_just_joined_finds_the_controller() {
+        let mut lattice = Lattice::with_real_timers(1, "").await;
+        let app = app();
+        lattice.deploy(&app).await;
+        let (deploy, events, controllers) = (["deploy", &app.arg()], ["events"], ["get", "controllers"]);
+        for name in ["h2", "h3", "h4", "h5"] {
+            let data = Arc::new(tempfile::tempdir().unwrap());
+            let host = Weft::host_with(&lattice.nats.url(), name, &[], REAL_TIMERS, data);
+            let (_, events, controllers) =
+                tokio::join!(host.cli(&deploy), host.cli(&events), host.cli(&controllers));
+            assert_has(&events, "site");
+            assert_has(&controllers, "h1");
+            lattice.hosts.push(host);
+        }
+    }
+
+    /// A host once waited for the whole timeout for calls of other hosts, and then again for its own clients.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn drain_timeout_counts_once_for_calls_of_other_hosts_and_own_requests() {
+        let mut lattice = Lattice::of_with(2, "", &["--drain-timeout", "6s"]).await;
+        lattice.deploy(&app()).await;
+        lattice.place("web", "h2").await;
+        let [other, draining] = &lattice.hosts[..] else {
+            unreachable!("the lattice has two hosts");
+        };
+        let forwarded = other.try_send("GET", "/sleep?ms=60000", "");
+        let own = async {
+            draining.wait_until_live(1).await;
+            // This would end within a second timeout, but not within the first.
+            draining.try_send("GET", "/sleep?ms=11000", "").await
+        };
+        let stop = async {
+            draining.wait_until_live(2).await;
+            draining.signal("-TERM");
+        };
+        let (_, own, ()) = tokio::join!(forwarded, own, stop);
+        assert_ne!(own.map(|reply| reply.status), Some(200));
+        lattice.hosts[1].wait();
+        assert!(lattice.hosts[1].log().contains("drain timeout"));
+    }
 }

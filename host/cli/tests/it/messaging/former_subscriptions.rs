@@ -102,114 +102,6 @@ async fn dead_subjects(host: &Weft) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn successor_gets_the_waiting_messages_that_it_covers_and_the_others_are_dead_until_one_does() {
-    let server = Nats::start_with_jetstream("");
-    let with = |subject| app(&on(&server), &[&format!("actor: reader, subject: {subject}")]);
-    let host = Weft::app(&with("orders.*"), &[]);
-    change_while_waiting(
-        &host,
-        &["orders.created", "orders.paid", "orders.created"],
-        &with("orders.created"),
-    )
-    .await;
-    // Both consumers receive these messages. Only those that are published at the moment of the change may be handled twice.
-    let mut later = 0;
-    eventually("the former consumer is deleted", async || {
-        later += 1;
-        publish(&host, "orders.created", &format!("later{later}")).await;
-        stream_state(&server).await["consumer_count"] == 1
-    })
-    .await;
-    wait_for_consumers(&server, 1).await;
-    wait_for_count(&host, "order", "2").await;
-    for n in later / 2..=later {
-        wait_for_count(&host, &format!("later{n}"), "1").await;
-    }
-    assert_eq!(dead_subjects(&host).await, ["orders.paid"]);
-    host.cli_until(&["events"], "2 went to its successor, and 1 are dead")
-        .await;
-
-    let retry = ["messages", "retry", "reader", "--all"];
-    assert_has(
-        &host.cli_fails(1, &retry).await,
-        "no subscription covers `orders.paid`",
-    );
-    host.cli(&["deploy", &with("orders.>").arg()]).await;
-    host.cli(&retry).await;
-    wait_for_count(&host, "order", "3").await;
-    assert_eq!(dead_subjects(&host).await, [""; 0]);
-}
-
-#[tokio::test]
-async fn waiting_messages_follow_to_another_server_and_group_although_the_host_restarts() {
-    let [first, second] = [(); 2].map(|()| Nats::start_with_jetstream(""));
-    let host = Weft::app(&app(&on(&first), &["actor: reader, subject: orders.*"]), &[]);
-    let next = app(&on(&second), &["actor: reader, subject: orders.*, group: new"]);
-    change_while_waiting(&host, &["orders.created"; 40], &next).await;
-    let host = again(host.stop());
-    wait_for_consumers(&first, 0).await;
-    wait_for_consumers(&second, 1).await;
-    wait_for_count(&host, "order", "40").await;
-}
-
-#[tokio::test]
-async fn waiting_messages_are_dead_if_the_new_backend_does_not_store_them() {
-    let server = Nats::start_with_jetstream("");
-    let subscription = ["actor: reader, subject: orders.*"];
-    let host = Weft::app(&app(&on(&server), &subscription), &[]);
-    change_while_waiting(
-        &host,
-        &["orders.created"],
-        &app("backend: lattice", &subscription),
-    )
-    .await;
-    wait_for_consumers(&server, 0).await;
-    assert_eq!(dead_subjects(&host).await, ["orders.created"]);
-    host.cli(&["messages", "retry", "reader", "--all"]).await;
-    wait_for_count(&host, "order", "1").await;
-}
-
-#[tokio::test]
-async fn group_stays_if_another_actor_takes_it_over_or_the_server_gets_another_address() {
-    let server = Nats::start_with_jetstream("");
-    let removed = "actor: reader, subject: removed";
-    let host = Weft::app(
-        &app(&on(&server), &["actor: reader, subject: orders.*", removed]),
-        &[],
-    );
-    let renamed = on(&server).replace("127.0.0.1", "localhost");
-    let next = app(&renamed, &["actor: other, subject: orders.*, group: reader"]);
-    change_while_waiting(&host, &["orders.created"], &next).await;
-    wait_for_consumers(&server, 1).await;
-    wait_for_count(&host, "order", "1").await;
-    assert_eq!(dead_subjects(&host).await, [""; 0]);
-}
-
-#[tokio::test]
-async fn backlog_that_the_dead_letters_have_no_room_for_stays_in_the_stream() {
-    let server = Nats::start_with_jetstream("");
-    let backend = on(&server).replace("maxDeliver", "maxMiB: 1, maxDeliver");
-    let host = Weft::app(&app(&backend, &["actor: reader, subject: orders.*"]), &[]);
-    let client = async_nats::connect(server.url()).await.unwrap();
-    let earlier = client.request(
-        "weft-dead.weft-app.default.post.earlier",
-        vec![0; 1_040_000].into(),
-    );
-    earlier.await.unwrap();
-    change_while_failing(&host, &["orders.created"; 40], &app(&backend, &[])).await;
-    host.cli_until(&["events"], "the dead letters are full").await;
-    let waiting = stream_state(&server).await["messages"].as_u64().unwrap();
-    assert!(waiting > 0);
-    assert_eq!(dead_subjects(&host).await.len() as u64, 40 - waiting);
-    client
-        .request("$JS.API.STREAM.PURGE.weft-dead", r#"{"seq": 2}"#.into())
-        .await
-        .unwrap();
-    wait_for_consumers(&server, 0).await;
-    assert_eq!(dead_subjects(&host).await.len(), 40);
-}
-
-#[tokio::test]
 async fn dead_letters_of_a_former_server_have_their_own_ids_and_its_absence_is_only_a_warning() {
     let [mut first, second] = [(); 2].map(|()| Nats::start_with_jetstream(""));
     let on_server = |server| {
@@ -242,67 +134,179 @@ async fn dead_letters_of_a_former_server_have_their_own_ids_and_its_absence_is_o
     wait_for_count(&host, "order", "2").await;
 }
 
-#[tokio::test]
-async fn group_stays_for_a_second_lattice_that_is_stopped() {
-    let server = Nats::start_with_jetstream("");
-    let subscribed = app(&on(&server), &["actor: reader, subject: orders.*"]);
-    let (first, second) = (Weft::app(&subscribed, &[]), Weft::app(&subscribed, &[]));
-    let client = async_nats::connect(server.url()).await.unwrap();
-    let users = async || {
-        let listed = client.request("$JS.API.CONSUMER.LIST.weft", "".into()).await;
-        String::from_utf8_lossy(&listed.unwrap().payload)
-            .matches("weft.lattice.")
-            .count()
-    };
-    eventually("both lattices are recorded", async || users().await == 2).await;
-    let stopped = second.stop();
-    first.cli(&["deploy", &app(&on(&server), &[]).arg()]).await;
-    first
-        .cli_until(&["get", "conditions"], "also uses the group")
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn successor_gets_the_waiting_messages_that_it_covers_and_the_others_are_dead_until_one_does() {
+        let server = Nats::start_with_jetstream("");
+        let with = |subject| app(&on(&server), &[&format!("actor: reader, subject: {subject}")]);
+        let host = Weft::app(&with("orders.*"), &[]);
+        change_while_waiting(
+            &host,
+            &["orders.created", "orders.paid", "orders.created"],
+            &with("orders.created"),
+        )
         .await;
-    publish(&first, "orders.created", "order").await;
+        // Both consumers receive these messages. Only those that are published at the moment of the change may be handled twice.
+        let mut later = 0;
+        eventually("the former consumer is deleted", async || {
+            later += 1;
+            publish(&host, "orders.created", &format!("later{later}")).await;
+            stream_state(&server).await["consumer_count"] == 1
+        })
+        .await;
+        wait_for_consumers(&server, 1).await;
+        wait_for_count(&host, "order", "2").await;
+        for n in later / 2..=later {
+            wait_for_count(&host, &format!("later{n}"), "1").await;
+        }
+        assert_eq!(dead_subjects(&host).await, ["orders.paid"]);
+        host.cli_until(&["events"], "2 went to its successor, and 1 are dead")
+            .await;
 
-    let second = again(stopped);
-    wait_for_count(&second, "order", "1").await;
-    assert_eq!(users().await, 1);
-    second.cli(&["deploy", &app(&on(&server), &[]).arg()]).await;
-    wait_for_consumers(&server, 0).await;
-}
+        let retry = ["messages", "retry", "reader", "--all"];
+        assert_has(
+            &host.cli_fails(1, &retry).await,
+            "no subscription covers `orders.paid`",
+        );
+        host.cli(&["deploy", &with("orders.>").arg()]).await;
+        host.cli(&retry).await;
+        wait_for_count(&host, "order", "3").await;
+        assert_eq!(dead_subjects(&host).await, [""; 0]);
+    }
 
-#[tokio::test]
-async fn waiting_messages_follow_a_secret_that_gets_another_address() {
-    let [first, second] = [(); 2].map(|()| Nats::start_with_jetstream(""));
-    let host = Weft::app(&app(&on(&first), &[]), &[]);
-    let put = async |server: &Nats| {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, server.url()).unwrap();
+    #[tokio::test]
+    async fn waiting_messages_follow_to_another_server_and_group_although_the_host_restarts() {
+        let [first, second] = [(); 2].map(|()| Nats::start_with_jetstream(""));
+        let host = Weft::app(&app(&on(&first), &["actor: reader, subject: orders.*"]), &[]);
+        let next = app(&on(&second), &["actor: reader, subject: orders.*, group: new"]);
+        change_while_waiting(&host, &["orders.created"; 40], &next).await;
+        let host = again(host.stop());
+        wait_for_consumers(&first, 0).await;
+        wait_for_consumers(&second, 1).await;
+        wait_for_count(&host, "order", "40").await;
+    }
+
+    #[tokio::test]
+    async fn waiting_messages_are_dead_if_the_new_backend_does_not_store_them() {
+        let server = Nats::start_with_jetstream("");
+        let subscription = ["actor: reader, subject: orders.*"];
+        let host = Weft::app(&app(&on(&server), &subscription), &[]);
+        change_while_waiting(
+            &host,
+            &["orders.created"],
+            &app("backend: lattice", &subscription),
+        )
+        .await;
+        wait_for_consumers(&server, 0).await;
+        assert_eq!(dead_subjects(&host).await, ["orders.created"]);
+        host.cli(&["messages", "retry", "reader", "--all"]).await;
+        wait_for_count(&host, "order", "1").await;
+    }
+
+    #[tokio::test]
+    async fn group_stays_if_another_actor_takes_it_over_or_the_server_gets_another_address() {
+        let server = Nats::start_with_jetstream("");
+        let removed = "actor: reader, subject: removed";
+        let host = Weft::app(
+            &app(&on(&server), &["actor: reader, subject: orders.*", removed]),
+            &[],
+        );
+        let renamed = on(&server).replace("127.0.0.1", "localhost");
+        let next = app(&renamed, &["actor: other, subject: orders.*, group: reader"]);
+        change_while_waiting(&host, &["orders.created"], &next).await;
+        wait_for_consumers(&server, 1).await;
+        wait_for_count(&host, "order", "1").await;
+        assert_eq!(dead_subjects(&host).await, [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn backlog_that_the_dead_letters_have_no_room_for_stays_in_the_stream() {
+        let server = Nats::start_with_jetstream("");
+        let backend = on(&server).replace("maxDeliver", "maxMiB: 1, maxDeliver");
+        let host = Weft::app(&app(&backend, &["actor: reader, subject: orders.*"]), &[]);
+        let client = async_nats::connect(server.url()).await.unwrap();
+        let earlier = client.request(
+            "weft-dead.weft-app.default.post.earlier",
+            vec![0; 1_040_000].into(),
+        );
+        earlier.await.unwrap();
+        change_while_failing(&host, &["orders.created"; 40], &app(&backend, &[])).await;
+        host.cli_until(&["events"], "the dead letters are full").await;
+        let waiting = stream_state(&server).await["messages"].as_u64().unwrap();
+        assert!(waiting > 0);
+        assert_eq!(dead_subjects(&host).await.len() as u64, 40 - waiting);
+        client
+            .request("$JS.API.STREAM.PURGE.weft-dead", r#"{"seq": 2}"#.into())
+            .await
+            .unwrap();
+        wait_for_consumers(&server, 0).await;
+        assert_eq!(dead_subjects(&host).await.len(), 40);
+    }
+
+    #[tokio::test]
+    async fn group_stays_for_a_second_lattice_that_is_stopped() {
+        let server = Nats::start_with_jetstream("");
+        let subscribed = app(&on(&server), &["actor: reader, subject: orders.*"]);
+        let (first, second) = (Weft::app(&subscribed, &[]), Weft::app(&subscribed, &[]));
+        let client = async_nats::connect(server.url()).await.unwrap();
+        let users = async || {
+            let listed = client.request("$JS.API.CONSUMER.LIST.weft", "".into()).await;
+            String::from_utf8_lossy(&listed.unwrap().payload)
+                .matches("weft.lattice.")
+                .count()
+        };
+        eventually("both lattices are recorded", async || users().await == 2).await;
+        let stopped = second.stop();
+        first.cli(&["deploy", &app(&on(&server), &[]).arg()]).await;
+        first
+            .cli_until(&["get", "conditions"], "also uses the group")
+            .await;
+        publish(&first, "orders.created", "order").await;
+
+        let second = again(stopped);
+        wait_for_count(&second, "order", "1").await;
+        assert_eq!(users().await, 1);
+        second.cli(&["deploy", &app(&on(&server), &[]).arg()]).await;
+        wait_for_consumers(&server, 0).await;
+    }
+
+    #[tokio::test]
+    async fn waiting_messages_follow_a_secret_that_gets_another_address() {
+        let [first, second] = [(); 2].map(|()| Nats::start_with_jetstream(""));
+        let host = Weft::app(&app(&on(&first), &[]), &[]);
+        let put = async |server: &Nats| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, server.url()).unwrap();
+            host.cli(&[
+                "secret",
+                "put",
+                "post/address",
+                "--from-file",
+                file.path().to_str().unwrap(),
+            ])
+            .await;
+        };
+        put(&first).await;
+        let by_secret = on(&first).replace(&first.url(), "${secret:address}");
         host.cli(&[
-            "secret",
-            "put",
-            "post/address",
-            "--from-file",
-            file.path().to_str().unwrap(),
+            "deploy",
+            &app(&by_secret, &["actor: reader, subject: orders.*"]).arg(),
         ])
         .await;
-    };
-    put(&first).await;
-    let by_secret = on(&first).replace(&first.url(), "${secret:address}");
-    host.cli(&[
-        "deploy",
-        &app(&by_secret, &["actor: reader, subject: orders.*"]).arg(),
-    ])
-    .await;
-    host.send("PUT", "/counts/heard/order", "broken").await;
-    publish(&host, "orders.created", "order").await;
-    let client = async_nats::connect(first.url()).await.unwrap();
-    eventually("the leader has checked the group", async || {
-        let listed = client.request("$JS.API.CONSUMER.LIST.weft", "".into()).await;
-        String::from_utf8_lossy(&listed.unwrap().payload).contains("weft.lattice.")
-    })
-    .await;
-    put(&second).await;
-    host.cli_until(&["events"], "1 went to its successor").await;
-    host.send("DELETE", "/counts/heard/order", "").await;
-    wait_for_count(&host, "order", "1").await;
-    wait_for_consumers(&first, 0).await;
+        host.send("PUT", "/counts/heard/order", "broken").await;
+        publish(&host, "orders.created", "order").await;
+        let client = async_nats::connect(first.url()).await.unwrap();
+        eventually("the leader has checked the group", async || {
+            let listed = client.request("$JS.API.CONSUMER.LIST.weft", "".into()).await;
+            String::from_utf8_lossy(&listed.unwrap().payload).contains("weft.lattice.")
+        })
+        .await;
+        put(&second).await;
+        host.cli_until(&["events"], "1 went to its successor").await;
+        host.send("DELETE", "/counts/heard/order", "").await;
+        wait_for_count(&host, "order", "1").await;
+        wait_for_consumers(&first, 0).await;
+    }
 }

@@ -86,41 +86,6 @@ async fn is_told_once(lattice: &Lattice, backend: &str) {
 }
 
 #[tokio::test]
-async fn change_in_one_hosts_store_is_handled_by_one_of_the_hosts_of_the_watcher() {
-    let mut lattice = Lattice::of(3).await;
-    is_told_once(&lattice, "memory").await;
-
-    // If the actor runs on one host only, that host gets all notifications, also if the store is on another one.
-    lattice.place("reader", "h2").await;
-    for n in 0..10 {
-        lattice.set(0, &format!("two{n}")).await;
-    }
-    for n in 0..10 {
-        lattice.wait_until_told(&format!("two{n}"), "1").await;
-    }
-    lattice.place("reader", "h3").await;
-    let leaving = lattice.hosts.pop().unwrap();
-    tokio::task::spawn_blocking(move || leaving.stop()).await.unwrap();
-    for n in 0..10 {
-        lattice.set(0, &format!("left{n}")).await;
-    }
-    for n in 0..10 {
-        lattice.wait_until_told(&format!("left{n}"), "1").await;
-    }
-}
-
-#[tokio::test]
-async fn change_in_nats_is_handled_by_one_of_the_hosts_that_run_the_watcher() {
-    let server = Nats::start_with_jetstream("");
-    let lattice = Lattice::of(2).await;
-    is_told_once(
-        &lattice,
-        &format!("nats, config: {{ url: \"{}\" }}", server.url()),
-    )
-    .await;
-}
-
-#[tokio::test]
 async fn change_in_redis_is_handled_by_one_of_the_hosts_that_run_the_watcher() {
     let server = Redis::start();
     let lattice = Lattice::of(2).await;
@@ -131,13 +96,51 @@ async fn change_in_redis_is_handled_by_one_of_the_hosts_that_run_the_watcher() {
     .await;
 }
 
-#[tokio::test]
-async fn revoking_allow_from_ends_a_watch_of_another_host_with_a_condition() {
-    let lattice = Lattice::of(2).await;
-    let offers = |allow: &str| {
-        let kv = component(KV);
-        format!(
-            "
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn change_in_one_hosts_store_is_handled_by_one_of_the_hosts_of_the_watcher() {
+        let mut lattice = Lattice::of(3).await;
+        is_told_once(&lattice, "memory").await;
+
+        // If the actor runs on one host only, that host gets all notifications, also if the store is on another one.
+        lattice.place("reader", "h2").await;
+        for n in 0..10 {
+            lattice.set(0, &format!("two{n}")).await;
+        }
+        for n in 0..10 {
+            lattice.wait_until_told(&format!("two{n}"), "1").await;
+        }
+        lattice.place("reader", "h3").await;
+        let leaving = lattice.hosts.pop().unwrap();
+        tokio::task::spawn_blocking(move || leaving.stop()).await.unwrap();
+        for n in 0..10 {
+            lattice.set(0, &format!("left{n}")).await;
+        }
+        for n in 0..10 {
+            lattice.wait_until_told(&format!("left{n}"), "1").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn change_in_nats_is_handled_by_one_of_the_hosts_that_run_the_watcher() {
+        let server = Nats::start_with_jetstream("");
+        let lattice = Lattice::of(2).await;
+        is_told_once(
+            &lattice,
+            &format!("nats, config: {{ url: \"{}\" }}", server.url()),
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn revoking_allow_from_ends_a_watch_of_another_host_with_a_condition() {
+        let lattice = Lattice::of(2).await;
+        let offers = |allow: &str| {
+            let kv = component(KV);
+            format!(
+                "
 apiVersion: weft/v1
 name: offers
 actors:
@@ -147,11 +150,11 @@ providers:
 routes:
   - {{ actor: kv }}
 "
-        )
-    };
-    let (kv, watcher) = (component(KV), component(WATCHER));
-    let wants = AppFile::new(&format!(
-        "
+            )
+        };
+        let (kv, watcher) = (component(KV), component(WATCHER));
+        let wants = AppFile::new(&format!(
+            "
 apiVersion: weft/v1
 name: wants
 actors:
@@ -164,48 +167,49 @@ routes:
 watches:
   - {{ provider: default/offers/values, bucket: items, shared: true, actor: reader }}
 "
-    ));
-    let offered = AppFile::new(&offers(", allowFrom: [wants]"));
-    lattice.deploy(&offered).await;
-    lattice.deploy(&wants).await;
-    // The store is on the first host.
-    lattice.place("wants/reader", "h2").await;
-    let told = async |key: &str| {
-        let reply = lattice.hosts[0].get(&format!("/wants/told/{key}.sets")).await;
-        reply.status == 200
-    };
-    let wait_until_told = async |key: &str| {
-        let wait = async {
-            while !told(key).await {
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        ));
+        let offered = AppFile::new(&offers(", allowFrom: [wants]"));
+        lattice.deploy(&offered).await;
+        lattice.deploy(&wants).await;
+        // The store is on the first host.
+        lattice.place("wants/reader", "h2").await;
+        let told = async |key: &str| {
+            let reply = lattice.hosts[0].get(&format!("/wants/told/{key}.sets")).await;
+            reply.status == 200
+        };
+        let wait_until_told = async |key: &str| {
+            let wait = async {
+                while !told(key).await {
+                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                }
+            };
+            let in_time = tokio::time::timeout(WAIT_MAX, wait).await;
+            assert!(in_time.is_ok(), "{key} was not told: {}", lattice.hosts[1].log());
+        };
+        lattice.set(0, "before").await;
+        wait_until_told("before").await;
+
+        offered.write(&offers(""));
+        lattice.cli(&["deploy", offered.path().to_str().unwrap()]);
+        let subject = "watch of default/wants/reader on items of default/offers/values";
+        let conditions = async || lattice.hosts[1].cli(&["get", "conditions"]).await;
+        let denied = async {
+            while !conditions().await.contains(subject) {
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             }
         };
-        let in_time = tokio::time::timeout(WAIT_MAX, wait).await;
-        assert!(in_time.is_ok(), "{key} was not told: {}", lattice.hosts[1].log());
-    };
-    lattice.set(0, "before").await;
-    wait_until_told("before").await;
+        let in_time = tokio::time::timeout(WAIT_MAX, denied).await;
+        assert!(in_time.is_ok(), "{}", lattice.hosts[1].log());
+        let said = conditions().await;
+        assert!(said.contains("add `default/wants` to the `allowFrom`"), "{said}");
+        lattice.set(0, "while").await;
 
-    offered.write(&offers(""));
-    lattice.cli(&["deploy", offered.path().to_str().unwrap()]);
-    let subject = "watch of default/wants/reader on items of default/offers/values";
-    let conditions = async || lattice.hosts[1].cli(&["get", "conditions"]).await;
-    let denied = async {
-        while !conditions().await.contains(subject) {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    };
-    let in_time = tokio::time::timeout(WAIT_MAX, denied).await;
-    assert!(in_time.is_ok(), "{}", lattice.hosts[1].log());
-    let said = conditions().await;
-    assert!(said.contains("add `default/wants` to the `allowFrom`"), "{said}");
-    lattice.set(0, "while").await;
-
-    // A change made after the watch is allowed again is delivered. One made before would arrive earlier, so its absence
-    // is certain.
-    offered.write(&offers(", allowFrom: [wants]"));
-    lattice.deploy(&offered).await;
-    lattice.set(0, "after").await;
-    wait_until_told("after").await;
-    assert!(!told("while").await, "what is watched no more was told");
+        // A change made after the watch is allowed again is delivered. One made before would arrive earlier, so its absence
+        // is certain.
+        offered.write(&offers(", allowFrom: [wants]"));
+        lattice.deploy(&offered).await;
+        lattice.set(0, "after").await;
+        wait_until_told("after").await;
+        assert!(!told("while").await, "what is watched no more was told");
+    }
 }

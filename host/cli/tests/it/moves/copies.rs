@@ -42,32 +42,8 @@ fn backend(host: &Weft) -> String {
 }
 
 #[tokio::test]
-async fn database_under_another_url_is_not_copied_into_itself() {
-    let server = Postgres::start();
-    let url = server.url();
-    execute(
-        &url,
-        &["CREATE TABLE log (line TEXT)", "INSERT INTO log VALUES ('kept')"],
-    )
-    .await;
-    let host = Weft::app(&tables(&at("postgres", &url)), &[]);
-    for other in [
-        format!("{url}?sslmode=disable"),
-        url.replace("127.0.0.1", "localhost"),
-    ] {
-        assert_is_not_copied(&host, &tables(&at("postgres", &other))).await;
-        assert_eq!(
-            host.cli(&["sql", "tables", "SELECT line FROM log"]).await,
-            "line\nkept\n"
-        );
-    }
-    let markers = "SELECT count(*) AS n FROM pg_tables WHERE tablename LIKE 'weft_marker%'";
-    assert_eq!(host.cli(&["sql", "tables", markers]).await, "n\n0\n");
-}
-
-#[tokio::test]
-async fn keys_and_objects_under_another_url_are_not_copied_into_themselves() {
-    let (redis, nats, s3) = (Redis::start(), Nats::start_with_jetstream(""), S3::start());
+async fn keys_under_another_url_are_not_copied_into_themselves() {
+    let (redis, nats) = (Redis::start(), Nats::start_with_jetstream(""));
     for (backend, url) in [("redis", redis.url()), ("nats", nats.url())] {
         let host = Weft::app(&store(&at(backend, &url)), &[]);
         assert_eq!(host.send("PUT", "/b/k", "kept").await.status, 200);
@@ -78,32 +54,6 @@ async fn keys_and_objects_under_another_url_are_not_copied_into_themselves() {
         .await;
         assert_eq!(host.get("/b/k").await.text(), "kept");
     }
-    let objects = |url: &str| {
-        AppFile::new(&format!(
-            "{{ apiVersion: weft/v1, name: objects, routes: [{{ actor: blob }}],
-               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects }} }} }} }},
-               providers: {{ objects: {{ capability: blob-store, backend: {} }} }} }}",
-            component(BLOB),
-            format_args!(
-                "s3, config: {{ bucket: {}, endpoint: '{url}', accessKeyId: {}, secretAccessKey: {} }}",
-                S3::BUCKET,
-                S3::ID,
-                S3::KEY
-            )
-        ))
-    };
-    let host = Weft::app(&objects(&s3.url()), &[]);
-    host.send("POST", "/container?container=c", "").await;
-    assert_eq!(
-        host.send("PUT", "/object?container=c&name=o", "kept")
-            .await
-            .status,
-        200
-    );
-    let port = weft_servers::free_port();
-    let _same_bucket = s3.also_at(port);
-    assert_is_not_copied(&host, &objects(&format!("http://127.0.0.1:{port}"))).await;
-    assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
 }
 
 /// The app `store`, or its twin `name`, with a link to the shared buckets.
@@ -162,89 +112,6 @@ async fn keys_pass_through_every_backend_and_replace_what_it_had() {
     host.cli(&["deploy", &store("memory").arg(), "--copy"]).await;
     assert_eq!(host.get("/b/k").await.text(), "kept");
     assert_eq!(host.get("/tokens/revoked").await.status, 404);
-}
-
-#[tokio::test]
-async fn key_that_the_new_store_rejects_or_evicts_ends_the_copy_and_is_named() {
-    let nats = Nats::start_with_jetstream("max_payload: 200000");
-    let redis = ["noeviction", "allkeys-random"]
-        .map(|policy| Redis::start_with(&["--maxmemory", "3000000", "--maxmemory-policy", policy]));
-    let host = Weft::app(&store("memory"), &[]);
-    for n in 0..20 {
-        assert_eq!(
-            host.send("PUT", &format!("/b/large-{n}"), vec![b'x'; 250_000])
-                .await
-                .status,
-            200
-        );
-    }
-    for target in [
-        at("nats", &nats.url()),
-        at("redis", &redis[0].url()),
-        at("redis", &redis[1].url()),
-    ] {
-        let refused = host
-            .cli_fails(3, &["deploy", &store(&target).arg(), "--copy"])
-            .await;
-        assert_has(&refused, "the key \"large-");
-        assert_eq!(backend(&host), "memory");
-    }
-}
-
-#[tokio::test]
-async fn objects_are_copied_into_an_empty_plain_bucket_and_never_replace_its_objects() {
-    let s3 = S3::start();
-    let objects = |backend: &str| {
-        AppFile::new(&format!(
-            "{{ apiVersion: weft/v1, name: objects, routes: [{{ actor: blob }}],
-               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects, shared: true }} }} }} }},
-               providers: {{ objects: {{ capability: blob-store, backend: {backend} }} }} }}",
-            component(BLOB)
-        ))
-    };
-    let plain = objects(&format!(
-        "s3, config: {{ bucket: {}, endpoint: '{}', accessKeyId: {}, secretAccessKey: {}, layout: plain }}",
-        S3::BUCKET,
-        s3.url(),
-        S3::ID,
-        S3::KEY
-    ));
-    let host = Weft::app(&objects("fs"), &[]);
-    host.send("POST", "/container?container=c", "").await;
-    host.send("PUT", "/object?container=c&name=o", "kept").await;
-    assert_has(
-        &host
-            .cli_fails(3, &["deploy", &plain.arg(), "--copy", "--replace"])
-            .await,
-        "--replace is not allowed",
-    );
-    host.cli(&["deploy", &plain.arg(), "--copy"]).await;
-    assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
-    host.cli(&["deploy", &objects("fs").arg()]).await;
-    assert_has(
-        &host.cli_fails(3, &["deploy", &plain.arg(), "--copy"]).await,
-        "may belong to other programs",
-    );
-}
-
-#[tokio::test]
-async fn last_inserted_row_belongs_to_its_invocation_on_every_host() {
-    let lattice = Lattice::of(2).await;
-    lattice.deploy(&tables("sqlite, host: h2")).await;
-    for host in &lattice.hosts {
-        let send = async |path: &str, body: serde_json::Value| {
-            host.send("POST", path, body.to_string()).await.json()
-        };
-        send(
-            "/execute",
-            json!({ "sql": "CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, earlier INTEGER)" }),
-        )
-        .await;
-        let insert = json!({ "sql": "INSERT INTO t (earlier) VALUES (last_insert_rowid()) RETURNING id - earlier, earlier" });
-        let twice = send("/transaction?commit=1", json!([insert, insert])).await;
-        assert_eq!(twice[1]["rows"][0][0], 1, "{twice}");
-        assert_eq!(send("/query", insert).await["rows"][0][1], 0);
-    }
 }
 
 #[tokio::test]
@@ -357,23 +224,6 @@ async fn before_copy(server: &Postgres) -> (Weft, AppFile) {
 const FOR_POSTGRES: &str = "BEGIN; CREATE TABLE t (n BIGSERIAL PRIMARY KEY, title TEXT); INSERT INTO t (title) VALUES ('seed'); COMMIT;";
 
 #[tokio::test]
-async fn copy_to_another_dialect_uses_that_dialects_migrations() {
-    for name in ["1_first.sql", "1_under_another_name.sql"] {
-        let server = Postgres::start();
-        let (host, app) = before_copy(&server).await;
-        app.beside(&format!("db/postgres/{name}"), FOR_POSTGRES);
-        host.cli(&["deploy", &app.arg(), "--copy"]).await;
-        assert_eq!(backend(&host), "postgres");
-        app.beside("db/postgres/2_next.sql", "INSERT INTO t (title) VALUES ('next')");
-        assert_has(&host.cli(&["deploy", &app.arg()]).await, "+ migration 2_next.sql");
-        assert_eq!(
-            host.cli(&["sql", "books", "SELECT n FROM t ORDER BY n"]).await,
-            "n\n1\n2\n3\n"
-        );
-    }
-}
-
-#[tokio::test]
 async fn rows_arrive_unchanged_in_tables_with_triggers_quoted_names_and_dates() {
     let (server, app) = (
         Postgres::start(),
@@ -424,121 +274,6 @@ async fn rows_arrive_unchanged_in_tables_with_triggers_quoted_names_and_dates() 
 }
 
 #[tokio::test]
-async fn new_file_does_not_run_on_empty_tables_because_an_old_one_has_no_counterpart() {
-    let server = Postgres::start();
-    let (host, app) = before_copy(&server).await;
-    let in_postgres = std::fs::read_to_string(app.path()).unwrap();
-    app.beside("db/sqlite/2_index.sql", "CREATE INDEX titles ON t (title)");
-    app.write(&books("sqlite", "migrations: db,"));
-    host.cli(&["deploy", &app.arg()]).await;
-    app.write(&in_postgres);
-    app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
-    app.beside("db/postgres/3_titles.sql", "UPDATE t SET title = 'changed'");
-    let copy = ["deploy", &app.arg(), "--copy"];
-    assert_has(
-        &host.cli_fails(3, &copy).await,
-        "cannot tell whether 3_titles.sql is new",
-    );
-    app.beside("db/postgres/2_index.sql", "SELECT 1;");
-    host.cli(&copy).await;
-    assert_eq!(
-        host.cli(&["sql", "books", "SELECT DISTINCT title FROM t"]).await,
-        "title\nchanged\n"
-    );
-}
-
-#[tokio::test]
-async fn only_one_of_two_apps_is_copied_into_the_same_tables() {
-    let server = Postgres::start();
-    let app = |name: &str, backend: &str| {
-        AppFile::new(&books(backend, "").replace("name: books", &format!("name: {name}")))
-    };
-    let host = Weft::app(&app("a", "sqlite"), &[]);
-    host.cli(&["deploy", &app("b", "sqlite").arg()]).await;
-    for name in ["a", "b"] {
-        host.cli(&["sql", name, "CREATE TABLE t (name TEXT PRIMARY KEY)"])
-            .await;
-        host.cli(&["sql", name, &format!("INSERT INTO t VALUES ('{name}')")])
-            .await;
-    }
-    let copy = async |name| {
-        host.try_cli(&[
-            "deploy",
-            &app(name, &at("postgres", &server.url())).arg(),
-            "--copy",
-        ])
-        .await
-    };
-    let (a, b) = tokio::join!(copy("a"), copy("b"));
-    assert_ne!(a.status.success(), b.status.success());
-    for name in ["a", "b"] {
-        assert_eq!(
-            host.cli(&["sql", name, "SELECT name FROM t"]).await,
-            format!("name\n{name}\n")
-        );
-    }
-}
-
-#[tokio::test]
-async fn deploy_that_would_be_refused_switches_no_provider() {
-    let server = Postgres::start();
-    let (host, app) = before_copy(&server).await;
-    app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
-    let copy = ["deploy", &app.arg(), "--copy", "--replace"];
-    let manifest = std::fs::read_to_string(app.path()).unwrap();
-    host.cli(&["deploy", &store("memory").arg()]).await;
-    app.write(&format!("{manifest}routes: [{{ actor: web }}]"));
-    assert_has(&host.cli_fails(3, &copy).await, "default/store");
-    assert_eq!(backend(&host), "sqlite");
-    app.write(&manifest);
-    // The first file fails on any database, and the second only on these rows.
-    for (text, reason) in [
-        ("\nSELEC 1", "line 2"),
-        ("CREATE UNIQUE INDEX ON t (title)", "unique"),
-    ] {
-        app.beside("db/postgres/2_next.sql", text);
-        let refused = host.cli_fails(3, &copy).await;
-        assert_has(&refused, "2_next.sql failed");
-        assert_has(&refused, reason);
-        assert_eq!(backend(&host), "sqlite");
-    }
-    app.beside("db/postgres/2_next.sql", "UPDATE t SET title = 'changed'");
-    host.cli(&copy).await;
-    assert_eq!(
-        host.cli(&["sql", "books", "SELECT title FROM t"]).await,
-        "title\nchanged\nchanged\n"
-    );
-}
-
-#[tokio::test]
-async fn refusal_of_one_provider_stops_the_others_of_the_same_deploy() {
-    let (postgres, redis) = (Postgres::start(), Redis::start());
-    let manifest = |tables: &str, keys: &str| {
-        format!(
-            "{}  cache: {{ capability: key-value, backend: {keys} }}\n",
-            books(tables, "")
-        )
-    };
-    let app = AppFile::new(&manifest("sqlite", "redb"));
-    let host = Weft::app(&app, &[]);
-    for statement in [
-        "CREATE TABLE t (n INTEGER PRIMARY KEY, m INTEGER)",
-        "INSERT INTO t VALUES (1, 'no number')",
-    ] {
-        host.cli(&["sql", "books", statement]).await;
-    }
-    app.write(&manifest(
-        &at("postgres", &postgres.url()),
-        &at("redis", &redis.url()),
-    ));
-    assert_has(
-        &host.cli_fails(3, &["deploy", &app.arg(), "--copy"]).await,
-        "not an integer",
-    );
-    assert_eq!(backend(&host), "redb");
-}
-
-#[tokio::test]
 async fn any_sqlite_database_moves_to_another_host_under_writes() {
     let lattice = Lattice::of(3).await;
     lattice.deploy(&tables("sqlite, host: h2")).await;
@@ -582,19 +317,297 @@ async fn any_sqlite_database_moves_to_another_host_under_writes() {
     assert_eq!(counts.json()["rows"], json!([[written.get(), written.get(), 1]]));
 }
 
-#[tokio::test]
-async fn data_does_not_move_during_a_rollout() {
-    let lattice = Lattice::of(2).await;
-    let (host, app) = (&lattice.hosts[0], store("redb, host: h2"));
-    lattice.deploy(&app).await;
-    host.cli(&["deploy", &app.arg(), "--paused", "--set", "actors.kv.config.a=b"])
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn database_under_another_url_is_not_copied_into_itself() {
+        let server = Postgres::start();
+        let url = server.url();
+        execute(
+            &url,
+            &["CREATE TABLE log (line TEXT)", "INSERT INTO log VALUES ('kept')"],
+        )
         .await;
-    for refused in [
-        &["provider", "move", "values", "--to", "h1"][..],
-        &["deploy", &store("memory").arg(), "--copy"],
-    ] {
-        assert_has(&host.cli_fails(3, refused).await, "is being rolled out");
+        let host = Weft::app(&tables(&at("postgres", &url)), &[]);
+        for other in [
+            format!("{url}?sslmode=disable"),
+            url.replace("127.0.0.1", "localhost"),
+        ] {
+            assert_is_not_copied(&host, &tables(&at("postgres", &other))).await;
+            assert_eq!(
+                host.cli(&["sql", "tables", "SELECT line FROM log"]).await,
+                "line\nkept\n"
+            );
+        }
+        let markers = "SELECT count(*) AS n FROM pg_tables WHERE tablename LIKE 'weft_marker%'";
+        assert_eq!(host.cli(&["sql", "tables", markers]).await, "n\n0\n");
     }
-    host.cli(&["rollout", "abort", "store"]).await;
-    host.cli(&["provider", "move", "values", "--to", "h1"]).await;
+
+    #[tokio::test]
+    async fn key_that_the_new_store_rejects_or_evicts_ends_the_copy_and_is_named() {
+        let nats = Nats::start_with_jetstream("max_payload: 200000");
+        let redis = ["noeviction", "allkeys-random"]
+            .map(|policy| Redis::start_with(&["--maxmemory", "3000000", "--maxmemory-policy", policy]));
+        let host = Weft::app(&store("memory"), &[]);
+        for n in 0..20 {
+            assert_eq!(
+                host.send("PUT", &format!("/b/large-{n}"), vec![b'x'; 250_000])
+                    .await
+                    .status,
+                200
+            );
+        }
+        for target in [
+            at("nats", &nats.url()),
+            at("redis", &redis[0].url()),
+            at("redis", &redis[1].url()),
+        ] {
+            let refused = host
+                .cli_fails(3, &["deploy", &store(&target).arg(), "--copy"])
+                .await;
+            assert_has(&refused, "the key \"large-");
+            assert_eq!(backend(&host), "memory");
+        }
+    }
+
+    #[tokio::test]
+    async fn last_inserted_row_belongs_to_its_invocation_on_every_host() {
+        let lattice = Lattice::of(2).await;
+        lattice.deploy(&tables("sqlite, host: h2")).await;
+        for host in &lattice.hosts {
+            let send = async |path: &str, body: serde_json::Value| {
+                host.send("POST", path, body.to_string()).await.json()
+            };
+            send(
+                "/execute",
+                json!({ "sql": "CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, earlier INTEGER)" }),
+            )
+            .await;
+            let insert = json!({ "sql": "INSERT INTO t (earlier) VALUES (last_insert_rowid()) RETURNING id - earlier, earlier" });
+            let twice = send("/transaction?commit=1", json!([insert, insert])).await;
+            assert_eq!(twice[1]["rows"][0][0], 1, "{twice}");
+            assert_eq!(send("/query", insert).await["rows"][0][1], 0);
+        }
+    }
+
+    #[tokio::test]
+    async fn copy_to_another_dialect_uses_that_dialects_migrations() {
+        for name in ["1_first.sql", "1_under_another_name.sql"] {
+            let server = Postgres::start();
+            let (host, app) = before_copy(&server).await;
+            app.beside(&format!("db/postgres/{name}"), FOR_POSTGRES);
+            host.cli(&["deploy", &app.arg(), "--copy"]).await;
+            assert_eq!(backend(&host), "postgres");
+            app.beside("db/postgres/2_next.sql", "INSERT INTO t (title) VALUES ('next')");
+            assert_has(&host.cli(&["deploy", &app.arg()]).await, "+ migration 2_next.sql");
+            assert_eq!(
+                host.cli(&["sql", "books", "SELECT n FROM t ORDER BY n"]).await,
+                "n\n1\n2\n3\n"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn new_file_does_not_run_on_empty_tables_because_an_old_one_has_no_counterpart() {
+        let server = Postgres::start();
+        let (host, app) = before_copy(&server).await;
+        let in_postgres = std::fs::read_to_string(app.path()).unwrap();
+        app.beside("db/sqlite/2_index.sql", "CREATE INDEX titles ON t (title)");
+        app.write(&books("sqlite", "migrations: db,"));
+        host.cli(&["deploy", &app.arg()]).await;
+        app.write(&in_postgres);
+        app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
+        app.beside("db/postgres/3_titles.sql", "UPDATE t SET title = 'changed'");
+        let copy = ["deploy", &app.arg(), "--copy"];
+        assert_has(
+            &host.cli_fails(3, &copy).await,
+            "cannot tell whether 3_titles.sql is new",
+        );
+        app.beside("db/postgres/2_index.sql", "SELECT 1;");
+        host.cli(&copy).await;
+        assert_eq!(
+            host.cli(&["sql", "books", "SELECT DISTINCT title FROM t"]).await,
+            "title\nchanged\n"
+        );
+    }
+
+    #[tokio::test]
+    async fn only_one_of_two_apps_is_copied_into_the_same_tables() {
+        let server = Postgres::start();
+        let app = |name: &str, backend: &str| {
+            AppFile::new(&books(backend, "").replace("name: books", &format!("name: {name}")))
+        };
+        let host = Weft::app(&app("a", "sqlite"), &[]);
+        host.cli(&["deploy", &app("b", "sqlite").arg()]).await;
+        for name in ["a", "b"] {
+            host.cli(&["sql", name, "CREATE TABLE t (name TEXT PRIMARY KEY)"])
+                .await;
+            host.cli(&["sql", name, &format!("INSERT INTO t VALUES ('{name}')")])
+                .await;
+        }
+        let copy = async |name| {
+            host.try_cli(&[
+                "deploy",
+                &app(name, &at("postgres", &server.url())).arg(),
+                "--copy",
+            ])
+            .await
+        };
+        let (a, b) = tokio::join!(copy("a"), copy("b"));
+        assert_ne!(a.status.success(), b.status.success());
+        for name in ["a", "b"] {
+            assert_eq!(
+                host.cli(&["sql", name, "SELECT name FROM t"]).await,
+                format!("name\n{name}\n")
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn deploy_that_would_be_refused_switches_no_provider() {
+        let server = Postgres::start();
+        let (host, app) = before_copy(&server).await;
+        app.beside("db/postgres/1_first.sql", FOR_POSTGRES);
+        let copy = ["deploy", &app.arg(), "--copy", "--replace"];
+        let manifest = std::fs::read_to_string(app.path()).unwrap();
+        host.cli(&["deploy", &store("memory").arg()]).await;
+        app.write(&format!("{manifest}routes: [{{ actor: web }}]"));
+        assert_has(&host.cli_fails(3, &copy).await, "default/store");
+        assert_eq!(backend(&host), "sqlite");
+        app.write(&manifest);
+        // The first file fails on any database, and the second only on these rows.
+        for (text, reason) in [
+            ("\nSELEC 1", "line 2"),
+            ("CREATE UNIQUE INDEX ON t (title)", "unique"),
+        ] {
+            app.beside("db/postgres/2_next.sql", text);
+            let refused = host.cli_fails(3, &copy).await;
+            assert_has(&refused, "2_next.sql failed");
+            assert_has(&refused, reason);
+            assert_eq!(backend(&host), "sqlite");
+        }
+        app.beside("db/postgres/2_next.sql", "UPDATE t SET title = 'changed'");
+        host.cli(&copy).await;
+        assert_eq!(
+            host.cli(&["sql", "books", "SELECT title FROM t"]).await,
+            "title\nchanged\nchanged\n"
+        );
+    }
+
+    #[tokio::test]
+    async fn refusal_of_one_provider_stops_the_others_of_the_same_deploy() {
+        let (postgres, redis) = (Postgres::start(), Redis::start());
+        let manifest = |tables: &str, keys: &str| {
+            format!(
+                "{}  cache: {{ capability: key-value, backend: {keys} }}\n",
+                books(tables, "")
+            )
+        };
+        let app = AppFile::new(&manifest("sqlite", "redb"));
+        let host = Weft::app(&app, &[]);
+        for statement in [
+            "CREATE TABLE t (n INTEGER PRIMARY KEY, m INTEGER)",
+            "INSERT INTO t VALUES (1, 'no number')",
+        ] {
+            host.cli(&["sql", "books", statement]).await;
+        }
+        app.write(&manifest(
+            &at("postgres", &postgres.url()),
+            &at("redis", &redis.url()),
+        ));
+        assert_has(
+            &host.cli_fails(3, &["deploy", &app.arg(), "--copy"]).await,
+            "not an integer",
+        );
+        assert_eq!(backend(&host), "redb");
+    }
+
+    #[tokio::test]
+    async fn data_does_not_move_during_a_rollout() {
+        let lattice = Lattice::of(2).await;
+        let (host, app) = (&lattice.hosts[0], store("redb, host: h2"));
+        lattice.deploy(&app).await;
+        host.cli(&["deploy", &app.arg(), "--paused", "--set", "actors.kv.config.a=b"])
+            .await;
+        for refused in [
+            &["provider", "move", "values", "--to", "h1"][..],
+            &["deploy", &store("memory").arg(), "--copy"],
+        ] {
+            assert_has(&host.cli_fails(3, refused).await, "is being rolled out");
+        }
+        host.cli(&["rollout", "abort", "store"]).await;
+        host.cli(&["provider", "move", "values", "--to", "h1"]).await;
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_under_another_url_are_not_copied_into_themselves() {
+        let s3 = S3::start();
+        let objects = |url: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: objects, routes: [{{ actor: blob }}],
+               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects }} }} }} }},
+               providers: {{ objects: {{ capability: blob-store, backend: {} }} }} }}",
+                component(BLOB),
+                format_args!(
+                    "s3, config: {{ bucket: {}, endpoint: '{url}', accessKeyId: {}, secretAccessKey: {} }}",
+                    S3::BUCKET,
+                    S3::ID,
+                    S3::KEY
+                )
+            ))
+        };
+        let host = Weft::app(&objects(&s3.url()), &[]);
+        host.send("POST", "/container?container=c", "").await;
+        assert_eq!(
+            host.send("PUT", "/object?container=c&name=o", "kept")
+                .await
+                .status,
+            200
+        );
+        let port = weft_servers::free_port();
+        let _same_bucket = s3.also_at(port);
+        assert_is_not_copied(&host, &objects(&format!("http://127.0.0.1:{port}"))).await;
+        assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
+    }
+
+    #[tokio::test]
+    async fn objects_are_copied_into_an_empty_plain_bucket_and_never_replace_its_objects() {
+        let s3 = S3::start();
+        let objects = |backend: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: objects, routes: [{{ actor: blob }}],
+               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects, shared: true }} }} }} }},
+               providers: {{ objects: {{ capability: blob-store, backend: {backend} }} }} }}",
+                component(BLOB)
+            ))
+        };
+        let plain = objects(&format!(
+            "s3, config: {{ bucket: {}, endpoint: '{}', accessKeyId: {}, secretAccessKey: {}, layout: plain }}",
+            S3::BUCKET,
+            s3.url(),
+            S3::ID,
+            S3::KEY
+        ));
+        let host = Weft::app(&objects("fs"), &[]);
+        host.send("POST", "/container?container=c", "").await;
+        host.send("PUT", "/object?container=c&name=o", "kept").await;
+        assert_has(
+            &host
+                .cli_fails(3, &["deploy", &plain.arg(), "--copy", "--replace"])
+                .await,
+            "--replace is not allowed",
+        );
+        host.cli(&["deploy", &plain.arg(), "--copy"]).await;
+        assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
+        host.cli(&["deploy", &objects("fs").arg()]).await;
+        assert_has(
+            &host.cli_fails(3, &["deploy", &plain.arg(), "--copy"]).await,
+            "may belong to other programs",
+        );
+    }
 }

@@ -370,17 +370,21 @@ async fn copies_change_nothing(from: Dialect, to: Dialect) {
     }
 }
 
-#[tokio::test]
-async fn generated_databases_are_copied_from_sqlite_to_postgres() {
-    copies_change_nothing(Dialect::Sqlite, Dialect::Postgres).await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn generated_databases_are_copied_from_postgres_to_postgres() {
-    copies_change_nothing(Dialect::Postgres, Dialect::Postgres).await;
-}
+    #[tokio::test]
+    async fn generated_databases_are_copied_from_sqlite_to_postgres() {
+        copies_change_nothing(Dialect::Sqlite, Dialect::Postgres).await;
+    }
 
-#[tokio::test]
-async fn generated_databases_are_copied_from_postgres_to_sqlite() {
-    copies_change_nothing(Dialect::Postgres, Dialect::Sqlite).await;
+    #[tokio::test]
+    async fn generated_databases_are_copied_from_postgres_to_postgres() {
+        copies_change_nothing(Dialect::Postgres, Dialect::Postgres).await;
+    }
+
+    #[tokio::test]
+    async fn generated_databases_are_copied_from_postgres_to_sqlite() {
+        copies_change_nothing(Dialect::Postgres, Dialect::Sqlite).await;
+    }
 }

@@ -118,54 +118,6 @@ async fn rollback_keeps_the_new_store_whether_the_deploy_after_the_copy_succeeds
     }
 }
 
-#[tokio::test]
-async fn deploy_migrates_data_under_load_without_failed_calls_or_lost_keys() {
-    let server = Redis::start();
-    let (redb, redis) = (kv_app("redb"), redis_at(&server.url()));
-    let weft = Weft::app(&redb, &[]);
-    fill(&weft, 3_000).await;
-    let acknowledged = Acknowledged::default();
-    let write = async |client: usize, turn: usize| {
-        assert!(acknowledged.write(&weft, client, turn).await);
-    };
-    Load::during(CLIENTS, write, async |load| {
-        load.more(50).await;
-        weft.cli(&["deploy", &path(&redis), "--copy"]).await;
-        load.more(50).await;
-    })
-    .await;
-    assert_eq!(provider(&weft)["backend"], "redis");
-    is_filled(&weft, 3_000).await;
-    acknowledged.is_there(&weft, 0).await;
-    let stored = server.cli(&["get", "weft:{default/store/counters}:v:count"]);
-    assert_eq!(stored.trim(), acknowledged.counted.get().to_string());
-
-    // The redb file from before the migration still has its data, so it is refused as a target without `--replace`.
-    let refused = weft.try_cli(&["deploy", &path(&redb), "--copy"]).await;
-    let why = String::from_utf8(refused.stderr).unwrap();
-    assert_eq!(refused.status.code(), Some(3), "{why}");
-    assert!(why.contains("--replace"), "{why}");
-    assert_eq!(provider(&weft)["backend"], "redis");
-    let write = async |client: usize, turn: usize| {
-        assert!(acknowledged.write(&weft, client, turn).await);
-    };
-    Load::during(CLIENTS, write, async |load| {
-        load.more(50).await;
-        weft.cli(&["deploy", &path(&redb), "--copy", "--replace"]).await;
-        load.more(50).await;
-    })
-    .await;
-    assert_eq!(provider(&weft)["backend"], "redb");
-    drop(server);
-    is_filled(&weft, 3_000).await;
-    acknowledged.is_there(&weft, 0).await;
-    // Deploying the same file again changes nothing, and the data survives a restart.
-    let again_deployed = weft.cli(&["deploy", &path(&redb)]).await;
-    assert!(again_deployed.contains("nothing to change"), "{again_deployed}");
-    let weft = again(weft.kill());
-    acknowledged.is_there(&weft, 0).await;
-}
-
 /// Kills the host when its log reports that the migration has reached a step, while clients write.
 async fn killed_at(step: &str) {
     let server = Redis::start();
@@ -217,80 +169,132 @@ async fn killed_at(step: &str) {
     );
 }
 
-#[tokio::test]
-async fn migration_resumes_after_sigkill_during_the_copy_and_loses_nothing() {
-    killed_at("copying").await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn migration_resumes_after_sigkill_while_writes_are_paused_and_loses_nothing() {
-    killed_at("holding").await;
-    killed_at("draining").await;
-}
+    #[tokio::test]
+    async fn deploy_migrates_data_under_load_without_failed_calls_or_lost_keys() {
+        let server = Redis::start();
+        let (redb, redis) = (kv_app("redb"), redis_at(&server.url()));
+        let weft = Weft::app(&redb, &[]);
+        fill(&weft, 3_000).await;
+        let acknowledged = Acknowledged::default();
+        let write = async |client: usize, turn: usize| {
+            assert!(acknowledged.write(&weft, client, turn).await);
+        };
+        Load::during(CLIENTS, write, async |load| {
+            load.more(50).await;
+            weft.cli(&["deploy", &path(&redis), "--copy"]).await;
+            load.more(50).await;
+        })
+        .await;
+        assert_eq!(provider(&weft)["backend"], "redis");
+        is_filled(&weft, 3_000).await;
+        acknowledged.is_there(&weft, 0).await;
+        let stored = server.cli(&["get", "weft:{default/store/counters}:v:count"]);
+        assert_eq!(stored.trim(), acknowledged.counted.get().to_string());
 
-#[tokio::test]
-async fn migration_resumes_after_sigkill_after_the_switch_and_loses_nothing() {
-    killed_at("switched").await;
-}
-
-#[tokio::test]
-async fn a_migration_to_an_unreachable_server_fails_and_the_old_store_stays_in_use() {
-    let weft = Weft::app(&kv_app("redb"), &[]);
-    fill(&weft, 500).await;
-    let nowhere = redis_at(&format!("redis://127.0.0.1:{}", free_port()));
-    let (file, acknowledged) = (path(&nowhere), Acknowledged::default());
-    let write = async |client: usize, turn: usize| {
-        assert!(acknowledged.write(&weft, client, turn).await);
-    };
-    Load::during(2, write, async |load| {
-        let refused = weft.try_cli(&["deploy", &file, "--copy"]).await;
+        // The redb file from before the migration still has its data, so it is refused as a target without `--replace`.
+        let refused = weft.try_cli(&["deploy", &path(&redb), "--copy"]).await;
         let why = String::from_utf8(refused.stderr).unwrap();
         assert_eq!(refused.status.code(), Some(3), "{why}");
-        assert!(why.contains("can't be checked"), "{why}");
-        load.more(20).await;
-    })
-    .await;
-    assert_eq!(provider(&weft)["backend"], "redb");
-    assert_eq!(provider(&weft)["move"]["step"], "failed");
-    is_filled(&weft, 500).await;
-    acknowledged.is_there(&weft, 0).await;
-}
+        assert!(why.contains("--replace"), "{why}");
+        assert_eq!(provider(&weft)["backend"], "redis");
+        let write = async |client: usize, turn: usize| {
+            assert!(acknowledged.write(&weft, client, turn).await);
+        };
+        Load::during(CLIENTS, write, async |load| {
+            load.more(50).await;
+            weft.cli(&["deploy", &path(&redb), "--copy", "--replace"]).await;
+            load.more(50).await;
+        })
+        .await;
+        assert_eq!(provider(&weft)["backend"], "redb");
+        drop(server);
+        is_filled(&weft, 3_000).await;
+        acknowledged.is_there(&weft, 0).await;
+        // Deploying the same file again changes nothing, and the data survives a restart.
+        let again_deployed = weft.cli(&["deploy", &path(&redb)]).await;
+        assert!(again_deployed.contains("nothing to change"), "{again_deployed}");
+        let weft = again(weft.kill());
+        acknowledged.is_there(&weft, 0).await;
+    }
 
-#[tokio::test]
-async fn a_migration_waits_while_its_server_is_down_and_can_be_cancelled() {
-    let mut server = Redis::start();
-    let weft = Weft::app(&kv_app("redb"), &[]);
-    fill(&weft, 20_000).await;
-    let (app, acknowledged) = (redis_at(&server.url()), Acknowledged::default());
-    let file = path(&app);
-    let args = ["deploy", &file, "--copy"];
-    let deploy = weft.try_cli(&args);
-    let gone = async {
-        eventually("it copies", async || {
-            provider(&weft)["move"]["keys"].as_u64() > Some(0)
+    #[tokio::test]
+    async fn migration_resumes_after_sigkill_during_the_copy_and_loses_nothing() {
+        killed_at("copying").await;
+    }
+
+    #[tokio::test]
+    async fn migration_resumes_after_sigkill_while_writes_are_paused_and_loses_nothing() {
+        killed_at("holding").await;
+        killed_at("draining").await;
+    }
+
+    #[tokio::test]
+    async fn migration_resumes_after_sigkill_after_the_switch_and_loses_nothing() {
+        killed_at("switched").await;
+    }
+
+    #[tokio::test]
+    async fn a_migration_to_an_unreachable_server_fails_and_the_old_store_stays_in_use() {
+        let weft = Weft::app(&kv_app("redb"), &[]);
+        fill(&weft, 500).await;
+        let nowhere = redis_at(&format!("redis://127.0.0.1:{}", free_port()));
+        let (file, acknowledged) = (path(&nowhere), Acknowledged::default());
+        let write = async |client: usize, turn: usize| {
+            assert!(acknowledged.write(&weft, client, turn).await);
+        };
+        Load::during(2, write, async |load| {
+            let refused = weft.try_cli(&["deploy", &file, "--copy"]).await;
+            let why = String::from_utf8(refused.stderr).unwrap();
+            assert_eq!(refused.status.code(), Some(3), "{why}");
+            assert!(why.contains("can't be checked"), "{why}");
+            load.more(20).await;
         })
         .await;
-        server.kill();
-        eventually("it waits", async || {
-            provider(&weft)["move"]["waiting"].is_string()
-        })
-        .await;
-        // Calls succeed meanwhile. A plain deploy of the new manifest is rejected, because it would separate the app
-        // from its data.
-        assert!(acknowledged.write(&weft, 0, 0).await);
-        let refused = weft.try_cli(&["deploy", &file]).await;
-        let why = String::from_utf8(refused.stderr).unwrap();
-        assert!(why.contains("is being moved"), "{why}");
-        let cancelled = weft.cli(&["provider", "cancel", "values"]).await;
-        assert_eq!(
-            cancelled,
-            "cancelled the move: the data of default/store/values stays where it is\n"
-        );
-    };
-    let (deployed, ()) = tokio::join!(deploy, gone);
-    let why = String::from_utf8(deployed.stderr).unwrap();
-    assert!(why.contains("cancelled it"), "{why}");
-    assert_eq!(provider(&weft)["backend"], "redb");
-    is_filled(&weft, 20_000).await;
-    acknowledged.is_there(&weft, 0).await;
+        assert_eq!(provider(&weft)["backend"], "redb");
+        assert_eq!(provider(&weft)["move"]["step"], "failed");
+        is_filled(&weft, 500).await;
+        acknowledged.is_there(&weft, 0).await;
+    }
+
+    #[tokio::test]
+    async fn a_migration_waits_while_its_server_is_down_and_can_be_cancelled() {
+        let mut server = Redis::start();
+        let weft = Weft::app(&kv_app("redb"), &[]);
+        fill(&weft, 20_000).await;
+        let (app, acknowledged) = (redis_at(&server.url()), Acknowledged::default());
+        let file = path(&app);
+        let args = ["deploy", &file, "--copy"];
+        let deploy = weft.try_cli(&args);
+        let gone = async {
+            eventually("it copies", async || {
+                provider(&weft)["move"]["keys"].as_u64() > Some(0)
+            })
+            .await;
+            server.kill();
+            eventually("it waits", async || {
+                provider(&weft)["move"]["waiting"].is_string()
+            })
+            .await;
+            // Calls succeed meanwhile. A plain deploy of the new manifest is rejected, because it would separate the app
+            // from its data.
+            assert!(acknowledged.write(&weft, 0, 0).await);
+            let refused = weft.try_cli(&["deploy", &file]).await;
+            let why = String::from_utf8(refused.stderr).unwrap();
+            assert!(why.contains("is being moved"), "{why}");
+            let cancelled = weft.cli(&["provider", "cancel", "values"]).await;
+            assert_eq!(
+                cancelled,
+                "cancelled the move: the data of default/store/values stays where it is\n"
+            );
+        };
+        let (deployed, ()) = tokio::join!(deploy, gone);
+        let why = String::from_utf8(deployed.stderr).unwrap();
+        assert!(why.contains("cancelled it"), "{why}");
+        assert_eq!(provider(&weft)["backend"], "redb");
+        is_filled(&weft, 20_000).await;
+        acknowledged.is_there(&weft, 0).await;
+    }
 }

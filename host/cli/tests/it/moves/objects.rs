@@ -178,74 +178,6 @@ impl Acknowledged {
     }
 }
 
-#[tokio::test]
-async fn migrating_a_large_object_takes_bounded_memory() {
-    let server = S3::start();
-    let weft = Weft::app(&app("fs"), &[]);
-    fill(&weft, 0).await;
-    ok(&weft, "POST", "/fill?container=c0&name=large&mib=128", "").await;
-    let before = weft.memory_kib("VmHWM");
-    weft.cli(&["deploy", &path(&on(&server, "")), "--copy"]).await;
-    let grown = weft.memory_kib("VmHWM") - before;
-    assert!(grown < GROWTH_KIB_MAX, "the host grew by {grown} KiB");
-    let large = ok(&weft, "GET", "/check?container=c0&name=large&mib=128", "").await;
-    assert_eq!(large, (128 << 20).to_string());
-}
-
-#[tokio::test]
-async fn objects_migrate_to_s3_and_back_under_load_even_while_being_written() {
-    let server = S3::start();
-    let (fs, s3) = (app("fs"), on(&server, ""));
-    let weft = Weft::app(&fs, &[]);
-    fill(&weft, 120).await;
-    ok(&weft, "POST", "/fill?container=c0&name=large&mib=64", "").await;
-    let acknowledged = Acknowledged::default();
-    let write = async |client: usize, turn: usize| {
-        assert!(acknowledged.write(&weft, client, turn).await);
-    };
-    let moved = Cell::new(false);
-    let slow = put_until(&weft, "/object?container=c0&name=slow", || moved.get());
-    let load = Load::during(CLIENTS, write, async |load| {
-        load.more(40).await;
-        weft.cli(&["deploy", &path(&s3), "--copy"]).await;
-        moved.set(true);
-        load.more(40).await;
-    });
-    let ((), slow) = tokio::join!(load, slow);
-    assert_eq!(provider(&weft)["backend"], "s3");
-    let there = async |weft: &Weft| {
-        is_filled(weft, 120).await;
-        acknowledged.is_there(weft).await;
-        let large = ok(weft, "GET", "/check?container=c0&name=large&mib=64", "").await;
-        assert_eq!(large, (64 << 20).to_string());
-        let found = weft.get("/object?container=c0&name=slow").await;
-        assert!(found.body == slow, "an object was written in part");
-    };
-    there(&weft).await;
-    let bucket = server.folder().join(S3::BUCKET).join("apps/default/album");
-    assert_eq!(std::fs::read(bucket.join("c1/o/n1")).unwrap(), b"filled 1");
-
-    // The folder from before the migration still has its objects, so it is refused as a target without `--replace`.
-    let refused = weft.try_cli(&["deploy", &path(&fs), "--copy"]).await;
-    let why = String::from_utf8(refused.stderr).unwrap();
-    assert_eq!(refused.status.code(), Some(3), "{why}");
-    assert!(
-        why.contains("objects in the container") && why.contains("--replace"),
-        "{why}"
-    );
-    Load::during(CLIENTS, write, async |load| {
-        load.more(20).await;
-        weft.cli(&["deploy", &path(&fs), "--copy", "--replace"]).await;
-        load.more(20).await;
-    })
-    .await;
-    assert_eq!(provider(&weft)["backend"], "fs");
-    drop(server);
-    there(&weft).await;
-    let weft = again(weft.kill());
-    there(&weft).await;
-}
-
 /// Kills the host when its log reports that the migration has reached a step, while clients write.
 async fn killed_at(step: &str) {
     let server = S3::start();
@@ -291,71 +223,143 @@ async fn killed_at(step: &str) {
     assert_eq!(std::fs::read(bucket.join("c1/o/after")).unwrap(), b"v");
 }
 
-#[tokio::test]
-async fn object_migration_resumes_after_sigkill_during_the_copy_and_loses_none() {
-    killed_at("copying").await;
-}
+mod services {
+    use super::*;
 
-#[tokio::test]
-async fn object_migration_resumes_after_sigkill_while_writes_are_paused_and_loses_none() {
-    killed_at("holding").await;
-    killed_at("draining").await;
-}
+    #[tokio::test]
+    async fn migrating_a_large_object_takes_bounded_memory() {
+        let server = S3::start();
+        let weft = Weft::app(&app("fs"), &[]);
+        fill(&weft, 0).await;
+        ok(&weft, "POST", "/fill?container=c0&name=large&mib=128", "").await;
+        let before = weft.memory_kib("VmHWM");
+        weft.cli(&["deploy", &path(&on(&server, "")), "--copy"]).await;
+        let grown = weft.memory_kib("VmHWM") - before;
+        assert!(grown < GROWTH_KIB_MAX, "the host grew by {grown} KiB");
+        let large = ok(&weft, "GET", "/check?container=c0&name=large&mib=128", "").await;
+        assert_eq!(large, (128 << 20).to_string());
+    }
 
-#[tokio::test]
-async fn object_migration_resumes_after_sigkill_after_the_switch_and_loses_none() {
-    killed_at("switched").await;
-}
+    #[tokio::test]
+    async fn objects_migrate_to_s3_and_back_under_load_even_while_being_written() {
+        let server = S3::start();
+        let (fs, s3) = (app("fs"), on(&server, ""));
+        let weft = Weft::app(&fs, &[]);
+        fill(&weft, 120).await;
+        ok(&weft, "POST", "/fill?container=c0&name=large&mib=64", "").await;
+        let acknowledged = Acknowledged::default();
+        let write = async |client: usize, turn: usize| {
+            assert!(acknowledged.write(&weft, client, turn).await);
+        };
+        let moved = Cell::new(false);
+        let slow = put_until(&weft, "/object?container=c0&name=slow", || moved.get());
+        let load = Load::during(CLIENTS, write, async |load| {
+            load.more(40).await;
+            weft.cli(&["deploy", &path(&s3), "--copy"]).await;
+            moved.set(true);
+            load.more(40).await;
+        });
+        let ((), slow) = tokio::join!(load, slow);
+        assert_eq!(provider(&weft)["backend"], "s3");
+        let there = async |weft: &Weft| {
+            is_filled(weft, 120).await;
+            acknowledged.is_there(weft).await;
+            let large = ok(weft, "GET", "/check?container=c0&name=large&mib=64", "").await;
+            assert_eq!(large, (64 << 20).to_string());
+            let found = weft.get("/object?container=c0&name=slow").await;
+            assert!(found.body == slow, "an object was written in part");
+        };
+        there(&weft).await;
+        let bucket = server.folder().join(S3::BUCKET).join("apps/default/album");
+        assert_eq!(std::fs::read(bucket.join("c1/o/n1")).unwrap(), b"filled 1");
 
-#[tokio::test]
-async fn object_refused_by_the_new_store_is_named_and_the_old_store_stays_in_use() {
-    let server = S3::start();
-    let weft = Weft::app(&app("fs"), &[]);
-    fill(&weft, 20).await;
-    let refused = async |file: &AppFile, more: &str| {
-        let mut args = vec!["deploy".to_owned(), path(file), "--copy".to_owned()];
-        args.extend((!more.is_empty()).then(|| more.to_owned()));
-        let args: Vec<_> = args.iter().map(String::as_str).collect();
-        let refused = weft.try_cli(&args).await;
+        // The folder from before the migration still has its objects, so it is refused as a target without `--replace`.
+        let refused = weft.try_cli(&["deploy", &path(&fs), "--copy"]).await;
         let why = String::from_utf8(refused.stderr).unwrap();
         assert_eq!(refused.status.code(), Some(3), "{why}");
-        assert_eq!(provider(&weft)["backend"], "fs");
-        assert_eq!(provider(&weft)["move"]["step"], "failed");
-        why
-    };
-    ok(&weft, "POST", "/fill?container=c1&name=large&mib=2", "").await;
-    let why = refused(&on(&server, ", objectMiB: 1"), "").await;
-    assert!(
-        why.contains("the object \"large\" in the container \"default/album/c1\"")
-            && why.contains("too large"),
-        "{why}"
-    );
-    // Each byte of this name takes three in the object's key, which exceeds the 1,024 bytes that S3 allows.
-    let long = "%c3%a4".repeat(200);
-    ok(&weft, "PUT", &format!("/object?container=c2&name={long}"), "v").await;
-    let why = refused(&on(&server, ""), "--replace").await;
-    assert!(
-        why.contains("in the container \"default/album/c2\"") && why.contains("key of the object"),
-        "{why}"
-    );
-    is_filled(&weft, 20).await;
-    ok(&weft, "DELETE", &format!("/object?container=c2&name={long}"), "").await;
-    weft.cli(&["deploy", &path(&on(&server, "")), "--copy", "--replace"])
+        assert!(
+            why.contains("objects in the container") && why.contains("--replace"),
+            "{why}"
+        );
+        Load::during(CLIENTS, write, async |load| {
+            load.more(20).await;
+            weft.cli(&["deploy", &path(&fs), "--copy", "--replace"]).await;
+            load.more(20).await;
+        })
         .await;
-    assert_eq!(provider(&weft)["backend"], "s3");
-    is_filled(&weft, 20).await;
-}
+        assert_eq!(provider(&weft)["backend"], "fs");
+        drop(server);
+        there(&weft).await;
+        let weft = again(weft.kill());
+        there(&weft).await;
+    }
 
-#[tokio::test]
-async fn a_migration_of_objects_to_an_unreachable_server_fails() {
-    let server = S3::start();
-    let nowhere = on(&server, "");
-    drop(server);
-    let weft = Weft::app(&app("fs"), &[]);
-    fill(&weft, 20).await;
-    let refused = weft.try_cli(&["deploy", &path(&nowhere), "--copy"]).await;
-    let why = String::from_utf8(refused.stderr).unwrap();
-    assert_eq!(refused.status.code(), Some(3), "{why}");
-    assert!(why.contains("can't be checked"), "{why}");
-    is_filled(&weft, 20).await;
+    #[tokio::test]
+    async fn object_migration_resumes_after_sigkill_during_the_copy_and_loses_none() {
+        killed_at("copying").await;
+    }
+
+    #[tokio::test]
+    async fn object_migration_resumes_after_sigkill_while_writes_are_paused_and_loses_none() {
+        killed_at("holding").await;
+        killed_at("draining").await;
+    }
+
+    #[tokio::test]
+    async fn object_migration_resumes_after_sigkill_after_the_switch_and_loses_none() {
+        killed_at("switched").await;
+    }
+
+    #[tokio::test]
+    async fn object_refused_by_the_new_store_is_named_and_the_old_store_stays_in_use() {
+        let server = S3::start();
+        let weft = Weft::app(&app("fs"), &[]);
+        fill(&weft, 20).await;
+        let refused = async |file: &AppFile, more: &str| {
+            let mut args = vec!["deploy".to_owned(), path(file), "--copy".to_owned()];
+            args.extend((!more.is_empty()).then(|| more.to_owned()));
+            let args: Vec<_> = args.iter().map(String::as_str).collect();
+            let refused = weft.try_cli(&args).await;
+            let why = String::from_utf8(refused.stderr).unwrap();
+            assert_eq!(refused.status.code(), Some(3), "{why}");
+            assert_eq!(provider(&weft)["backend"], "fs");
+            assert_eq!(provider(&weft)["move"]["step"], "failed");
+            why
+        };
+        ok(&weft, "POST", "/fill?container=c1&name=large&mib=2", "").await;
+        let why = refused(&on(&server, ", objectMiB: 1"), "").await;
+        assert!(
+            why.contains("the object \"large\" in the container \"default/album/c1\"")
+                && why.contains("too large"),
+            "{why}"
+        );
+        // Each byte of this name takes three in the object's key, which exceeds the 1,024 bytes that S3 allows.
+        let long = "%c3%a4".repeat(200);
+        ok(&weft, "PUT", &format!("/object?container=c2&name={long}"), "v").await;
+        let why = refused(&on(&server, ""), "--replace").await;
+        assert!(
+            why.contains("in the container \"default/album/c2\"") && why.contains("key of the object"),
+            "{why}"
+        );
+        is_filled(&weft, 20).await;
+        ok(&weft, "DELETE", &format!("/object?container=c2&name={long}"), "").await;
+        weft.cli(&["deploy", &path(&on(&server, "")), "--copy", "--replace"])
+            .await;
+        assert_eq!(provider(&weft)["backend"], "s3");
+        is_filled(&weft, 20).await;
+    }
+
+    #[tokio::test]
+    async fn a_migration_of_objects_to_an_unreachable_server_fails() {
+        let server = S3::start();
+        let nowhere = on(&server, "");
+        drop(server);
+        let weft = Weft::app(&app("fs"), &[]);
+        fill(&weft, 20).await;
+        let refused = weft.try_cli(&["deploy", &path(&nowhere), "--copy"]).await;
+        let why = String::from_utf8(refused.stderr).unwrap();
+        assert_eq!(refused.status.code(), Some(3), "{why}");
+        assert!(why.contains("can't be checked"), "{why}");
+        is_filled(&weft, 20).await;
+    }
 }

@@ -122,84 +122,88 @@ async fn shop_is_copied(orm: &str, categories: &str) {
     copy(&books, SQLITE, true, if orm == "sqlalchemy" { 4 } else { 5 }).await;
 }
 
-#[tokio::test]
-async fn shop_of_django_is_copied() {
-    shop_is_copied("django", "shop_category").await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn shop_of_drizzle_is_copied() {
-    shop_is_copied("drizzle", "categories").await;
-}
-
-#[tokio::test]
-async fn shop_of_prisma_is_copied() {
-    shop_is_copied("prisma", "\"Category\"").await;
-}
-
-#[tokio::test]
-async fn shop_of_sqlalchemy_is_copied() {
-    shop_is_copied("sqlalchemy", "categories").await;
-}
-
-#[tokio::test]
-async fn file_that_changes_rows_takes_effect_exactly_once() {
-    let table = "CREATE TABLE IF NOT EXISTS items (id BIGINT PRIMARY KEY, price BIGINT)";
-    let server = Postgres::start();
-    let books = Books::start(SQLITE, &[("sqlite/1_otter.sql", table)]);
-    books.sql("INSERT INTO items VALUES (1, 12)").await;
-    add_file(&books.app, "postgres/1_heron.sql", &format!("{table};"));
-    add_file(
-        &books.app,
-        "postgres/2_blue.sql",
-        "UPDATE items SET price = price * 100::bigint",
-    );
-    let refused = books.deploy(&server.url(), true, &["--copy"]).await.unwrap_err();
-    assert_has(&refused, "2_blue.sql changes rows, and would run on empty tables");
-
-    add_file(
-        &books.app,
-        "sqlite/2_red.sql",
-        "UPDATE items SET price = price * 100",
-    );
-    books.deploy(SQLITE, true, &[]).await.unwrap();
-    books.deploy(&server.url(), true, &["--copy"]).await.unwrap_err();
-
-    let folder = books.app.path().with_file_name("db").join("postgres");
-    for (name, known) in [("1_heron.sql", "1_otter.sql"), ("2_blue.sql", "2_red.sql")] {
-        fs::rename(folder.join(name), folder.join(known)).unwrap();
+    #[tokio::test]
+    async fn shop_of_django_is_copied() {
+        shop_is_copied("django", "shop_category").await;
     }
-    books.deploy(&server.url(), true, &["--copy"]).await.unwrap();
-    assert_eq!(books.sql("SELECT price FROM items").await, "price\n1200\n");
-}
 
-#[tokio::test]
-async fn copy_back_never_keeps_an_outdated_schema() {
-    let server = Postgres::start();
-    let first =
-        "CREATE TABLE users (id BIGINT PRIMARY KEY, mail TEXT); CREATE TABLE tokens (token TEXT PRIMARY KEY);
+    #[tokio::test]
+    async fn shop_of_drizzle_is_copied() {
+        shop_is_copied("drizzle", "categories").await;
+    }
+
+    #[tokio::test]
+    async fn shop_of_prisma_is_copied() {
+        shop_is_copied("prisma", "\"Category\"").await;
+    }
+
+    #[tokio::test]
+    async fn shop_of_sqlalchemy_is_copied() {
+        shop_is_copied("sqlalchemy", "categories").await;
+    }
+
+    #[tokio::test]
+    async fn file_that_changes_rows_takes_effect_exactly_once() {
+        let table = "CREATE TABLE IF NOT EXISTS items (id BIGINT PRIMARY KEY, price BIGINT)";
+        let server = Postgres::start();
+        let books = Books::start(SQLITE, &[("sqlite/1_otter.sql", table)]);
+        books.sql("INSERT INTO items VALUES (1, 12)").await;
+        add_file(&books.app, "postgres/1_heron.sql", &format!("{table};"));
+        add_file(
+            &books.app,
+            "postgres/2_blue.sql",
+            "UPDATE items SET price = price * 100::bigint",
+        );
+        let refused = books.deploy(&server.url(), true, &["--copy"]).await.unwrap_err();
+        assert_has(&refused, "2_blue.sql changes rows, and would run on empty tables");
+
+        add_file(
+            &books.app,
+            "sqlite/2_red.sql",
+            "UPDATE items SET price = price * 100",
+        );
+        books.deploy(SQLITE, true, &[]).await.unwrap();
+        books.deploy(&server.url(), true, &["--copy"]).await.unwrap_err();
+
+        let folder = books.app.path().with_file_name("db").join("postgres");
+        for (name, known) in [("1_heron.sql", "1_otter.sql"), ("2_blue.sql", "2_red.sql")] {
+            fs::rename(folder.join(name), folder.join(known)).unwrap();
+        }
+        books.deploy(&server.url(), true, &["--copy"]).await.unwrap();
+        assert_eq!(books.sql("SELECT price FROM items").await, "price\n1200\n");
+    }
+
+    #[tokio::test]
+    async fn copy_back_never_keeps_an_outdated_schema() {
+        let server = Postgres::start();
+        let first =
+            "CREATE TABLE users (id BIGINT PRIMARY KEY, mail TEXT); CREATE TABLE tokens (token TEXT PRIMARY KEY);
         INSERT INTO users VALUES (1, 'kim'); INSERT INTO tokens VALUES ('old');";
-    let books = Books::start(SQLITE, &[("1_users.sql", first)]);
-    let (earlier, later) = (server.create_database("earlier"), server.create_database("later"));
-    for store in [&earlier, &later] {
-        books.deploy(store, true, &["--copy"]).await.unwrap();
-    }
-    add_file(
-        &books.app,
-        "2_once.sql",
-        "CREATE UNIQUE INDEX once ON users (mail); DROP TABLE tokens;",
-    );
-    books.deploy(&later, true, &[]).await.unwrap();
+        let books = Books::start(SQLITE, &[("1_users.sql", first)]);
+        let (earlier, later) = (server.create_database("earlier"), server.create_database("later"));
+        for store in [&earlier, &later] {
+            books.deploy(store, true, &["--copy"]).await.unwrap();
+        }
+        add_file(
+            &books.app,
+            "2_once.sql",
+            "CREATE UNIQUE INDEX once ON users (mail); DROP TABLE tokens;",
+        );
+        books.deploy(&later, true, &[]).await.unwrap();
 
-    let refused = books
-        .deploy(&earlier, true, &["--copy", "--replace"])
-        .await
-        .unwrap_err();
-    assert_has(&refused, "2_once.sql has run only in the old database");
-    books
-        .deploy(SQLITE, true, &["--copy", "--replace"])
-        .await
-        .unwrap();
-    let names = "SELECT name FROM sqlite_schema WHERE name IN ('once', 'tokens')";
-    assert_eq!(books.sql(names).await, "name\nonce\n");
+        let refused = books
+            .deploy(&earlier, true, &["--copy", "--replace"])
+            .await
+            .unwrap_err();
+        assert_has(&refused, "2_once.sql has run only in the old database");
+        books
+            .deploy(SQLITE, true, &["--copy", "--replace"])
+            .await
+            .unwrap();
+        let names = "SELECT name FROM sqlite_schema WHERE name IN ('once', 'tokens')";
+        assert_eq!(books.sql(names).await, "name\nonce\n");
+    }
 }

@@ -95,89 +95,6 @@ fn provider(weft: &Weft, name: &str) -> Value {
         .clone()
 }
 
-#[tokio::test]
-async fn shop_migrates_under_load_and_has_each_order_exactly_once() {
-    let (redis, postgres) = (Redis::start(), Postgres::start());
-    let on_redis = |database: u32| format!("redis, config: {{ url: \"{}/{database}\" }}", redis.url());
-    let moved_with = |goods: u32, pictures: u32| {
-        manifest("pricing")
-            .replace(
-                "goods: { capability: key-value, backend: redb",
-                &format!("goods: {{ capability: key-value, backend: {}", on_redis(goods)),
-            )
-            .replace(
-                "pictures: { capability: key-value, backend: redb",
-                &format!(
-                    "pictures: {{ capability: key-value, backend: {}",
-                    on_redis(pictures)
-                ),
-            )
-            .replace("backend: memory", &format!("backend: {}", on_redis(3)))
-            .replace("backend: sqlite", &format!("backend: {}", on_postgres(&postgres)))
-    };
-    let weft = open().await;
-    let products = weft.get("/api/products").await.json();
-    let picture = format!("/images/{}", products["products"][0]["image"].as_str().unwrap());
-    let picture_bytes = weft.get(&picture).await.body;
-
-    // Two providers that would share one schema are refused: each migration would delete the other's data.
-    let together = AppFile::new(&moved_with(1, 1));
-    let refused = weft.try_cli(&["deploy", &path(&together), "--copy"]).await;
-    let why = String::from_utf8(refused.stderr).unwrap();
-    assert!(why.contains("would use the same database"), "{why}");
-
-    let moved = AppFile::new(&moved_with(1, 2));
-    let receipts = Receipts::default();
-    let visit = async |client: usize, turn: usize| match client {
-        0 => {
-            assert_eq!(
-                weft.get("/api/products").await.json()["products"],
-                products["products"]
-            );
-        }
-        1 => assert_eq!(weft.get(&picture).await.status, 200),
-        2 if turn.is_multiple_of(2) => assert_eq!(weft.get("/api/orders").await.status, 200),
-        _ => assert!(receipts.order(&weft).await),
-    };
-    Load::during(CLIENTS + 2, visit, async |load| {
-        load.more(100).await;
-        weft.cli(&["deploy", &path(&moved), "--copy"]).await;
-        load.more(100).await;
-    })
-    .await;
-    for (name, backend) in [
-        ("default/shop/goods", "redis"),
-        ("default/shop/pictures", "redis"),
-        ("default/shop/spare", "redis"),
-        ("default/shop/ledger", "postgres"),
-    ] {
-        assert_eq!(provider(&weft, name)["backend"], backend, "{name}");
-    }
-    receipts.are_there(&weft).await;
-    assert!(weft.get(&picture).await.body == picture_bytes);
-    let orders = receipts.count() as u64;
-    assert_eq!(number(&postgres, "SELECT count(*) FROM orders").await, orders);
-    assert_eq!(
-        number(&postgres, "SELECT count(*) FROM order_lines").await,
-        orders
-    );
-    assert_eq!(
-        number(&postgres, "SELECT quantity FROM sold WHERE product = 'rug'").await,
-        3 * orders
-    );
-    // The constraints of the SQLite table exist on Postgres too.
-    assert_eq!(
-        number(
-            &postgres,
-            "SELECT count(*) FROM pg_constraint WHERE conrelid = 'order_lines'::regclass AND contype <> 'n'"
-        )
-        .await,
-        4
-    );
-    let weft = again(weft.kill());
-    receipts.are_there(&weft).await;
-}
-
 /// Kills the host when its log reports that the migration of the orders has reached a step, while customers order.
 async fn killed_at(step: &str) {
     let server = Postgres::start();
@@ -217,22 +134,6 @@ async fn killed_at(step: &str) {
     assert_eq!(number(&server, "SELECT count(*) FROM orders").await, there + 1);
 }
 
-#[tokio::test]
-async fn table_migration_resumes_after_sigkill_during_the_copy_and_loses_no_order() {
-    killed_at("copying").await;
-}
-
-#[tokio::test]
-async fn table_migration_resumes_after_sigkill_while_writes_are_paused_and_loses_none() {
-    killed_at("holding").await;
-    killed_at("draining").await;
-}
-
-#[tokio::test]
-async fn table_migration_resumes_after_sigkill_after_the_switch_and_loses_no_order() {
-    killed_at("switched").await;
-}
-
 fn tables_on(backend: &str) -> AppFile {
     let sql = component(SQL);
     AppFile::new(&format!(
@@ -265,51 +166,154 @@ async fn refused(weft: &Weft, app: &AppFile) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-#[tokio::test]
-async fn schema_that_postgres_cannot_have_is_named_and_sqlite_stays_in_use() {
-    let server = Postgres::start();
-    let (old, new) = (tables_on("sqlite"), tables_on(&on_postgres(&server)));
-    let weft = Weft::app(&old, &[]);
-    for statement in [
-        "CREATE TABLE people (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL, age INTEGER)",
-        "INSERT INTO people (name, age) VALUES ('Ada', 36), ('Bob', 'old')",
-        "CREATE TRIGGER grow AFTER INSERT ON people BEGIN UPDATE people SET age = age + 1; END",
-    ] {
-        run(&weft, "/execute", statement).await;
-    }
-    let why = refused(&weft, &new).await;
-    assert!(why.contains("the trigger grow of the table people"), "{why}");
-    run(&weft, "/execute", "DROP TRIGGER grow").await;
-    let why = refused(&weft, &new).await;
-    assert!(why.contains("the column age of the table people"), "{why}");
-    assert_eq!(provider(&weft, "default/tables/tables")["backend"], "sqlite");
-    assert_eq!(provider(&weft, "default/tables/tables")["move"]["step"], "failed");
-    run(&weft, "/execute", "UPDATE people SET age = 40 WHERE name = 'Bob'").await;
-    // The failed attempt has already created the tables there, so `--replace` is needed.
-    weft.cli(&["deploy", &path(&new), "--copy", "--replace"]).await;
-    run(
-        &weft,
-        "/execute",
-        "INSERT INTO people (name, age) VALUES ('Eve', 20)",
-    )
-    .await;
-    let people = json!([[1, "Ada", 36], [2, "Bob", 40], [3, "Eve", 20]]);
-    let all = "SELECT id, name, age FROM people ORDER BY id";
-    assert_eq!(run(&weft, "/query", all).await["rows"], people);
-    assert_eq!(number(&server, "SELECT count(*) FROM people").await, 3);
+mod slow {
+    use super::*;
 
-    // Migrate back, over the data that was left in the old database.
-    let why = refused(&weft, &old).await;
-    assert!(why.contains("--replace"), "{why}");
-    weft.cli(&["deploy", &path(&old), "--copy", "--replace"]).await;
-    drop(server);
-    assert_eq!(run(&weft, "/query", all).await["rows"], people);
-    run(&weft, "/execute", "INSERT INTO people (name) VALUES ('Zoe')").await;
-    let last = run(&weft, "/query", "SELECT id FROM people WHERE name = 'Zoe'").await;
-    assert_eq!(last["rows"], json!([[4]]));
-    let weft = again(weft.kill());
-    assert_eq!(
-        run(&weft, "/query", "SELECT count(*) FROM people").await["rows"],
-        json!([[4]])
-    );
+    #[tokio::test]
+    async fn shop_migrates_under_load_and_has_each_order_exactly_once() {
+        let (redis, postgres) = (Redis::start(), Postgres::start());
+        let on_redis = |database: u32| format!("redis, config: {{ url: \"{}/{database}\" }}", redis.url());
+        let moved_with = |goods: u32, pictures: u32| {
+            manifest("pricing")
+                .replace(
+                    "goods: { capability: key-value, backend: redb",
+                    &format!("goods: {{ capability: key-value, backend: {}", on_redis(goods)),
+                )
+                .replace(
+                    "pictures: { capability: key-value, backend: redb",
+                    &format!(
+                        "pictures: {{ capability: key-value, backend: {}",
+                        on_redis(pictures)
+                    ),
+                )
+                .replace("backend: memory", &format!("backend: {}", on_redis(3)))
+                .replace("backend: sqlite", &format!("backend: {}", on_postgres(&postgres)))
+        };
+        let weft = open().await;
+        let products = weft.get("/api/products").await.json();
+        let picture = format!("/images/{}", products["products"][0]["image"].as_str().unwrap());
+        let picture_bytes = weft.get(&picture).await.body;
+
+        // Two providers that would share one schema are refused: each migration would delete the other's data.
+        let together = AppFile::new(&moved_with(1, 1));
+        let refused = weft.try_cli(&["deploy", &path(&together), "--copy"]).await;
+        let why = String::from_utf8(refused.stderr).unwrap();
+        assert!(why.contains("would use the same database"), "{why}");
+
+        let moved = AppFile::new(&moved_with(1, 2));
+        let receipts = Receipts::default();
+        let visit = async |client: usize, turn: usize| match client {
+            0 => {
+                assert_eq!(
+                    weft.get("/api/products").await.json()["products"],
+                    products["products"]
+                );
+            }
+            1 => assert_eq!(weft.get(&picture).await.status, 200),
+            2 if turn.is_multiple_of(2) => assert_eq!(weft.get("/api/orders").await.status, 200),
+            _ => assert!(receipts.order(&weft).await),
+        };
+        Load::during(CLIENTS + 2, visit, async |load| {
+            load.more(100).await;
+            weft.cli(&["deploy", &path(&moved), "--copy"]).await;
+            load.more(100).await;
+        })
+        .await;
+        for (name, backend) in [
+            ("default/shop/goods", "redis"),
+            ("default/shop/pictures", "redis"),
+            ("default/shop/spare", "redis"),
+            ("default/shop/ledger", "postgres"),
+        ] {
+            assert_eq!(provider(&weft, name)["backend"], backend, "{name}");
+        }
+        receipts.are_there(&weft).await;
+        assert!(weft.get(&picture).await.body == picture_bytes);
+        let orders = receipts.count() as u64;
+        assert_eq!(number(&postgres, "SELECT count(*) FROM orders").await, orders);
+        assert_eq!(
+            number(&postgres, "SELECT count(*) FROM order_lines").await,
+            orders
+        );
+        assert_eq!(
+            number(&postgres, "SELECT quantity FROM sold WHERE product = 'rug'").await,
+            3 * orders
+        );
+        // The constraints of the SQLite table exist on Postgres too.
+        assert_eq!(
+            number(
+                &postgres,
+                "SELECT count(*) FROM pg_constraint WHERE conrelid = 'order_lines'::regclass AND contype <> 'n'"
+            )
+            .await,
+            4
+        );
+        let weft = again(weft.kill());
+        receipts.are_there(&weft).await;
+    }
+
+    #[tokio::test]
+    async fn table_migration_resumes_after_sigkill_during_the_copy_and_loses_no_order() {
+        killed_at("copying").await;
+    }
+
+    #[tokio::test]
+    async fn table_migration_resumes_after_sigkill_while_writes_are_paused_and_loses_none() {
+        killed_at("holding").await;
+        killed_at("draining").await;
+    }
+
+    #[tokio::test]
+    async fn table_migration_resumes_after_sigkill_after_the_switch_and_loses_no_order() {
+        killed_at("switched").await;
+    }
+
+    #[tokio::test]
+    async fn schema_that_postgres_cannot_have_is_named_and_sqlite_stays_in_use() {
+        let server = Postgres::start();
+        let (old, new) = (tables_on("sqlite"), tables_on(&on_postgres(&server)));
+        let weft = Weft::app(&old, &[]);
+        for statement in [
+            "CREATE TABLE people (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL, age INTEGER)",
+            "INSERT INTO people (name, age) VALUES ('Ada', 36), ('Bob', 'old')",
+            "CREATE TRIGGER grow AFTER INSERT ON people BEGIN UPDATE people SET age = age + 1; END",
+        ] {
+            run(&weft, "/execute", statement).await;
+        }
+        let why = refused(&weft, &new).await;
+        assert!(why.contains("the trigger grow of the table people"), "{why}");
+        run(&weft, "/execute", "DROP TRIGGER grow").await;
+        let why = refused(&weft, &new).await;
+        assert!(why.contains("the column age of the table people"), "{why}");
+        assert_eq!(provider(&weft, "default/tables/tables")["backend"], "sqlite");
+        assert_eq!(provider(&weft, "default/tables/tables")["move"]["step"], "failed");
+        run(&weft, "/execute", "UPDATE people SET age = 40 WHERE name = 'Bob'").await;
+        // The failed attempt has already created the tables there, so `--replace` is needed.
+        weft.cli(&["deploy", &path(&new), "--copy", "--replace"]).await;
+        run(
+            &weft,
+            "/execute",
+            "INSERT INTO people (name, age) VALUES ('Eve', 20)",
+        )
+        .await;
+        let people = json!([[1, "Ada", 36], [2, "Bob", 40], [3, "Eve", 20]]);
+        let all = "SELECT id, name, age FROM people ORDER BY id";
+        assert_eq!(run(&weft, "/query", all).await["rows"], people);
+        assert_eq!(number(&server, "SELECT count(*) FROM people").await, 3);
+
+        // Migrate back, over the data that was left in the old database.
+        let why = refused(&weft, &old).await;
+        assert!(why.contains("--replace"), "{why}");
+        weft.cli(&["deploy", &path(&old), "--copy", "--replace"]).await;
+        drop(server);
+        assert_eq!(run(&weft, "/query", all).await["rows"], people);
+        run(&weft, "/execute", "INSERT INTO people (name) VALUES ('Zoe')").await;
+        let last = run(&weft, "/query", "SELECT id FROM people WHERE name = 'Zoe'").await;
+        assert_eq!(last["rows"], json!([[4]]));
+        let weft = again(weft.kill());
+        assert_eq!(
+            run(&weft, "/query", "SELECT count(*) FROM people").await["rows"],
+            json!([[4]])
+        );
+    }
 }

@@ -97,88 +97,91 @@ async fn wait_for_controllers(host: &Weft, count: usize, learner: bool) {
     .await;
 }
 
-#[tokio::test]
-async fn a_lost_controller_is_replaced_and_the_last_one_goes_on_as_the_page_says() {
-    let (folder, data) = (fresh(), fresh());
-    let mut lattice = Lattice {
-        nats: weft_servers::Nats::start(""),
-        hosts: Vec::new(),
-    };
-    for name in ["eu-1", "eu-2", "eu-3"] {
-        let host = controller(&lattice, name, fresh());
-        lattice.hosts.push(host);
-    }
-    wait_for_controllers(&lattice.hosts[0], 3, false).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    let url = lattice.nats.url();
-    for block in blocks("Look first") {
-        type_block(&block, &url, folder.path(), data.path());
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lost_controller_is_replaced_and_the_last_one_goes_on_as_the_page_says() {
+        let (folder, data) = (fresh(), fresh());
+        let mut lattice = Lattice {
+            nats: weft_servers::Nats::start(""),
+            hosts: Vec::new(),
+        };
+        for name in ["eu-1", "eu-2", "eu-3"] {
+            let host = controller(&lattice, name, fresh());
+            lattice.hosts.push(host);
+        }
+        wait_for_controllers(&lattice.hosts[0], 3, false).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        let url = lattice.nats.url();
+        for block in blocks("Look first") {
+            type_block(&block, &url, folder.path(), data.path());
+        }
+
+        lattice.hosts.remove(1).kill();
+        let new = controller(&lattice, "eu-4", fresh());
+        lattice.hosts.push(new);
+        wait_for_controllers(&lattice.hosts[0], 3, true).await;
+        for block in blocks("A controller is lost") {
+            type_block(&block, &url, folder.path(), data.path());
+        }
+        wait_for_controllers(&lattice.hosts[0], 3, false).await;
+        lattice.settle().await;
+
+        for host in lattice.hosts.drain(1..) {
+            drop(host.kill());
+        }
+        let last = lattice.hosts.remove(0).stop();
+        for block in blocks("Most controllers are lost") {
+            type_block(&block, &url, folder.path(), last.path());
+        }
+        let alone = controller(&lattice, "eu-1", last);
+        lattice.hosts.push(alone);
+        lattice.cli(&["delete", "app", "hello"]);
     }
 
-    lattice.hosts.remove(1).kill();
-    let new = controller(&lattice, "eu-4", fresh());
-    lattice.hosts.push(new);
-    wait_for_controllers(&lattice.hosts[0], 3, true).await;
-    for block in blocks("A controller is lost") {
-        type_block(&block, &url, folder.path(), data.path());
+    #[tokio::test]
+    async fn a_lattice_is_restored_from_a_copy_and_from_an_archive_as_the_page_says() {
+        let (folder, data) = (fresh(), fresh());
+        let mut lattice = Lattice {
+            nats: weft_servers::Nats::start(""),
+            hosts: Vec::new(),
+        };
+        let first = controller(&lattice, "eu-1", fresh());
+        let other = Weft::host(&lattice.nats.url(), "eu-4", &[], fresh());
+        lattice.hosts.extend([first, other]);
+        lattice.wait_for_members(2).await;
+        lattice.deploy(&one("hello", HELLO)).await;
+        let [export, import] = blocks("Back up and restore").try_into().unwrap();
+        type_block(&export, &lattice.nats.url(), folder.path(), data.path());
+
+        lattice.hosts.remove(0).kill();
+        let new = controller(&lattice, "eu-5", fresh());
+        lattice.hosts.push(new);
+        lattice.wait_for_members(2).await;
+        for block in blocks("All controllers are lost") {
+            type_block(&block, &lattice.nats.url(), folder.path(), data.path());
+        }
+        lattice.settle().await;
+        assert_eq!(lattice.hosts[1].get("/").await.status, 200);
+
+        let mut elsewhere = Lattice {
+            nats: weft_servers::Nats::start(""),
+            hosts: Vec::new(),
+        };
+        let host = controller(&elsewhere, "us-1", fresh());
+        elsewhere.hosts.push(host);
+        type_block(&import, &elsewhere.nats.url(), folder.path(), data.path());
+        elsewhere.settle().await;
+        assert_eq!(elsewhere.hosts[0].get("/").await.status, 200);
     }
-    wait_for_controllers(&lattice.hosts[0], 3, false).await;
-    lattice.settle().await;
 
-    for host in lattice.hosts.drain(1..) {
-        drop(host.kill());
-    }
-    let last = lattice.hosts.remove(0).stop();
-    for block in blocks("Most controllers are lost") {
-        type_block(&block, &url, folder.path(), last.path());
-    }
-    let alone = controller(&lattice, "eu-1", last);
-    lattice.hosts.push(alone);
-    lattice.cli(&["delete", "app", "hello"]);
-}
-
-#[tokio::test]
-async fn a_lattice_is_restored_from_a_copy_and_from_an_archive_as_the_page_says() {
-    let (folder, data) = (fresh(), fresh());
-    let mut lattice = Lattice {
-        nats: weft_servers::Nats::start(""),
-        hosts: Vec::new(),
-    };
-    let first = controller(&lattice, "eu-1", fresh());
-    let other = Weft::host(&lattice.nats.url(), "eu-4", &[], fresh());
-    lattice.hosts.extend([first, other]);
-    lattice.wait_for_members(2).await;
-    lattice.deploy(&one("hello", HELLO)).await;
-    let [export, import] = blocks("Back up and restore").try_into().unwrap();
-    type_block(&export, &lattice.nats.url(), folder.path(), data.path());
-
-    lattice.hosts.remove(0).kill();
-    let new = controller(&lattice, "eu-5", fresh());
-    lattice.hosts.push(new);
-    lattice.wait_for_members(2).await;
-    for block in blocks("All controllers are lost") {
-        type_block(&block, &lattice.nats.url(), folder.path(), data.path());
-    }
-    lattice.settle().await;
-    assert_eq!(lattice.hosts[1].get("/").await.status, 200);
-
-    let mut elsewhere = Lattice {
-        nats: weft_servers::Nats::start(""),
-        hosts: Vec::new(),
-    };
-    let host = controller(&elsewhere, "us-1", fresh());
-    elsewhere.hosts.push(host);
-    type_block(&import, &elsewhere.nats.url(), folder.path(), data.path());
-    elsewhere.settle().await;
-    assert_eq!(elsewhere.hosts[0].get("/").await.status, 200);
-}
-
-#[tokio::test]
-async fn data_of_a_provider_is_moved_and_given_up_as_the_page_says() {
-    let (folder, data) = (fresh(), fresh());
-    let kv = component(KV);
-    let app = AppFile::new(&format!(
-        "
+    #[tokio::test]
+    async fn data_of_a_provider_is_moved_and_given_up_as_the_page_says() {
+        let (folder, data) = (fresh(), fresh());
+        let kv = component(KV);
+        let app = AppFile::new(&format!(
+            "
 apiVersion: weft/v1
 name: shop
 actors:
@@ -191,54 +194,55 @@ providers:
 routes:
   - actor: kv
 "
-    ));
-    let mut lattice = Lattice {
-        nats: weft_servers::Nats::start(""),
-        hosts: Vec::new(),
-    };
-    let first = controller(&lattice, "eu-1", fresh());
-    let second = Weft::host(&lattice.nats.url(), "eu-2", &[], fresh());
-    let third = Weft::host(&lattice.nats.url(), "eu-3", &[], fresh());
-    lattice.hosts.extend([first, second, third]);
-    lattice.wait_for_members(3).await;
-    lattice.deploy(&app).await;
-    let put = lattice.hosts[0].send("PUT", "/one/key", "v").await;
-    assert_eq!(put.status, 200);
-    for block in blocks("Move data to another host") {
-        type_block(&block, &lattice.nats.url(), folder.path(), data.path());
+        ));
+        let mut lattice = Lattice {
+            nats: weft_servers::Nats::start(""),
+            hosts: Vec::new(),
+        };
+        let first = controller(&lattice, "eu-1", fresh());
+        let second = Weft::host(&lattice.nats.url(), "eu-2", &[], fresh());
+        let third = Weft::host(&lattice.nats.url(), "eu-3", &[], fresh());
+        lattice.hosts.extend([first, second, third]);
+        lattice.wait_for_members(3).await;
+        lattice.deploy(&app).await;
+        let put = lattice.hosts[0].send("PUT", "/one/key", "v").await;
+        assert_eq!(put.status, 200);
+        for block in blocks("Move data to another host") {
+            type_block(&block, &lattice.nats.url(), folder.path(), data.path());
+        }
+        assert_eq!(lattice.hosts[0].get("/one/key").await.text(), "v");
+
+        lattice.cli(&["provider", "move", "carts", "--to", "eu-2"]);
+        lattice.hosts.remove(1).kill();
+        lattice.wait_for_members(2).await;
+        for block in blocks("A host with data is lost") {
+            type_block(&block, &lattice.nats.url(), folder.path(), data.path());
+        }
+        lattice.settle().await;
+        assert_eq!(lattice.hosts[0].get("/one/key").await.status, 404);
     }
-    assert_eq!(lattice.hosts[0].get("/one/key").await.text(), "v");
 
-    lattice.cli(&["provider", "move", "carts", "--to", "eu-2"]);
-    lattice.hosts.remove(1).kill();
-    lattice.wait_for_members(2).await;
-    for block in blocks("A host with data is lost") {
-        type_block(&block, &lattice.nats.url(), folder.path(), data.path());
+    #[tokio::test]
+    async fn an_app_is_deployed_and_a_host_restarted_as_the_page_says() {
+        let mut lattice = Lattice::of(1).await;
+        let url = lattice.nats.url();
+        lattice.hosts.push(Weft::host(&url, "eu-4", &[], fresh()));
+        lattice.wait_for_members(2).await;
+        let app = one("shop", HELLO);
+        lattice.deploy(&app).await;
+        let path = app.path();
+        app.write(
+            &std::fs::read_to_string(&path)
+                .unwrap()
+                .replace("{ component", "{ probe: /, component"),
+        );
+        let folder = path.parent().unwrap();
+        type_block(&blocks("Deploy and roll back")[0], &url, folder, folder);
+
+        let restart = blocks("Restart or upgrade hosts");
+        type_block(&restart[0], &url, folder, folder);
+        let data = lattice.hosts.remove(1).stop();
+        lattice.hosts.push(Weft::host(&url, "eu-4", &[], data));
+        type_block(&restart[1], &url, folder, folder);
     }
-    lattice.settle().await;
-    assert_eq!(lattice.hosts[0].get("/one/key").await.status, 404);
-}
-
-#[tokio::test]
-async fn an_app_is_deployed_and_a_host_restarted_as_the_page_says() {
-    let mut lattice = Lattice::of(1).await;
-    let url = lattice.nats.url();
-    lattice.hosts.push(Weft::host(&url, "eu-4", &[], fresh()));
-    lattice.wait_for_members(2).await;
-    let app = one("shop", HELLO);
-    lattice.deploy(&app).await;
-    let path = app.path();
-    app.write(
-        &std::fs::read_to_string(&path)
-            .unwrap()
-            .replace("{ component", "{ probe: /, component"),
-    );
-    let folder = path.parent().unwrap();
-    type_block(&blocks("Deploy and roll back")[0], &url, folder, folder);
-
-    let restart = blocks("Restart or upgrade hosts");
-    type_block(&restart[0], &url, folder, folder);
-    let data = lattice.hosts.remove(1).stop();
-    lattice.hosts.push(Weft::host(&url, "eu-4", &[], data));
-    type_block(&restart[1], &url, folder, folder);
 }

@@ -4,30 +4,6 @@ use super::{APP, Folder};
 use crate::support::{assert_has, guests};
 
 #[test]
-fn commands_wait_for_a_running_build_and_use_its_result() {
-    let project = Folder::of(guests::HELLO);
-    // A second build fails, because the folder exists.
-    project.write(
-        "src/step",
-        "mkdir once; echo compiling; until test -e go; do sleep 0.05; done",
-    );
-    let mut first = project.open("weft build");
-    first.wait_for("compiling");
-    let [build, test, mut dev, interrupted] = ["weft build", "weft test -- true", "weft dev", "weft build"]
-        .map(|command| {
-            let mut terminal = project.open(command);
-            terminal.wait_for("waiting for another command that is building this project");
-            terminal
-        });
-    assert_has(&interrupted.interrupt().unwrap_err(), "interrupted");
-    project.write("go", "");
-    for terminal in [first, build, test] {
-        terminal.end().unwrap();
-    }
-    dev.served();
-}
-
-#[test]
 fn a_waiting_build_reads_the_manifest_after_its_wait() {
     let (project, outer) = (Folder::of(guests::HELLO), Folder::of(guests::HELLO));
     project.write(
@@ -117,24 +93,6 @@ fn a_build_leads_its_process_group_and_its_servers_outlive_it_without_the_lock()
     next.end().unwrap();
 }
 
-#[test]
-fn an_interrupted_build_and_its_children_have_time_to_clean_up() {
-    for step in [". ./src/work", "sh src/work", "weft build --file inner.yaml"] {
-        let project = Folder::of(guests::HELLO);
-        project.write("inner.yaml", &APP.replace("src/step", "src/work"));
-        project.write("src/step", step);
-        project.write(
-            "src/work",
-            "trap 'sleep 0.2; touch clean; exit 1' TERM
-            echo compiling; while test -e app.yaml; do sleep 0.05 || true; done",
-        );
-        let mut terminal = project.open("weft build");
-        terminal.wait_for("compiling");
-        assert_has(&terminal.interrupt().unwrap_err(), "interrupted");
-        project.run("test -e clean");
-    }
-}
-
 #[cfg(target_os = "linux")]
 #[test]
 fn the_watcher_of_a_build_gets_no_variables_that_could_end_its_wait() {
@@ -148,4 +106,50 @@ fn the_watcher_of_a_build_gets_no_variables_that_could_end_its_wait() {
         cat "${line%cmdline}environ" >variables"#,
     );
     project.run("TMOUT=1 weft build; test -e variables; test ! -s variables");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn commands_wait_for_a_running_build_and_use_its_result() {
+        let project = Folder::of(guests::HELLO);
+        // A second build fails, because the folder exists.
+        project.write(
+            "src/step",
+            "mkdir once; echo compiling; until test -e go; do sleep 0.05; done",
+        );
+        let mut first = project.open("weft build");
+        first.wait_for("compiling");
+        let [build, test, mut dev, interrupted] =
+            ["weft build", "weft test -- true", "weft dev", "weft build"].map(|command| {
+                let mut terminal = project.open(command);
+                terminal.wait_for("waiting for another command that is building this project");
+                terminal
+            });
+        assert_has(&interrupted.interrupt().unwrap_err(), "interrupted");
+        project.write("go", "");
+        for terminal in [first, build, test] {
+            terminal.end().unwrap();
+        }
+        dev.served();
+    }
+
+    #[test]
+    fn an_interrupted_build_and_its_children_have_time_to_clean_up() {
+        for step in [". ./src/work", "sh src/work", "weft build --file inner.yaml"] {
+            let project = Folder::of(guests::HELLO);
+            project.write("inner.yaml", &APP.replace("src/step", "src/work"));
+            project.write("src/step", step);
+            project.write(
+                "src/work",
+                "trap 'sleep 0.2; touch clean; exit 1' TERM
+            echo compiling; while test -e app.yaml; do sleep 0.05 || true; done",
+            );
+            let mut terminal = project.open("weft build");
+            terminal.wait_for("compiling");
+            assert_has(&terminal.interrupt().unwrap_err(), "interrupted");
+            project.run("test -e clean");
+        }
+    }
 }

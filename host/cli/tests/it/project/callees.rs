@@ -64,36 +64,6 @@ fn interface_of_a_component_or_a_deployed_actor_is_copied_and_updated() {
 }
 
 #[test]
-fn only_the_exported_interface_of_a_wit_file_is_copied() {
-    let folder = Folder::empty();
-    folder.run(
-        "weft new book --lang js; weft new pay --lang python; cd pay; weft add charges; weft add refunds; weft add ledger
-        weft wit add weft:sql --to charges; weft wit add weft:calls --to charges
-        sed -i 's|^interface charges {|& use weft:calls/failures@0.1.0.{failure};|' wit/charges.wit
-        sed -i 's|^interface refunds {|& use charges.{failure};|' wit/refunds.wit
-        sed 's/$/\r/' wit/charges.wit | iconv -t utf-16 >../Charges.WIT
-        cd ../book; weft wit add ../Charges.WIT; weft wit add ../pay/wit/refunds.wit; weft wit add ../pay/wit/charges.wit",
-    );
-    let copy = folder.run("cat book/wit/deps/app-pay-1.0.0/package.wit");
-    assert!(
-        copy.contains("interface charges") && copy.contains("interface refunds"),
-        "{copy}"
-    );
-    assert!(
-        !copy.contains("world") && !copy.contains("ledger") && !copy.contains("sql"),
-        "{copy}"
-    );
-    assert_has(
-        &folder.run("cat book/app.yaml"),
-        "app:pay/refunds: { actor: pay/refunds,",
-    );
-    assert_has(
-        &folder.fails("cd pay; weft wit add ../Charges.WIT --to api"),
-        "both projects call their WIT package",
-    );
-}
-
-#[test]
 fn project_of_an_earlier_release_keeps_its_package() {
     let folder = Folder::empty();
     folder.run("weft new . --lang rust; sed -i 's/^package .*/package app:actors;/' wit/api.wit; weft add codes --called-by api");
@@ -156,30 +126,64 @@ fn errors_name_the_line_of_the_users_own_file() {
     assert_has(&said, "staging.yaml:5:16: ");
 }
 
-#[test]
-fn update_respects_the_users_edits_and_never_mixes_up_two_apps() {
-    let folder = Folder::empty();
-    folder.run(
-        "weft new book --lang js; weft new store --lang js; cd store; weft add stock; weft add ledger; cd ../book
+mod slow {
+    use super::*;
+
+    #[test]
+    fn only_the_exported_interface_of_a_wit_file_is_copied() {
+        let folder = Folder::empty();
+        folder.run(
+            "weft new book --lang js; weft new pay --lang python; cd pay; weft add charges; weft add refunds; weft add ledger
+        weft wit add weft:sql --to charges; weft wit add weft:calls --to charges
+        sed -i 's|^interface charges {|& use weft:calls/failures@0.1.0.{failure};|' wit/charges.wit
+        sed -i 's|^interface refunds {|& use charges.{failure};|' wit/refunds.wit
+        sed 's/$/\r/' wit/charges.wit | iconv -t utf-16 >../Charges.WIT
+        cd ../book; weft wit add ../Charges.WIT; weft wit add ../pay/wit/refunds.wit; weft wit add ../pay/wit/charges.wit",
+        );
+        let copy = folder.run("cat book/wit/deps/app-pay-1.0.0/package.wit");
+        assert!(
+            copy.contains("interface charges") && copy.contains("interface refunds"),
+            "{copy}"
+        );
+        assert!(
+            !copy.contains("world") && !copy.contains("ledger") && !copy.contains("sql"),
+            "{copy}"
+        );
+        assert_has(
+            &folder.run("cat book/app.yaml"),
+            "app:pay/refunds: { actor: pay/refunds,",
+        );
+        assert_has(
+            &folder.fails("cd pay; weft wit add ../Charges.WIT --to api"),
+            "both projects call their WIT package",
+        );
+    }
+
+    #[test]
+    fn update_respects_the_users_edits_and_never_mixes_up_two_apps() {
+        let folder = Folder::empty();
+        folder.run(
+            "weft new book --lang js; weft new store --lang js; cd store; weft add stock; weft add ledger; cd ../book
         weft wit add ../store; grep 'actor: store/stock' app.yaml
         sed -i '/ledger/d; s|stock@1.0.0;|& // the warehouse|; s|store/stock|depot/stock|' app.yaml wit/api.wit",
-    );
-    assert_has(
-        &folder.run("cd book; weft wit add ../store"),
-        "still leads to default/depot/stock",
-    );
-    folder.fails("grep ledger book/app.yaml book/wit/api.wit");
-    assert_has(
-        &folder.run("cd book; rm ../store/wit/ledger.wit; weft wit add ../store"),
-        "does not have: ledger",
-    );
+        );
+        assert_has(
+            &folder.run("cd book; weft wit add ../store"),
+            "still leads to default/depot/stock",
+        );
+        folder.fails("grep ledger book/app.yaml book/wit/api.wit");
+        assert_has(
+            &folder.run("cd book; rm ../store/wit/ledger.wit; weft wit add ../store"),
+            "does not have: ledger",
+        );
 
-    folder.run(
-        "sed -i 's/^package .*/package app:actors;/' store/wit/*.wit; cp -r store mail; sed -i 's/^name:.*/name: mail/' mail/app.yaml
+        folder.run(
+            "sed -i 's/^package .*/package app:actors;/' store/wit/*.wit; cp -r store mail; sed -i 's/^name:.*/name: mail/' mail/app.yaml
         cd book; weft wit add ../store",
-    );
-    assert_has(
-        &folder.fails("cd book; weft wit add ../mail"),
-        "already imports app:actors/stock from default/store/stock",
-    );
+        );
+        assert_has(
+            &folder.fails("cd book; weft wit add ../mail"),
+            "already imports app:actors/stock from default/store/stock",
+        );
+    }
 }

@@ -6,151 +6,6 @@ use super::{APP, Folder};
 use crate::support::guests::{CALLEE, CALLER, FAULT, HELLO, KV, SECRET};
 use crate::support::{assert_has, get, guest};
 
-#[tokio::test]
-async fn the_last_good_build_is_served_until_there_is_a_better_one() {
-    let project = Folder::of(HELLO);
-    project.write("src/step", "false");
-    let mut dev = project.open("weft dev");
-    dev.wait_for("nothing is served yet");
-    project.write("src/step", "");
-    let address = dev.served();
-    for (file, text, reason) in [
-        ("src/guest", "none", "the build of web failed"),
-        ("src/guest", CALLER, "nothing is linked"),
-        ("app.yaml", "name: [", "app.yaml:"),
-        (
-            "app.yaml",
-            &APP.replace("sources:", "probe: /trap\n    sources:"),
-            "nothing is linked",
-        ),
-        ("src/guest", FAULT, "failed and was rolled back"),
-    ] {
-        project.write(file, text);
-        dev.wait_for(reason);
-        dev.wait_for("still serves the old build");
-        assert_has(get(address, "/plain").await.text(), "Hello");
-        assert_has(&dev.wait_for("GET /plain 200  web"), "[old build]");
-    }
-    project.write("app.yaml", &APP.replace("name: app", "name: renamed"));
-    dev.served();
-    assert_eq!(get(address, "/ok").await.text(), "ok\n");
-    assert!(!dev.wait_for("GET /ok 200").contains("old"));
-}
-
-#[tokio::test]
-async fn a_request_is_one_line_with_its_calls_and_its_cause() {
-    let (project, link) = (Folder::of(CALLER), "links: { test:call: { actor: back } }");
-    let callee = format!(
-        "{link}\n  back: {{ component: {}, {link} }}",
-        guest(CALLEE).display()
-    );
-    project.write(
-        "app.yaml",
-        &APP.replace("links: { wasi:keyvalue: { provider: keys } }", &callee),
-    );
-    let mut dev = project.open("weft dev");
-    let address = dev.served();
-    for (path, part, count) in [
-        ("/deep?n=2", "(echo.deep ", 3),
-        ("/repeat?n=30", "(30 × echo.bytes ", 1),
-        ("/trap", "failed)  cause in back: ", 1),
-        ("/trap", "the callee was asked to trap", 1),
-    ] {
-        get(address, path).await;
-        let line = dev.wait_for("GET /");
-        assert_eq!(line.matches(part).count(), count, "{line}");
-    }
-}
-
-#[tokio::test]
-async fn a_save_during_a_build_is_served_and_a_build_that_writes_its_sources_does_not_loop() {
-    let project = Folder::of(HELLO);
-    project.write("src/step", "echo waiting; until test -e go; do sleep 0.05; done");
-    let mut dev = project.open("weft dev");
-    dev.wait_for("waiting");
-    project.write("src/guest", FAULT);
-    project.write("go", "");
-    dev.served();
-    assert_eq!(get(dev.served(), "/ok").await.text(), "ok\n");
-    project.write("src/step", "echo more >> src/generated");
-    dev.wait_for("src/generated changes during each build");
-
-    project.write("src/step", "sh -c 'echo $$ sleeps; exec sleep 600'");
-    let child = format!("/proc/{}/exe", dev.wait_for("sleeps").split(' ').next().unwrap());
-    dev.interrupt().unwrap();
-    eventually("the build has ended", async || {
-        std::fs::read_link(&child).is_err()
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn data_stays_between_runs_unless_they_are_fresh() {
-    let project = Folder::of(KV);
-    for (command, status) in [("weft dev", 404), ("weft dev", 200), ("weft dev --fresh", 404)] {
-        let mut dev = project.open(command);
-        assert_eq!(get(dev.served(), "/default/a").await.status, status, "{command}");
-        project.run("weft kv set app a 1");
-        assert_has(&project.fails("weft dev --fresh"), "is in use");
-        dev.interrupt().unwrap();
-    }
-}
-
-#[tokio::test]
-async fn secrets_follow_the_env_file_and_are_never_printed() {
-    let project = Folder::of(SECRET);
-    project.write(
-        "app.yaml",
-        &APP.replace("sources:", "secrets: { key: secret:mail-key }\n    sources:"),
-    );
-    let mut dev = project.open("weft dev");
-    dev.wait_for("add MAIL_KEY=VALUE to .env");
-    dev.served();
-    for (text, value) in [
-        ("MAIL_KEY=hunter1", "hunter1"),
-        (
-            "\u{feff}# mail\r\n\r\nexport mail_key = 'hunter $2'\r\n",
-            "hunter $2",
-        ),
-    ] {
-        project.write(".env", text);
-        assert_has(get(dev.served(), "/key").await.text(), value);
-    }
-    project.write(".env", "A=1\nMAIL_KEY: hunter3\n");
-    dev.wait_for(".env:2: expected NAME=VALUE");
-    project.write(".env", "");
-    assert!(!get(dev.served(), "/key").await.text().contains("hunter"));
-    assert!(!dev.interrupt().unwrap().contains("hunter"));
-}
-
-#[test]
-fn saved_migrations_run_at_once_in_sqlite_and_not_on_a_server() {
-    let (project, server) = (Folder::of(HELLO), weft_servers::Postgres::start());
-    let databases = format!(
-        "providers:
-  file: {{ capability: sql, migrations: db, backend: sqlite }}
-  server: {{ capability: sql, migrations: db, backend: postgres, config: {{ url: '{}' }} }}",
-        server.url()
-    );
-    let app = APP.replace("providers:", &databases);
-    project.write("app.yaml", &app);
-    project.write("db/1.sql", "CREATE TABLE t AS SELECT 1 AS n");
-    let mut dev = project.open("weft dev");
-    dev.served();
-    project.write("db/2.sql", "DELETE FROM t");
-    dev.served();
-    project.write("db/3.sql", "wrong");
-    dev.wait_for("still serves the old build");
-    project.write("app.yaml", &app.replace("name: app", "name: renamed"));
-    dev.wait_for("still serves the old build");
-    for (provider, rows) in [("file", "n\n"), ("server", "n\n1\n")] {
-        assert_eq!(
-            project.run(&format!("weft sql app --provider {provider} 'select n from t'")),
-            rows
-        );
-    }
-}
-
 #[test]
 fn a_change_of_each_packed_file_is_served() {
     let project = Folder::of(HELLO);
@@ -189,5 +44,154 @@ async fn static_files_are_reloaded_even_if_git_ignores_them() {
     for page in ["first", "second"] {
         project.write("dist/index.html", page);
         assert_eq!(get(dev.served(), "/").await.text(), page);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_good_build_is_served_until_there_is_a_better_one() {
+        let project = Folder::of(HELLO);
+        project.write("src/step", "false");
+        let mut dev = project.open("weft dev");
+        dev.wait_for("nothing is served yet");
+        project.write("src/step", "");
+        let address = dev.served();
+        for (file, text, reason) in [
+            ("src/guest", "none", "the build of web failed"),
+            ("src/guest", CALLER, "nothing is linked"),
+            ("app.yaml", "name: [", "app.yaml:"),
+            (
+                "app.yaml",
+                &APP.replace("sources:", "probe: /trap\n    sources:"),
+                "nothing is linked",
+            ),
+            ("src/guest", FAULT, "failed and was rolled back"),
+        ] {
+            project.write(file, text);
+            dev.wait_for(reason);
+            dev.wait_for("still serves the old build");
+            assert_has(get(address, "/plain").await.text(), "Hello");
+            assert_has(&dev.wait_for("GET /plain 200  web"), "[old build]");
+        }
+        project.write("app.yaml", &APP.replace("name: app", "name: renamed"));
+        dev.served();
+        assert_eq!(get(address, "/ok").await.text(), "ok\n");
+        assert!(!dev.wait_for("GET /ok 200").contains("old"));
+    }
+
+    #[tokio::test]
+    async fn a_request_is_one_line_with_its_calls_and_its_cause() {
+        let (project, link) = (Folder::of(CALLER), "links: { test:call: { actor: back } }");
+        let callee = format!(
+            "{link}\n  back: {{ component: {}, {link} }}",
+            guest(CALLEE).display()
+        );
+        project.write(
+            "app.yaml",
+            &APP.replace("links: { wasi:keyvalue: { provider: keys } }", &callee),
+        );
+        let mut dev = project.open("weft dev");
+        let address = dev.served();
+        for (path, part, count) in [
+            ("/deep?n=2", "(echo.deep ", 3),
+            ("/repeat?n=30", "(30 × echo.bytes ", 1),
+            ("/trap", "failed)  cause in back: ", 1),
+            ("/trap", "the callee was asked to trap", 1),
+        ] {
+            get(address, path).await;
+            let line = dev.wait_for("GET /");
+            assert_eq!(line.matches(part).count(), count, "{line}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_save_during_a_build_is_served_and_a_build_that_writes_its_sources_does_not_loop() {
+        let project = Folder::of(HELLO);
+        project.write("src/step", "echo waiting; until test -e go; do sleep 0.05; done");
+        let mut dev = project.open("weft dev");
+        dev.wait_for("waiting");
+        project.write("src/guest", FAULT);
+        project.write("go", "");
+        dev.served();
+        assert_eq!(get(dev.served(), "/ok").await.text(), "ok\n");
+        project.write("src/step", "echo more >> src/generated");
+        dev.wait_for("src/generated changes during each build");
+
+        project.write("src/step", "sh -c 'echo $$ sleeps; exec sleep 600'");
+        let child = format!("/proc/{}/exe", dev.wait_for("sleeps").split(' ').next().unwrap());
+        dev.interrupt().unwrap();
+        eventually("the build has ended", async || {
+            std::fs::read_link(&child).is_err()
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn data_stays_between_runs_unless_they_are_fresh() {
+        let project = Folder::of(KV);
+        for (command, status) in [("weft dev", 404), ("weft dev", 200), ("weft dev --fresh", 404)] {
+            let mut dev = project.open(command);
+            assert_eq!(get(dev.served(), "/default/a").await.status, status, "{command}");
+            project.run("weft kv set app a 1");
+            assert_has(&project.fails("weft dev --fresh"), "is in use");
+            dev.interrupt().unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn secrets_follow_the_env_file_and_are_never_printed() {
+        let project = Folder::of(SECRET);
+        project.write(
+            "app.yaml",
+            &APP.replace("sources:", "secrets: { key: secret:mail-key }\n    sources:"),
+        );
+        let mut dev = project.open("weft dev");
+        dev.wait_for("add MAIL_KEY=VALUE to .env");
+        dev.served();
+        for (text, value) in [
+            ("MAIL_KEY=hunter1", "hunter1"),
+            (
+                "\u{feff}# mail\r\n\r\nexport mail_key = 'hunter $2'\r\n",
+                "hunter $2",
+            ),
+        ] {
+            project.write(".env", text);
+            assert_has(get(dev.served(), "/key").await.text(), value);
+        }
+        project.write(".env", "A=1\nMAIL_KEY: hunter3\n");
+        dev.wait_for(".env:2: expected NAME=VALUE");
+        project.write(".env", "");
+        assert!(!get(dev.served(), "/key").await.text().contains("hunter"));
+        assert!(!dev.interrupt().unwrap().contains("hunter"));
+    }
+
+    #[test]
+    fn saved_migrations_run_at_once_in_sqlite_and_not_on_a_server() {
+        let (project, server) = (Folder::of(HELLO), weft_servers::Postgres::start());
+        let databases = format!(
+            "providers:
+  file: {{ capability: sql, migrations: db, backend: sqlite }}
+  server: {{ capability: sql, migrations: db, backend: postgres, config: {{ url: '{}' }} }}",
+            server.url()
+        );
+        let app = APP.replace("providers:", &databases);
+        project.write("app.yaml", &app);
+        project.write("db/1.sql", "CREATE TABLE t AS SELECT 1 AS n");
+        let mut dev = project.open("weft dev");
+        dev.served();
+        project.write("db/2.sql", "DELETE FROM t");
+        dev.served();
+        project.write("db/3.sql", "wrong");
+        dev.wait_for("still serves the old build");
+        project.write("app.yaml", &app.replace("name: app", "name: renamed"));
+        dev.wait_for("still serves the old build");
+        for (provider, rows) in [("file", "n\n"), ("server", "n\n1\n")] {
+            assert_eq!(
+                project.run(&format!("weft sql app --provider {provider} 'select n from t'")),
+                rows
+            );
+        }
     }
 }

@@ -6,41 +6,6 @@ use crate::support::assert_has;
 const DIGESTS: &str = "find . -type f | sort | xargs sha256sum";
 
 #[test]
-fn each_template_takes_actors_of_all_languages_and_all_packages() {
-    for language in ["rust", "js", "ts", "python"] {
-        let folder = Folder::empty();
-        folder.run(&format!(
-            "weft new 'My Shop' --lang {language} --with sql,key-value; cd My*
-            for other in rust js ts python; do weft add in-$other --called-by api --lang $other; done
-            for package in $(weft wit list | grep -o '^w[^ ]*' | grep -v postgres); do weft wit add $package --to in-js; done
-            weft wit add wasmcloud:postgres --to in-rust
-            before=$({DIGESTS}); weft wit add wasi:keyvalue/store --to in-js; test \"$before\" = \"$({DIGESTS})\"
-            test $(grep -c 'onFailure: error' app.yaml) = 4
-            ! grep -rE '[{{]{{2}}|^#(if|end)' ."
-        ));
-        let mut resolve = wit_parser::Resolve::new();
-        let (package, _) = resolve.push_dir(folder.0.path().join("My Shop/wit")).unwrap();
-        let api = resolve.select_world(&[package], Some("api-actor")).unwrap();
-        let imports = resolve.worlds[api]
-            .imports
-            .keys()
-            .map(|key| resolve.name_world_key(key));
-        let manifest = weft_compose::parse("app.yaml", &folder.run("cat My*/app.yaml")).unwrap();
-        // The linked imports are four actors, three key-value interfaces and two SQL interfaces.
-        assert_eq!(
-            imports
-                .filter(|import| manifest.actors["api"].link(import).is_some())
-                .count(),
-            9
-        );
-        assert_eq!(
-            (manifest.app.value.app(), manifest.providers.len()),
-            ("my-shop", 5)
-        );
-    }
-}
-
-#[test]
 fn a_refused_command_changes_no_file() {
     let folder = Folder::empty();
     assert_has(&folder.fails("weft add codes"), "weft new");
@@ -145,4 +110,43 @@ fn a_build_updates_the_copy_of_the_sdk_and_no_other_file() {
     project.run("weft build; echo edited > .weft-sdk/js/src/kv.ts; touch .weft-sdk/js/old.js; echo old.js >> .weft-sdk/js/.files");
     assert!(!project.run("weft build").contains("building"));
     project.run("grep -q Bucket .weft-sdk/js/src/kv.ts; test ! -e .weft-sdk/js/old.js -a ! -e .weft-sdk/python; grep -q released build.mjs");
+}
+
+mod languages {
+    use super::*;
+
+    #[test]
+    fn each_template_takes_actors_of_all_languages_and_all_packages() {
+        for language in ["rust", "js", "ts", "python"] {
+            let folder = Folder::empty();
+            folder.run(&format!(
+                "weft new 'My Shop' --lang {language} --with sql,key-value; cd My*
+            for other in rust js ts python; do weft add in-$other --called-by api --lang $other; done
+            for package in $(weft wit list | grep -o '^w[^ ]*' | grep -v postgres); do weft wit add $package --to in-js; done
+            weft wit add wasmcloud:postgres --to in-rust
+            before=$({DIGESTS}); weft wit add wasi:keyvalue/store --to in-js; test \"$before\" = \"$({DIGESTS})\"
+            test $(grep -c 'onFailure: error' app.yaml) = 4
+            ! grep -rE '[{{]{{2}}|^#(if|end)' ."
+            ));
+            let mut resolve = wit_parser::Resolve::new();
+            let (package, _) = resolve.push_dir(folder.0.path().join("My Shop/wit")).unwrap();
+            let api = resolve.select_world(&[package], Some("api-actor")).unwrap();
+            let imports = resolve.worlds[api]
+                .imports
+                .keys()
+                .map(|key| resolve.name_world_key(key));
+            let manifest = weft_compose::parse("app.yaml", &folder.run("cat My*/app.yaml")).unwrap();
+            // The linked imports are four actors, three key-value interfaces and two SQL interfaces.
+            assert_eq!(
+                imports
+                    .filter(|import| manifest.actors["api"].link(import).is_some())
+                    .count(),
+                9
+            );
+            assert_eq!(
+                (manifest.app.value.app(), manifest.providers.len()),
+                ("my-shop", 5)
+            );
+        }
+    }
 }

@@ -261,17 +261,6 @@ async fn check_project(language: &str, file: &str, exception: &'static str, erro
 }
 
 #[tokio::test]
-async fn rust_reports_the_truth() {
-    let sdk = Sdk {
-        component: guest(REPORTING),
-        source: "actors/testing/reporting/src/lib.rs".to_owned(),
-        exception: "String",
-        error: "trap: the actor failed",
-    };
-    sdk.check().await;
-}
-
-#[tokio::test]
 #[ignore = "compiles an interpreter: `cargo xtask soak --only sdk` runs it"]
 async fn sdk_for_javascript_reports_the_truth() {
     check_project("js", "app.js", "RangeError", "trap: the actor failed").await;
@@ -287,4 +276,19 @@ async fn sdk_for_python_reports_the_truth() {
 #[ignore = "compiles Go's runtime: `cargo xtask soak --only sdk` runs it"]
 async fn sdk_for_go_reports_the_truth() {
     check_project("go", "main.go", "panic", "trap: the actor pay/api failed").await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn rust_reports_the_truth() {
+        let sdk = Sdk {
+            component: guest(REPORTING),
+            source: "actors/testing/reporting/src/lib.rs".to_owned(),
+            exception: "String",
+            error: "trap: the actor failed",
+        };
+        sdk.check().await;
+    }
 }

@@ -24,97 +24,6 @@ app.get("/sql", async (c) => {
 });
 "#;
 
-#[tokio::test]
-async fn the_typescript_template_is_built_served_and_rebuilt() {
-    let project = Folder::empty();
-    project.run("weft new . --lang ts --with key-value,sql");
-    let template = project.run("cat api/app.ts").replace('\r', "");
-    let mut dev = project.open("weft dev");
-    let address = dev.served();
-    assert_eq!(get(address, "/world").await.text(), "Hello from /world\n");
-    dev.wait_for("visit 1 of /world");
-
-    let edited = template.replace("new Hono();", &format!("new Hono().basePath('/');{ROUTES}"));
-    let edited =
-        format!("import {{ etag }} from 'hono/etag';\nimport * as config from '@weft/sdk/config';\n{edited}");
-    let line_of = |part: &str| edited.lines().position(|line| line.contains(part)).unwrap() + 1;
-    let engine = project.run("cat build/.cache/api/key");
-    project.write("api/app.ts", &edited);
-    dev.served();
-    assert_eq!(
-        project.run("cat build/.cache/api/key"),
-        engine,
-        "a new import of the SDK keeps the engine"
-    );
-    assert_eq!(
-        get(address, "/sql").await.text(),
-        r#"[{},[{"n":1}],[{"n":2}],[[{"n":3}],0]]"#
-    );
-    let mut values = BTreeSet::new();
-    for _ in 0..4 {
-        values.extend(get(address, "/fresh").await.text().split(' ').map(str::to_owned));
-    }
-    assert_eq!(
-        values.len(),
-        12,
-        "random numbers and clocks differ between requests: {values:?}"
-    );
-    let text = get(address, "/text").await;
-    assert_eq!(
-        (text.text(), text.headers.contains_key("etag")),
-        ("65cc81true", true)
-    );
-    // The SDK reads this body in more pieces than an instance has handles.
-    let upload = request("POST", "/length").body(full(vec![0; 10_000_000]));
-    assert_eq!(send(address, upload.unwrap()).await.text(), "10000000");
-    get(address, "/later").await;
-    dev.wait_for("done later");
-    assert_eq!(get(address, "/floating").await.status, 200);
-    dev.wait_for("a promise was rejected, and nothing handled it");
-    dev.wait_for(&format!("api/app.ts:{}", line_of("/floating")));
-    assert_eq!(get(address, "/broken").await.status, 500);
-    assert_has(&dev.wait_for("StoreError"), "nowhere");
-    dev.wait_for(&format!("api/app.ts:{}", line_of("/broken")));
-
-    for (code, message, fails) in [
-        ("crypto.randomUUID();", "cannot use secure random numbers", true),
-        ("kv.open().get('a');", "cannot use stores", true),
-        (
-            "'a'.localeCompare('b');",
-            "localeCompare compares code points",
-            false,
-        ),
-    ] {
-        project.write("api/app.ts", &format!("{edited}{code}"));
-        assert_has(
-            &dev.wait_for(message),
-            &format!("api/app.ts:{}", edited.lines().count() + 1),
-        );
-        // If a file changes only during builds, `weft dev` takes it for an output of the build, and slows down.
-        if fails {
-            dev.wait_for("waiting for a change");
-        }
-    }
-    dev.served();
-
-    // This is the short form of the comparison with workerd. It runs here, because this project has prepared the engine already.
-    project.run(&format!(
-        "cp -r '{ROOT}/actors/sdk/workerd' .; npm install --prefix workerd --ignore-scripts --no-audit --prefer-offline"
-    ));
-    project.write(
-        "probes.js",
-        "import '@weft/sdk/kv'; import '@weft/sdk/sql'; export { default } from './workerd/api/app.js';",
-    );
-    let manifest = std::fs::read_to_string(project.0.path().join("app.yaml")).unwrap();
-    let links = "    links:\n      wasi:http/outgoing-handler: { allow: ['http://127.0.0.1:*'] }\n";
-    let manifest = manifest.replace("build.js api", "build.js api --main probes.js");
-    project.write("app.yaml", &manifest.replace("    links:\n", links));
-    dev.served();
-    let compare =
-        format!("cd workerd; SEQUENCES=20 WEFT_URL=http://{address} node --test-reporter=spec compare.js");
-    assert_has(&project.run(&compare), "sequence 20");
-}
-
 #[test]
 #[ignore = "takes minutes: `cargo xtask soak --only sdk` runs it"]
 fn web_apis_answer_as_on_workerd() {
@@ -178,4 +87,101 @@ fn the_sdks_pass_their_checks_and_packages_answer_as_on_node_and_cpython() {
     let text = std::fs::read_to_string(&page).unwrap();
     let (head, _) = text.split_once("\n## Results\n").unwrap();
     std::fs::write(page, format!("{head}\n## Results\n\n{table}")).unwrap();
+}
+
+mod languages {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_typescript_template_is_built_served_and_rebuilt() {
+        let project = Folder::empty();
+        project.run("weft new . --lang ts --with key-value,sql");
+        let template = project.run("cat api/app.ts").replace('\r', "");
+        let mut dev = project.open("weft dev");
+        let address = dev.served();
+        assert_eq!(get(address, "/world").await.text(), "Hello from /world\n");
+        dev.wait_for("visit 1 of /world");
+
+        let edited = template.replace("new Hono();", &format!("new Hono().basePath('/');{ROUTES}"));
+        let edited = format!(
+            "import {{ etag }} from 'hono/etag';\nimport * as config from '@weft/sdk/config';\n{edited}"
+        );
+        let line_of = |part: &str| edited.lines().position(|line| line.contains(part)).unwrap() + 1;
+        let engine = project.run("cat build/.cache/api/key");
+        project.write("api/app.ts", &edited);
+        dev.served();
+        assert_eq!(
+            project.run("cat build/.cache/api/key"),
+            engine,
+            "a new import of the SDK keeps the engine"
+        );
+        assert_eq!(
+            get(address, "/sql").await.text(),
+            r#"[{},[{"n":1}],[{"n":2}],[[{"n":3}],0]]"#
+        );
+        let mut values = BTreeSet::new();
+        for _ in 0..4 {
+            values.extend(get(address, "/fresh").await.text().split(' ').map(str::to_owned));
+        }
+        assert_eq!(
+            values.len(),
+            12,
+            "random numbers and clocks differ between requests: {values:?}"
+        );
+        let text = get(address, "/text").await;
+        assert_eq!(
+            (text.text(), text.headers.contains_key("etag")),
+            ("65cc81true", true)
+        );
+        // The SDK reads this body in more pieces than an instance has handles.
+        let upload = request("POST", "/length").body(full(vec![0; 10_000_000]));
+        assert_eq!(send(address, upload.unwrap()).await.text(), "10000000");
+        get(address, "/later").await;
+        dev.wait_for("done later");
+        assert_eq!(get(address, "/floating").await.status, 200);
+        dev.wait_for("a promise was rejected, and nothing handled it");
+        dev.wait_for(&format!("api/app.ts:{}", line_of("/floating")));
+        assert_eq!(get(address, "/broken").await.status, 500);
+        assert_has(&dev.wait_for("StoreError"), "nowhere");
+        dev.wait_for(&format!("api/app.ts:{}", line_of("/broken")));
+
+        for (code, message, fails) in [
+            ("crypto.randomUUID();", "cannot use secure random numbers", true),
+            ("kv.open().get('a');", "cannot use stores", true),
+            (
+                "'a'.localeCompare('b');",
+                "localeCompare compares code points",
+                false,
+            ),
+        ] {
+            project.write("api/app.ts", &format!("{edited}{code}"));
+            assert_has(
+                &dev.wait_for(message),
+                &format!("api/app.ts:{}", edited.lines().count() + 1),
+            );
+            // If a file changes only during builds, `weft dev` takes it for an output of the build, and slows down.
+            if fails {
+                dev.wait_for("waiting for a change");
+            }
+        }
+        dev.served();
+
+        // This is the short form of the comparison with workerd. It runs here, because this project has prepared the engine already.
+        project.run(&format!(
+            "cp -r '{ROOT}/actors/sdk/workerd' .; npm install --prefix workerd --ignore-scripts --no-audit --prefer-offline"
+        ));
+        project.write(
+            "probes.js",
+            "import '@weft/sdk/kv'; import '@weft/sdk/sql'; export { default } from './workerd/api/app.js';",
+        );
+        let manifest = std::fs::read_to_string(project.0.path().join("app.yaml")).unwrap();
+        let links = "    links:\n      wasi:http/outgoing-handler: { allow: ['http://127.0.0.1:*'] }\n";
+        let manifest = manifest.replace("build.js api", "build.js api --main probes.js");
+        project.write("app.yaml", &manifest.replace("    links:\n", links));
+        dev.served();
+        let compare = format!(
+            "cd workerd; SEQUENCES=20 WEFT_URL=http://{address} node --test-reporter=spec compare.js"
+        );
+        assert_has(&project.run(&compare), "sequence 20");
+    }
 }

@@ -97,35 +97,38 @@ fn an_actor_is_replaced_by_a_component_without_being_built() {
     );
 }
 
-#[test]
-fn a_file_of_answers_matches_and_returns_values_of_all_types() {
-    let project = Folder::of(CALLER);
-    let link = "links: { test:call: { actor: a/b/c } }";
-    let two_callers = format!("{link}\n  second: {{ component: web.wasm, {link} }}");
-    project.write(
-        "app.yaml",
-        &APP.replace("links: { wasi:keyvalue: { provider: keys } }", &two_callers),
-    );
-    assert_has(&project.fails("weft test true"), "--fake a/b/c=FILE");
-    let everything = r#"{flag: true, unsigned: (255, 65535, 4294967295, 18446744073709551615),
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_file_of_answers_matches_and_returns_values_of_all_types() {
+        let project = Folder::of(CALLER);
+        let link = "links: { test:call: { actor: a/b/c } }";
+        let two_callers = format!("{link}\n  second: {{ component: web.wasm, {link} }}");
+        project.write(
+            "app.yaml",
+            &APP.replace("links: { wasi:keyvalue: { provider: keys } }", &two_callers),
+        );
+        assert_has(&project.fails("weft test true"), "--fake a/b/c=FILE");
+        let everything = r#"{flag: true, unsigned: (255, 65535, 4294967295, 18446744073709551615),
         signed: (-128, -32768, -2147483648, -9223372036854775808), floats: (1.1754944e-38, -inf), letter: '🧵', text: "naïve\u{0}text",
         bytes: BYTES, point: {x: -3, y: 2147483647}, colour: blue, rights: {read, execute}, maybe: some(none), outcome: err("an error"),
         shapes: [nothing, circle(-0.0), polygon([{x: -3, y: 2147483647}, {x: 0, y: 0}]), named("")], done: ok, pairs: [("one", 1), ("two", 2)]}"#;
-    let everything = everything
-        .replace('\n', "")
-        .replace("BYTES", &format!("{:?}", Vec::from_iter(0..=255)));
-    let near = [
-        ("true", "false"),
-        ("y: 0", "y: 1"),
-        ("two", "twa"),
-        ("some(none)", "none"),
-        ("read, ", ""),
-        ("-inf", "inf"),
-        (", 255]", "]"),
-        ("", ""),
-    ];
-    let mixes = near.map(|(from, to)| format!("mix({0}) -> {0}\r\n", everything.replace(from, to)));
-    let others = r#"
+        let everything = everything
+            .replace('\n', "")
+            .replace("BYTES", &format!("{:?}", Vec::from_iter(0..=255)));
+        let near = [
+            ("true", "false"),
+            ("y: 0", "y: 1"),
+            ("two", "twa"),
+            ("some(none)", "none"),
+            ("read, ", ""),
+            ("-inf", "inf"),
+            (", 255]", "]"),
+            ("", ""),
+        ];
+        let mixes = near.map(|(from, to)| format!("mix({0}) -> {0}\r\n", everything.replace(from, to)));
+        let others = r#"
         # The first line that fits answers.
         sum(1, [1, 2, 3], some(4)) -> 1
         sum(1, [1, 2, 3], some(-4)) -> -2
@@ -133,34 +136,35 @@ fn a_file_of_answers_matches_and_returns_values_of_all_types() {
         text("a) -> b") -> "c -> d"
         refuse(..) -> err(named("closed"))
         nothing()"#;
-    project.write("c.wave", &(mixes.concat() + others));
-    project.write("check", "u=$WEFT_URL; curl -s $u/mix $u/sum?first=1 $u/sum $u/refuse $u/nothing; curl -sd 'a) -> b' $u/text; curl -s $u/deep");
-    let told = project.run("weft test --fake a/b/c=c.wave sh check");
-    assert_has(&told, "same\n-2\n3\nrefused: closed\nnothing\nc -> d\n");
-    assert_has(
-        &told,
-        "the fake has no answer for this call of test:call/echo#deep",
-    );
-    let (answers, callers) = (
-        "--fake a/b/c=c.wave",
-        "--fake web=web.wasm --fake second=web.wasm",
-    );
-    for fakes in [format!("{answers} {callers}"), format!("{callers} {answers}")] {
+        project.write("c.wave", &(mixes.concat() + others));
+        project.write("check", "u=$WEFT_URL; curl -s $u/mix $u/sum?first=1 $u/sum $u/refuse $u/nothing; curl -sd 'a) -> b' $u/text; curl -s $u/deep");
+        let told = project.run("weft test --fake a/b/c=c.wave sh check");
+        assert_has(&told, "same\n-2\n3\nrefused: closed\nnothing\nc -> d\n");
         assert_has(
-            &project.run(&format!("weft test {fakes} sh check")),
-            "same\n-2\n3\n",
+            &told,
+            "the fake has no answer for this call of test:call/echo#deep",
         );
-    }
-    for (line, reason) in [
-        ("text", "expected FUNCTION("),
-        ("txt(..) -> 1", "`txt` is not"),
-        ("text(1) -> \"\"", "the arguments"),
-        ("text(..)", "the result"),
-    ] {
-        project.write("c.wave", &format!("\n{line}"));
-        assert_has(
-            &project.fails("weft test --fake a/b/c=c.wave true"),
-            &format!("c.wave:2: {reason}"),
+        let (answers, callers) = (
+            "--fake a/b/c=c.wave",
+            "--fake web=web.wasm --fake second=web.wasm",
         );
+        for fakes in [format!("{answers} {callers}"), format!("{callers} {answers}")] {
+            assert_has(
+                &project.run(&format!("weft test {fakes} sh check")),
+                "same\n-2\n3\n",
+            );
+        }
+        for (line, reason) in [
+            ("text", "expected FUNCTION("),
+            ("txt(..) -> 1", "`txt` is not"),
+            ("text(1) -> \"\"", "the arguments"),
+            ("text(..)", "the result"),
+        ] {
+            project.write("c.wave", &format!("\n{line}"));
+            assert_has(
+                &project.fails("weft test --fake a/b/c=c.wave true"),
+                &format!("c.wave:2: {reason}"),
+            );
+        }
     }
 }

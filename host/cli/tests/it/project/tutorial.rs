@@ -54,48 +54,52 @@ impl Reader {
     }
 }
 
-#[tokio::test]
-async fn the_tutorial_works_as_it_is_written() {
-    let (home, build) = (tempfile::tempdir().unwrap(), SharedBuild::lock());
-    let ports = ["4222", "8081", "8082", "8083"].iter();
-    let page = ports.fold(PAGE.to_owned(), |page, port| {
-        let free = free_port();
-        page.replace(&format!(":{port}"), &format!(":{free}"))
-            .replace(&format!("--port {port}"), &format!("--port {free}"))
-    });
-    let nats = Nats::program();
-    let mut reader = Reader {
-        folder: home.path().to_owned(),
-        exports: format!(
-            "{}export PATH=\"$PATH:{}\"\n",
-            build.export(),
-            nats.parent().unwrap().display()
-        ),
-        background: Vec::new(),
-    };
-    // Prose and code blocks alternate.
-    let parts: Vec<_> = page.split("```").collect();
-    for [prose, block] in parts.as_chunks().0 {
-        let (language, text) = block.split_once('\n').unwrap();
-        if language != "console" {
-            let file = prose.rsplit('`').nth(1).unwrap();
-            fs::write(reader.folder.join(file), text).unwrap();
-            continue;
-        }
-        for typed in format!("\n{text}").split("\n$ ").skip(1) {
-            let lines: Vec<_> = typed.lines().collect();
-            reader.type_command(lines[0], &lines[1..]).await;
-        }
-    }
-    assert_eq!(reader.background.len(), 4);
-    // The loop compares only the output that the page shows, so the page must show these two results.
-    assert!(PAGE.contains("$ weft test\ntest result: ok. 1 passed;"));
-    assert!(PAGE.contains("$ curl -s localhost:8081/\ngreeter greets you, visit 1\n"));
-}
-
 #[test]
 fn shown_lines_match_only_what_they_show() {
     assert!(is_shown_as("one  0.3  ready  yes", "one ... ready ..."));
     assert!(!is_shown_as("one  0.3  starting  yes", "one ... ready ..."));
     assert!(!is_shown_as("visit 12", "visit 1"));
+}
+
+mod languages {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_tutorial_works_as_it_is_written() {
+        let (home, build) = (tempfile::tempdir().unwrap(), SharedBuild::lock());
+        let ports = ["4222", "8081", "8082", "8083"].iter();
+        let page = ports.fold(PAGE.to_owned(), |page, port| {
+            let free = free_port();
+            page.replace(&format!(":{port}"), &format!(":{free}"))
+                .replace(&format!("--port {port}"), &format!("--port {free}"))
+        });
+        let nats = Nats::program();
+        let mut reader = Reader {
+            folder: home.path().to_owned(),
+            exports: format!(
+                "{}export PATH=\"$PATH:{}\"\n",
+                build.export(),
+                nats.parent().unwrap().display()
+            ),
+            background: Vec::new(),
+        };
+        // Prose and code blocks alternate.
+        let parts: Vec<_> = page.split("```").collect();
+        for [prose, block] in parts.as_chunks().0 {
+            let (language, text) = block.split_once('\n').unwrap();
+            if language != "console" {
+                let file = prose.rsplit('`').nth(1).unwrap();
+                fs::write(reader.folder.join(file), text).unwrap();
+                continue;
+            }
+            for typed in format!("\n{text}").split("\n$ ").skip(1) {
+                let lines: Vec<_> = typed.lines().collect();
+                reader.type_command(lines[0], &lines[1..]).await;
+            }
+        }
+        assert_eq!(reader.background.len(), 4);
+        // The loop compares only the output that the page shows, so the page must show these two results.
+        assert!(PAGE.contains("$ weft test\ntest result: ok. 1 passed;"));
+        assert!(PAGE.contains("$ curl -s localhost:8081/\ngreeter greets you, visit 1\n"));
+    }
 }

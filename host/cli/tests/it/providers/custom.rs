@@ -159,11 +159,6 @@ async fn provider_in_rust_carries_all_values_in_both_directions_and_reports_fail
     carries_values_and_failures(Language::Rust).await;
 }
 
-#[tokio::test]
-async fn provider_in_python_carries_all_values_in_both_directions_and_reports_failures() {
-    carries_values_and_failures(Language::Python).await;
-}
-
 async fn is_replaced_under_load(language: Language) {
     let app = EchoApp::new(language);
     let lattice = app.serve(2).await;
@@ -198,16 +193,6 @@ async fn is_replaced_under_load(language: Language) {
     replies.push(long);
     assert_all_ok(&replies);
     assert_eq!(app.calls(), replies.len(), "each call ran once");
-}
-
-#[tokio::test]
-async fn provider_in_rust_is_replaced_under_load_and_only_by_a_healthy_process() {
-    is_replaced_under_load(Language::Rust).await;
-}
-
-#[tokio::test]
-async fn provider_in_python_is_replaced_under_load_and_only_by_a_healthy_process() {
-    is_replaced_under_load(Language::Python).await;
 }
 
 async fn leaves_its_calls_to_a_healthy_process(language: Language) {
@@ -268,149 +253,172 @@ async fn wait_for_processes(lattice: &Lattice, hosts: &[&str]) {
     .await;
 }
 
-#[tokio::test]
-async fn unhealthy_process_in_rust_leaves_its_calls_to_a_healthy_process() {
-    leaves_its_calls_to_a_healthy_process(Language::Rust).await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn unhealthy_process_in_python_leaves_its_calls_to_a_healthy_process() {
-    leaves_its_calls_to_a_healthy_process(Language::Python).await;
-}
+    #[tokio::test]
+    async fn provider_in_rust_is_replaced_under_load_and_only_by_a_healthy_process() {
+        is_replaced_under_load(Language::Rust).await;
+    }
 
-#[tokio::test]
-async fn process_keeps_serving_until_its_new_host_has_a_healthy_process() {
-    let app = EchoApp::new(Language::Rust);
-    let lattice = app.serve(2).await;
-    let host = &lattice.hosts[0];
-    let moves = async {
-        let deployed = host
-            .try_cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=missing"])
-            .await;
-        assert_has(
-            &String::from_utf8_lossy(&deployed.stderr),
-            "no running host matches",
-        );
-        host.cli_until(
-            &["get", "conditions", "--output", "json"],
-            "no running host matches",
-        )
-        .await;
-        host.cli_fails(
-            1,
-            &[
-                "deploy",
-                &app.0.arg(),
-                "--set",
-                "providers.echo.host=h2",
-                "--set",
-                "providers.echo.env.VERSION=empty",
-            ],
-        )
-        .await;
-        host.cli_until(
-            &["get", "conditions", "--output", "json"],
-            "the provider's new program does not serve",
-        )
-        .await;
-        wait_for_processes(&lattice, &["h1"]).await;
-        host.cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=h2"])
-            .await;
-        host.wait_for_log("stopped the child process").await;
-        wait_for_processes(&lattice, &["h2"]).await;
-    };
-    assert_all_ok(&under_requests(&lattice.hosts, "/wait?ms=5", moves).await.1);
-}
+    #[tokio::test]
+    async fn unhealthy_process_in_rust_leaves_its_calls_to_a_healthy_process() {
+        leaves_its_calls_to_a_healthy_process(Language::Rust).await;
+    }
 
-#[tokio::test]
-async fn link_moves_between_a_provider_and_an_actor_under_load() {
-    let app = EchoApp::new(Language::Rust);
-    let lattice = app.serve(1).await;
-    let host = &lattice.hosts[0];
-    let changes = async {
-        for (target, version) in [("callee", ""), ("echo", "one")] {
-            host.cli(&["link", "put", "caller", "test:call", "--to", target])
+    #[tokio::test]
+    async fn process_keeps_serving_until_its_new_host_has_a_healthy_process() {
+        let app = EchoApp::new(Language::Rust);
+        let lattice = app.serve(2).await;
+        let host = &lattice.hosts[0];
+        let moves = async {
+            let deployed = host
+                .try_cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=missing"])
                 .await;
-            wait_for_version(host, version).await;
-        }
-        // A retained revision contains the types, so it does not need the WIT files.
-        app.deploy_version(host, "two").await;
-        wait_for_version(host, "two").await;
-        host.cli(&["rollback", "calls"]).await;
-        wait_for_version(host, "one").await;
-    };
-    assert_all_ok(&under_requests(&lattice.hosts, "/wait?ms=5", changes).await.1);
-}
-
-#[tokio::test]
-async fn types_are_checked_at_the_deploy_and_against_the_running_program() {
-    let app = EchoApp::new(Language::Rust);
-    let lattice = app.serve(1).await;
-    let host = &lattice.hosts[0];
-    app.run("cp wit/call.wit original");
-    for (edit, expected) in [
-        (
-            "s/first: u32/first: u64/",
-            "in `sum` of test:call/echo, `first` is a u32 in the caller, but a u64 in the callee",
-        ),
-        (
-            "s/nothing: func/other: func/",
-            "`nothing` of test:call/echo, which the target's test:call/echo does not have",
-        ),
-        ("s/package test:call/package weft:host/", "reserved for hosts"),
-        (
-            "s/nothing: func();/resource r; open: func() -> r;/",
-            "cannot be sent to another process",
-        ),
-        ("s/first: u32/first u32/", "call.wit:"),
-    ] {
-        app.run(&format!("sed '{edit}' original > wit/call.wit"));
-        assert_has(
-            &String::from_utf8_lossy(&weft(&["validate", &app.0.arg()]).stderr),
-            expected,
-        );
+            assert_has(
+                &String::from_utf8_lossy(&deployed.stderr),
+                "no running host matches",
+            );
+            host.cli_until(
+                &["get", "conditions", "--output", "json"],
+                "no running host matches",
+            )
+            .await;
+            host.cli_fails(
+                1,
+                &[
+                    "deploy",
+                    &app.0.arg(),
+                    "--set",
+                    "providers.echo.host=h2",
+                    "--set",
+                    "providers.echo.env.VERSION=empty",
+                ],
+            )
+            .await;
+            host.cli_until(
+                &["get", "conditions", "--output", "json"],
+                "the provider's new program does not serve",
+            )
+            .await;
+            wait_for_processes(&lattice, &["h1"]).await;
+            host.cli(&["deploy", &app.0.arg(), "--set", "providers.echo.host=h2"])
+                .await;
+            host.wait_for_log("stopped the child process").await;
+            wait_for_processes(&lattice, &["h2"]).await;
+        };
+        assert_all_ok(&under_requests(&lattice.hosts, "/wait?ms=5", moves).await.1);
     }
 
-    // Only the host knows the providers of other apps.
-    let other = |allowed: &str| {
-        AppFile::new(&format!(
-            "{{ apiVersion: weft/v1, name: other, providers: {{ p: {{ capability: custom, backend: outside, allowFrom: [{allowed}], \
-             exports: {{ 'test:call/echo': {{ bytes: 'func(value: string)' }} }} }} }} }}"
-        ))
-    };
-    app.run("cp original wit/call.wit");
-    for (allowed, expected) in [("", "allowFrom"), ("calls", "can't be linked to default/other/p")] {
-        host.cli(&["deploy", &other(allowed).arg()]).await;
-        let set = "actors.caller.links.test:call.provider=default/other/p";
-        for command in [
-            &["deploy", &app.0.arg(), "--set", set][..],
-            &["link", "put", "caller", "test:call", "--to", "default/other/p"],
+    #[tokio::test]
+    async fn link_moves_between_a_provider_and_an_actor_under_load() {
+        let app = EchoApp::new(Language::Rust);
+        let lattice = app.serve(1).await;
+        let host = &lattice.hosts[0];
+        let changes = async {
+            for (target, version) in [("callee", ""), ("echo", "one")] {
+                host.cli(&["link", "put", "caller", "test:call", "--to", target])
+                    .await;
+                wait_for_version(host, version).await;
+            }
+            // A retained revision contains the types, so it does not need the WIT files.
+            app.deploy_version(host, "two").await;
+            wait_for_version(host, "two").await;
+            host.cli(&["rollback", "calls"]).await;
+            wait_for_version(host, "one").await;
+        };
+        assert_all_ok(&under_requests(&lattice.hosts, "/wait?ms=5", changes).await.1);
+    }
+
+    #[tokio::test]
+    async fn types_are_checked_at_the_deploy_and_against_the_running_program() {
+        let app = EchoApp::new(Language::Rust);
+        let lattice = app.serve(1).await;
+        let host = &lattice.hosts[0];
+        app.run("cp wit/call.wit original");
+        for (edit, expected) in [
+            (
+                "s/first: u32/first: u64/",
+                "in `sum` of test:call/echo, `first` is a u32 in the caller, but a u64 in the callee",
+            ),
+            (
+                "s/nothing: func/other: func/",
+                "`nothing` of test:call/echo, which the target's test:call/echo does not have",
+            ),
+            ("s/package test:call/package weft:host/", "reserved for hosts"),
+            (
+                "s/nothing: func();/resource r; open: func() -> r;/",
+                "cannot be sent to another process",
+            ),
+            ("s/first: u32/first u32/", "call.wit:"),
         ] {
-            let output = host.try_cli(command).await;
-            assert!(!output.status.success());
-            assert_has(&String::from_utf8_lossy(&output.stderr), expected);
+            app.run(&format!("sed '{edit}' original > wit/call.wit"));
+            assert_has(
+                &String::from_utf8_lossy(&weft(&["validate", &app.0.arg()]).stderr),
+                expected,
+            );
         }
+
+        // Only the host knows the providers of other apps.
+        let other = |allowed: &str| {
+            AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: other, providers: {{ p: {{ capability: custom, backend: outside, allowFrom: [{allowed}], \
+             exports: {{ 'test:call/echo': {{ bytes: 'func(value: string)' }} }} }} }} }}"
+            ))
+        };
+        app.run("cp original wit/call.wit");
+        for (allowed, expected) in [("", "allowFrom"), ("calls", "can't be linked to default/other/p")] {
+            host.cli(&["deploy", &other(allowed).arg()]).await;
+            let set = "actors.caller.links.test:call.provider=default/other/p";
+            for command in [
+                &["deploy", &app.0.arg(), "--set", set][..],
+                &["link", "put", "caller", "test:call", "--to", "default/other/p"],
+            ] {
+                let output = host.try_cli(command).await;
+                assert!(!output.status.success());
+                assert_has(&String::from_utf8_lossy(&output.stderr), expected);
+            }
+        }
+
+        app.run("sed 's/nothing: func();/& added: func();/' original > wit/call.wit");
+        assert_has(
+            &host.cli_fails(1, &["deploy", &app.0.arg()]).await,
+            "does not serve `added`",
+        );
+        host.cli_until(
+            &["get", "conditions", "--output", "json"],
+            "the running program does not serve `added`",
+        )
+        .await;
+        assert_eq!(host.get("/nothing").await.status, 200);
     }
 
-    app.run("sed 's/nothing: func();/& added: func();/' original > wit/call.wit");
-    assert_has(
-        &host.cli_fails(1, &["deploy", &app.0.arg()]).await,
-        "does not serve `added`",
-    );
-    host.cli_until(
-        &["get", "conditions", "--output", "json"],
-        "the running program does not serve `added`",
-    )
-    .await;
-    assert_eq!(host.get("/nothing").await.status, 200);
+    #[tokio::test]
+    async fn provider_with_a_newer_interface_serves_an_older_actor() {
+        let app = EchoApp::new(Language::Python);
+        app.run("sed -i 's/flag: bool,/note: option<string>, &/; s/red, green/green, red/' wit/call.wit; weft compile echo --provider python");
+        let lattice = app.serve(1).await;
+        let host = &lattice.hosts[0];
+        assert_has(&host.api("/v1/providers").to_string(), "note: option<string>");
+        assert_eq!(host.get("/mix").await.text(), "same\n");
+    }
 }
 
-#[tokio::test]
-async fn provider_with_a_newer_interface_serves_an_older_actor() {
-    let app = EchoApp::new(Language::Python);
-    app.run("sed -i 's/flag: bool,/note: option<string>, &/; s/red, green/green, red/' wit/call.wit; weft compile echo --provider python");
-    let lattice = app.serve(1).await;
-    let host = &lattice.hosts[0];
-    assert_has(&host.api("/v1/providers").to_string(), "note: option<string>");
-    assert_eq!(host.get("/mix").await.text(), "same\n");
+mod languages {
+    use super::*;
+
+    #[tokio::test]
+    async fn provider_in_python_carries_all_values_in_both_directions_and_reports_failures() {
+        carries_values_and_failures(Language::Python).await;
+    }
+
+    #[tokio::test]
+    async fn provider_in_python_is_replaced_under_load_and_only_by_a_healthy_process() {
+        is_replaced_under_load(Language::Python).await;
+    }
+
+    #[tokio::test]
+    async fn unhealthy_process_in_python_leaves_its_calls_to_a_healthy_process() {
+        leaves_its_calls_to_a_healthy_process(Language::Python).await;
+    }
 }

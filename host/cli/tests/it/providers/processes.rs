@@ -160,54 +160,6 @@ async fn provider_process_is_restarted_when_it_exits_and_stopped_with_its_host()
 }
 
 #[tokio::test]
-async fn provider_process_and_its_children_die_with_a_killed_host() {
-    let (nats, programs) = (Nats::start(""), Programs::new());
-    programs.put(
-        "stubborn",
-        "#!/bin/sh\ntrap '' TERM\nsleep \"$1\" &\nwhile :; do sleep 1; done\n",
-    );
-    let host = host(&nats, &["--allow-commands", programs.path()]);
-    let age = format!("86400.{}", std::process::id());
-    deploy(&host, &app(&format!("[stubborn, '{age}']"))).await;
-    eventually("it runs", async || !running(&["sleep", &age]).is_empty()).await;
-    host.kill();
-    eventually("nothing of it is left", async || {
-        programs.running(&[]).is_empty() && running(&["sleep", &age]).is_empty()
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn removed_provider_process_is_killed_after_its_grace_period() {
-    let (nats, programs) = (Nats::start(""), Programs::new());
-    programs.put("stubborn", "#!/bin/sh\ntrap '' TERM\nwhile :; do sleep 1; done\n");
-    let host = host(&nats, &["--allow-commands", programs.path()]);
-    deploy(&host, &app("[stubborn]")).await;
-    eventually("it runs", async || !programs.running(&["stubborn"]).is_empty()).await;
-    host.cli(&["delete", "app", "store"]).await;
-    eventually("it has ended", async || {
-        programs.running(&["stubborn"]).is_empty()
-    })
-    .await;
-    // A zombie would remain as a child with an empty command line.
-    eventually("it has no child", async || host.children("").is_empty()).await;
-}
-
-#[tokio::test]
-async fn crash_looping_provider_process_is_a_condition_with_its_exit_code() {
-    let (nats, programs) = (Nats::start(""), Programs::new());
-    programs.put("broken", "#!/bin/sh\necho \"no such $1\" >&2\nexit 7\n");
-    let host = host(&nats, &["--allow-commands", programs.path()]);
-    let refusal = host
-        .cli_fails(1, &["deploy", &app("[broken, table]").arg()])
-        .await;
-    assert!(refusal.contains("the change stays in effect"), "{refusal}");
-    condition(&host, "the provider's process keeps exiting: exit code 7").await;
-    host.wait_for_log("no such table").await;
-    assert!(process(&host).await["ends"].as_u64().unwrap() >= 5);
-}
-
-#[tokio::test]
 async fn manifests_can_start_only_processes_that_the_operator_allows() {
     let (nats, programs) = (Nats::start(""), Programs::new());
     let first = host(&nats, &[]);
@@ -277,22 +229,73 @@ async fn provider_process_runs_on_each_host_that_has_all_its_labels() {
     eventually("that which is named runs", async || run() == [false, false, true]).await;
 }
 
-#[tokio::test]
-async fn only_the_provider_process_sees_its_secrets_and_new_versions_restart_it() {
-    // Values with characters that a URL has to escape.
-    let (first, second) = ("s3cret/of: carts", "s3cond/of: carts");
-    let (nats, programs, files) = (Nats::start(""), Programs::new(), tempfile::tempdir().unwrap());
-    let key = files.path().join("root.key");
-    let key = key.to_str().unwrap();
-    assert!(
-        weft(&["secret", "key", "new", "--root-key", key])
-            .status
-            .success()
-    );
-    std::fs::write(files.path().join("pin"), "f1le-pin\n").unwrap();
-    programs.put(
-        "carts",
-        "#!/bin/sh
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn provider_process_and_its_children_die_with_a_killed_host() {
+        let (nats, programs) = (Nats::start(""), Programs::new());
+        programs.put(
+            "stubborn",
+            "#!/bin/sh\ntrap '' TERM\nsleep \"$1\" &\nwhile :; do sleep 1; done\n",
+        );
+        let host = host(&nats, &["--allow-commands", programs.path()]);
+        let age = format!("86400.{}", std::process::id());
+        deploy(&host, &app(&format!("[stubborn, '{age}']"))).await;
+        eventually("it runs", async || !running(&["sleep", &age]).is_empty()).await;
+        host.kill();
+        eventually("nothing of it is left", async || {
+            programs.running(&[]).is_empty() && running(&["sleep", &age]).is_empty()
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn removed_provider_process_is_killed_after_its_grace_period() {
+        let (nats, programs) = (Nats::start(""), Programs::new());
+        programs.put("stubborn", "#!/bin/sh\ntrap '' TERM\nwhile :; do sleep 1; done\n");
+        let host = host(&nats, &["--allow-commands", programs.path()]);
+        deploy(&host, &app("[stubborn]")).await;
+        eventually("it runs", async || !programs.running(&["stubborn"]).is_empty()).await;
+        host.cli(&["delete", "app", "store"]).await;
+        eventually("it has ended", async || {
+            programs.running(&["stubborn"]).is_empty()
+        })
+        .await;
+        // A zombie would remain as a child with an empty command line.
+        eventually("it has no child", async || host.children("").is_empty()).await;
+    }
+
+    #[tokio::test]
+    async fn crash_looping_provider_process_is_a_condition_with_its_exit_code() {
+        let (nats, programs) = (Nats::start(""), Programs::new());
+        programs.put("broken", "#!/bin/sh\necho \"no such $1\" >&2\nexit 7\n");
+        let host = host(&nats, &["--allow-commands", programs.path()]);
+        let refusal = host
+            .cli_fails(1, &["deploy", &app("[broken, table]").arg()])
+            .await;
+        assert!(refusal.contains("the change stays in effect"), "{refusal}");
+        condition(&host, "the provider's process keeps exiting: exit code 7").await;
+        host.wait_for_log("no such table").await;
+        assert!(process(&host).await["ends"].as_u64().unwrap() >= 5);
+    }
+
+    #[tokio::test]
+    async fn only_the_provider_process_sees_its_secrets_and_new_versions_restart_it() {
+        // Values with characters that a URL has to escape.
+        let (first, second) = ("s3cret/of: carts", "s3cond/of: carts");
+        let (nats, programs, files) = (Nats::start(""), Programs::new(), tempfile::tempdir().unwrap());
+        let key = files.path().join("root.key");
+        let key = key.to_str().unwrap();
+        assert!(
+            weft(&["secret", "key", "new", "--root-key", key])
+                .status
+                .success()
+        );
+        std::fs::write(files.path().join("pin"), "f1le-pin\n").unwrap();
+        programs.put(
+            "carts",
+            "#!/bin/sh
 trap 'exit 0' TERM
 echo \"token $CARTS_TOKEN at $CARTS_URL\"
 echo \"$CARTS_PIN\" >&2
@@ -300,80 +303,81 @@ env > told.new
 mv told.new told
 while :; do sleep 0.1; done
 ",
-    );
-    let folder = files.path().to_str().unwrap();
-    let args = [
-        "--allow-commands",
-        programs.path(),
-        "--root-key",
-        key,
-        "--secret-files",
-        folder,
-    ];
-    let host = host(&nats, &args);
-    let env = "host: h1, env: { CARTS_TOKEN: '${secret:token}', CARTS_URL: 'carts://shop:${secret:token}@db/', \
+        );
+        let folder = files.path().to_str().unwrap();
+        let args = [
+            "--allow-commands",
+            programs.path(),
+            "--root-key",
+            key,
+            "--secret-files",
+            folder,
+        ];
+        let host = host(&nats, &args);
+        let env = "host: h1, env: { CARTS_TOKEN: '${secret:token}', CARTS_URL: 'carts://shop:${secret:token}@db/', \
                CARTS_PIN: '${file:pin}', CARTS_TEXT: '$${secret:token}' }";
-    let file = app_by("[carts]", env);
-    deploy(&host, &file).await;
-    condition(
-        &host,
-        "the secret default/store/token does not exist: create it with",
-    )
-    .await;
-
-    let told = || std::fs::read_to_string(programs.0.path().join("told")).unwrap_or_default();
-    let put = async |value: &str| {
-        let put = put_by("store/token", value, &["--nats", &nats.url()]).await;
-        assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
-        let line = format!("CARTS_TOKEN={value}\n");
-        eventually("it has the value", async || told().contains(&line)).await;
-    };
-    put(first).await;
-    for line in [
-        "CARTS_URL=carts://shop:s3cret%2Fof%3A%20carts@db/\n",
-        "CARTS_PIN=f1le-pin\n",
-        "CARTS_TEXT=${secret:token}\n",
-    ] {
-        assert!(told().contains(line), "{line}{}", told());
-    }
-    let before = process(&host).await["pid"].clone();
-    host.wait_for_log("token *** at carts://shop:***@db/").await;
-    let used = host.cli(&["secret", "list"]).await;
-    assert!(used.contains("default/store/values"), "{used}");
-
-    put(second).await;
-    host.wait_for_log("a secret of a provider's process has a new value")
+        let file = app_by("[carts]", env);
+        deploy(&host, &file).await;
+        condition(
+            &host,
+            "the secret default/store/token does not exist: create it with",
+        )
         .await;
-    let after = process(&host).await;
-    assert!(after["pid"] != before && after["ends"] == 0, "{before} {after}");
 
-    // The host detects automatically that the file has changed.
-    std::fs::write(files.path().join("pin"), "n3w-pin\n").unwrap();
-    eventually("it has the file's value", async || {
-        told().contains("CARTS_PIN=n3w-pin\n")
-    })
-    .await;
-    let last = process(&host).await;
-    assert!(last["pid"] != after["pid"] && last["ends"] == 0, "{after} {last}");
-
-    let shown = [
-        host.cli(&["get", "providers", "--output", "json"]).await,
-        host.cli(&["get", "app", "store", "--output", "json"]).await,
-        get(host.monitor, "/metrics").await.text().to_owned(),
-        host.log(),
-    ];
-    for text in shown {
-        for value in [first, second, "s3cret%2F", "s3cond%2F", "f1le-pin", "n3w-pin"] {
-            assert!(!text.contains(value), "{value}: {text}");
+        let told = || std::fs::read_to_string(programs.0.path().join("told")).unwrap_or_default();
+        let put = async |value: &str| {
+            let put = put_by("store/token", value, &["--nats", &nats.url()]).await;
+            assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
+            let line = format!("CARTS_TOKEN={value}\n");
+            eventually("it has the value", async || told().contains(&line)).await;
+        };
+        put(first).await;
+        for line in [
+            "CARTS_URL=carts://shop:s3cret%2Fof%3A%20carts@db/\n",
+            "CARTS_PIN=f1le-pin\n",
+            "CARTS_TEXT=${secret:token}\n",
+        ] {
+            assert!(told().contains(line), "{line}{}", told());
         }
+        let before = process(&host).await["pid"].clone();
+        host.wait_for_log("token *** at carts://shop:***@db/").await;
+        let used = host.cli(&["secret", "list"]).await;
+        assert!(used.contains("default/store/values"), "{used}");
+
+        put(second).await;
+        host.wait_for_log("a secret of a provider's process has a new value")
+            .await;
+        let after = process(&host).await;
+        assert!(after["pid"] != before && after["ends"] == 0, "{before} {after}");
+
+        // The host detects automatically that the file has changed.
+        std::fs::write(files.path().join("pin"), "n3w-pin\n").unwrap();
+        eventually("it has the file's value", async || {
+            told().contains("CARTS_PIN=n3w-pin\n")
+        })
+        .await;
+        let last = process(&host).await;
+        assert!(last["pid"] != after["pid"] && last["ends"] == 0, "{after} {last}");
+
+        let shown = [
+            host.cli(&["get", "providers", "--output", "json"]).await,
+            host.cli(&["get", "app", "store", "--output", "json"]).await,
+            get(host.monitor, "/metrics").await.text().to_owned(),
+            host.log(),
+        ];
+        for text in shown {
+            for value in [first, second, "s3cret%2F", "s3cond%2F", "f1le-pin", "n3w-pin"] {
+                assert!(!text.contains(value), "{value}: {text}");
+            }
+        }
+        // Deleting the secret does not stop the running process.
+        host.cli(&["secret", "delete", "store/token"]).await;
+        assert_eq!(
+            process(&host).await["pid"],
+            last["pid"],
+            "it ended with its secret"
+        );
+        host.stop();
+        assert_eq!(programs.running(&[]), [0_u32; 0]);
     }
-    // Deleting the secret does not stop the running process.
-    host.cli(&["secret", "delete", "store/token"]).await;
-    assert_eq!(
-        process(&host).await["pid"],
-        last["pid"],
-        "it ended with its secret"
-    );
-    host.stop();
-    assert_eq!(programs.running(&[]), [0_u32; 0]);
 }

@@ -338,44 +338,6 @@ async fn unchanged_actor_needs_no_evidence_if_another_call_is_judged() {
 }
 
 #[tokio::test]
-async fn call_that_used_a_replaced_backend_is_not_judged() {
-    let servers = [Redis::start(), Redis::start()];
-    let [first, second] = servers
-        .each_ref()
-        .map(|server| format!("redis, config: {{ url: '{}' }}", server.url()));
-    let work = |keys, db| {
-        Work {
-            keys,
-            db,
-            more: REHEARSED,
-            ..Work::with("")
-        }
-        .file()
-    };
-    let host = Weft::app(&work(&first, "sqlite"), &[]);
-    assert_eq!(host.get("/kv/get?key=a").await.status, 200);
-    recorded(&host, 1).await;
-    let unjudged = "any successful call: the provider keys gets another backend or server";
-    let tuned = first.replace("url:", "timeoutMs: 9000, url:");
-    let postgres = format!(
-        "postgres, config: {{ url: 'postgres://127.0.0.1:{}/work' }}",
-        free_port()
-    );
-    for (keys, db, expected) in [
-        (&*second, "sqlite", unjudged),
-        ("memory", "sqlite", unjudged),
-        (&tuned, "sqlite", "1 same"),
-        (&first, &postgres, "1 same"),
-    ] {
-        assert_has(&report(&host, &work(keys, db)).await, expected);
-    }
-    assert_has(
-        &shell(&work(&second, "sqlite"), Some(&host), 1, "weft deploy app.yaml"),
-        unjudged,
-    );
-}
-
-#[tokio::test]
 async fn call_that_stored_a_job_in_a_replaced_backend_is_not_judged() {
     let app = Work {
         more: REHEARSED,
@@ -411,5 +373,47 @@ async fn change_without_a_rollout_warns_that_it_is_not_rehearsed() {
     for (command, warns) in [("plan --rehearse", true), ("deploy", true), ("deploy", false)] {
         let output = shell(&app, Some(&host), 0, &format!("weft {command} app.yaml"));
         assert_eq!(output.contains("without a rehearsal"), warns, "{output}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn call_that_used_a_replaced_backend_is_not_judged() {
+        let servers = [Redis::start(), Redis::start()];
+        let [first, second] = servers
+            .each_ref()
+            .map(|server| format!("redis, config: {{ url: '{}' }}", server.url()));
+        let work = |keys, db| {
+            Work {
+                keys,
+                db,
+                more: REHEARSED,
+                ..Work::with("")
+            }
+            .file()
+        };
+        let host = Weft::app(&work(&first, "sqlite"), &[]);
+        assert_eq!(host.get("/kv/get?key=a").await.status, 200);
+        recorded(&host, 1).await;
+        let unjudged = "any successful call: the provider keys gets another backend or server";
+        let tuned = first.replace("url:", "timeoutMs: 9000, url:");
+        let postgres = format!(
+            "postgres, config: {{ url: 'postgres://127.0.0.1:{}/work' }}",
+            free_port()
+        );
+        for (keys, db, expected) in [
+            (&*second, "sqlite", unjudged),
+            ("memory", "sqlite", unjudged),
+            (&tuned, "sqlite", "1 same"),
+            (&first, &postgres, "1 same"),
+        ] {
+            assert_has(&report(&host, &work(keys, db)).await, expected);
+        }
+        assert_has(
+            &shell(&work(&second, "sqlite"), Some(&host), 1, "weft deploy app.yaml"),
+            unjudged,
+        );
     }
 }

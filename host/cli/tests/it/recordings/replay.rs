@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use weft_servers::{Postgres, Redis, eventually, when};
 
 use crate::calls::link_options::Work;
-use crate::support::guests::RAFFLE;
+use crate::support::guests::{HELLO, HELLO_ASYNC, HELLO_JS, HELLO_PYTHON, RAFFLE};
 use crate::support::terminal::Terminal;
 use crate::support::{AppFile, Weft, assert_has, command, empty, guest, request, send};
 use crate::telemetry::console::run_with;
@@ -166,53 +166,6 @@ async fn secret_is_in_no_recording_and_no_output_and_a_replay_without_it_is_not_
 }
 
 #[tokio::test]
-async fn credentials_are_opened_only_for_a_replay_and_are_saved_only_on_request() {
-    let app = raffle("buggy", "record: failures");
-    let host = Weft::app(&app, &[]);
-    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
-    let guarded = request("GET", "/guarded").header("Authorization", "Bearer users-sesame");
-    assert_eq!(send(host.http, guarded.body(empty()).unwrap()).await.status, 500);
-    let id = &recorded(&host, 1).await[0];
-    assert_has(
-        &run(1, &format!("weft replay {id} --download copy; weft replay copy")),
-        "authorization: Bearer ***",
-    );
-    assert_has(
-        &shell(&app, None, 3, "weft replay copy"),
-        "the sealed credentials were replaced",
-    );
-    shell(
-        &app,
-        None,
-        1,
-        &format!(
-            "weft replay copy --root-key {}/root.key",
-            host.data.path().display()
-        ),
-    );
-    assert_has(
-        &run(3, &format!("weft replay {id} --save tests")),
-        "the result depends on the credentials",
-    );
-    run(
-        0,
-        &format!("weft replay {id} --save tests --header 'Authorization: Bearer test-sesame'"),
-    );
-    assert_has(&shell(&app, None, 1, "weft test"), "behind the guard");
-    for folder in [
-        host.data.path().join("recordings"),
-        app.path().with_file_name("copy"),
-        app.path().with_file_name("tests"),
-    ] {
-        assert!(
-            !contents(&folder).contains("users-sesame"),
-            "{}",
-            folder.display()
-        );
-    }
-}
-
-#[tokio::test]
 async fn replay_stops_at_a_call_that_was_not_recorded_and_writes_nothing() {
     let app = raffle("fixed", "record: 100%");
     let host = Weft::app(&app, &[]);
@@ -279,27 +232,6 @@ async fn dropped_call_differs_only_if_its_callee_wrote() {
 }
 
 #[tokio::test]
-async fn result_that_depends_on_the_value_of_a_secret_is_not_judged_with_another_value() {
-    let app = raffle("buggy", "record: 100%");
-    let host = Weft::app(&app, &[]);
-    let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
-    fs::copy(guest("secret"), app.path().with_file_name("buggy.wasm")).unwrap();
-    run(
-        0,
-        "printf production-value | weft secret put raffle/key && weft deploy app.yaml --set actors.api.secrets.key=secret:key --set actors.api.links=null",
-    );
-    host.get("/key").await;
-    let id = &recorded(&host, 1).await[0];
-    for with in ["", "--with buggy.wasm"] {
-        run(0, &format!("KEY=production-value weft replay {id} {with}"));
-        assert_has(
-            &run(3, &format!("KEY=short weft replay {id} {with}")),
-            "do not reproduce the original",
-        );
-    }
-}
-
-#[tokio::test]
 async fn failed_write_is_a_condition_and_a_new_app_gets_no_recordings_of_its_namesake() {
     let app = raffle("fixed", "record: 100%");
     let host = Weft::app(&app, &[]);
@@ -356,12 +288,17 @@ async fn incomplete_recording_says_why_and_is_not_judged() {
 }
 
 #[tokio::test]
-async fn every_language_trigger_and_capability_replays_without_its_host() {
+async fn every_trigger_and_capability_replays_without_its_host() {
+    replay_triggers_and_capabilities([HELLO, HELLO_ASYNC]).await;
+}
+
+/// Records and replays a call of each trigger and capability, and of two guests that need no link.
+async fn replay_triggers_and_capabilities([first, second]: [&str; 2]) {
     let guests = guest("hello").parent().unwrap().display().to_string();
     let keys = "wasi:keyvalue: { provider: keys }";
     let actors = [
-        ("hello-js", String::new()),
-        ("hello-python", String::new()),
+        (first, String::new()),
+        (second, String::new()),
         ("service", "test:call: { actor: service }".to_owned()),
         (
             "fetch",
@@ -410,11 +347,11 @@ schedules: [{{ actor: messenger, every: '0 0 29 2 *', call: GET /heard/scheduled
     host.cli(&["sql", "work", "CREATE TABLE ran (name TEXT, attempt BIGINT)"])
         .await;
     let requests = [
-        "GET /hello-js",
-        "GET /hello-python",
+        &format!("GET /{first}"),
+        &format!("GET /{second}"),
         "GET /service/call-many/5",
         "POST /service/shout",
-        &format!("GET /fetch?url=http://{}/hello-js", host.http),
+        &format!("GET /fetch?url=http://{}/{first}", host.http),
         "POST /blob/container?container=c",
         "PUT /blob/object?container=c&name=o",
         "GET /blob/object?container=c&name=o",
@@ -442,41 +379,6 @@ schedules: [{{ actor: messenger, every: '0 0 29 2 *', call: GET /heard/scheduled
         "called",
     ] {
         assert_has(&replays, part);
-    }
-}
-
-/// The fixture was recorded with the components of release 0.2.0, and with a build of `raffle`. It must never be regenerated.
-#[test]
-fn format_1_replays_however_its_file_was_saved_and_a_damaged_file_is_an_error() {
-    let (tests, app) = (
-        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests")),
-        AppFile::new(""),
-    );
-    for folder in ["released/fe629c92/components", "recordings/artifacts"] {
-        for file in fs::read_dir(tests.join(folder)).unwrap().map(Result::unwrap) {
-            app.beside(
-                &format!("artifacts/{}", file.file_name().display()),
-                fs::read(file.path()).unwrap(),
-            );
-        }
-    }
-    let text = fs::read_to_string(tests.join("recordings/format-1.jsonl")).unwrap();
-    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    let utf_16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
-    for bytes in [text.as_bytes(), windows.as_bytes(), &utf_16] {
-        assert_eq!(
-            assert_all_same(&app.beside("saved.json", bytes)).len(),
-            text.lines().count()
-        );
-    }
-    for (damaged, message) in [
-        (&text[..100], "at line 1"),
-        ("", "it is empty"),
-        ("[]", "not a recording"),
-        (r#"{"version": 3}"#, "upgrade weft"),
-    ] {
-        app.beside("saved.json", damaged);
-        assert_has(&shell(&app, None, 3, "weft replay saved.json"), message);
     }
 }
 
@@ -527,12 +429,132 @@ fn replay_under_load(count: usize, apps: &str) {
 }
 
 #[test]
-fn concurrent_requests_on_three_hosts_replay_without_any_server() {
-    replay_under_load(100, "shop");
-}
-
-#[test]
 #[ignore = "builds Conduit: `cargo xtask soak --only conduit` runs it"]
 fn conduit_and_the_shop_replay_a_thousand_requests() {
     replay_under_load(1_000, "shop,conduit");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn credentials_are_opened_only_for_a_replay_and_are_saved_only_on_request() {
+        let app = raffle("buggy", "record: failures");
+        let host = Weft::app(&app, &[]);
+        let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+        let guarded = request("GET", "/guarded").header("Authorization", "Bearer users-sesame");
+        assert_eq!(send(host.http, guarded.body(empty()).unwrap()).await.status, 500);
+        let id = &recorded(&host, 1).await[0];
+        assert_has(
+            &run(1, &format!("weft replay {id} --download copy; weft replay copy")),
+            "authorization: Bearer ***",
+        );
+        assert_has(
+            &shell(&app, None, 3, "weft replay copy"),
+            "the sealed credentials were replaced",
+        );
+        shell(
+            &app,
+            None,
+            1,
+            &format!(
+                "weft replay copy --root-key {}/root.key",
+                host.data.path().display()
+            ),
+        );
+        assert_has(
+            &run(3, &format!("weft replay {id} --save tests")),
+            "the result depends on the credentials",
+        );
+        run(
+            0,
+            &format!("weft replay {id} --save tests --header 'Authorization: Bearer test-sesame'"),
+        );
+        assert_has(&shell(&app, None, 1, "weft test"), "behind the guard");
+        for folder in [
+            host.data.path().join("recordings"),
+            app.path().with_file_name("copy"),
+            app.path().with_file_name("tests"),
+        ] {
+            assert!(
+                !contents(&folder).contains("users-sesame"),
+                "{}",
+                folder.display()
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn result_that_depends_on_the_value_of_a_secret_is_not_judged_with_another_value() {
+        let app = raffle("buggy", "record: 100%");
+        let host = Weft::app(&app, &[]);
+        let run = |code, commands: &str| shell(&app, Some(&host), code, commands);
+        fs::copy(guest("secret"), app.path().with_file_name("buggy.wasm")).unwrap();
+        run(
+            0,
+            "printf production-value | weft secret put raffle/key && weft deploy app.yaml --set actors.api.secrets.key=secret:key --set actors.api.links=null",
+        );
+        host.get("/key").await;
+        let id = &recorded(&host, 1).await[0];
+        for with in ["", "--with buggy.wasm"] {
+            run(0, &format!("KEY=production-value weft replay {id} {with}"));
+            assert_has(
+                &run(3, &format!("KEY=short weft replay {id} {with}")),
+                "do not reproduce the original",
+            );
+        }
+    }
+
+    /// The fixture was recorded with the components of release 0.2.0, and with a build of `raffle`. It must never be regenerated.
+    #[test]
+    fn format_1_replays_however_its_file_was_saved_and_a_damaged_file_is_an_error() {
+        let (tests, app) = (
+            Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests")),
+            AppFile::new(""),
+        );
+        for folder in ["released/fe629c92/components", "recordings/artifacts"] {
+            for file in fs::read_dir(tests.join(folder)).unwrap().map(Result::unwrap) {
+                app.beside(
+                    &format!("artifacts/{}", file.file_name().display()),
+                    fs::read(file.path()).unwrap(),
+                );
+            }
+        }
+        let text = fs::read_to_string(tests.join("recordings/format-1.jsonl")).unwrap();
+        let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let utf_16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
+        for bytes in [text.as_bytes(), windows.as_bytes(), &utf_16] {
+            assert_eq!(
+                assert_all_same(&app.beside("saved.json", bytes)).len(),
+                text.lines().count()
+            );
+        }
+        for (damaged, message) in [
+            (&text[..100], "at line 1"),
+            ("", "it is empty"),
+            ("[]", "not a recording"),
+            (r#"{"version": 3}"#, "upgrade weft"),
+        ] {
+            app.beside("saved.json", damaged);
+            assert_has(&shell(&app, None, 3, "weft replay saved.json"), message);
+        }
+    }
+}
+
+mod languages {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_language_trigger_and_capability_replays_without_its_host() {
+        replay_triggers_and_capabilities([HELLO_JS, HELLO_PYTHON]).await;
+    }
+}
+
+mod browser {
+    use super::*;
+
+    #[test]
+    fn concurrent_requests_on_three_hosts_replay_without_any_server() {
+        replay_under_load(100, "shop");
+    }
 }

@@ -8,38 +8,6 @@ use crate::support::Weft;
 use crate::support::lattice::Lattice;
 
 #[tokio::test]
-async fn data_folders_of_a_released_lattice_are_opened_and_its_hosts_agree() {
-    for release in releases() {
-        let nats = Nats::start("");
-        let start = |name: &str, args: &[&str]| Weft::host(&nats.url(), name, args, folder(&release, name));
-        // The follower serves from its copy of the records before a controller runs.
-        let second = start("h2", &[]);
-        eventually("the follower has compiled its actors", async || {
-            when(second.get("/mix").await.text().to_owned(), |text| {
-                text == "same\n"
-            })
-        })
-        .await;
-        let first = start("h1", &["--controller"]);
-        let lattice = Lattice {
-            nats,
-            hosts: vec![first, second],
-        };
-        lattice.wait_for_members(2).await;
-        lattice.settle().await;
-        for host in &lattice.hosts {
-            assert_stored_data(host).await;
-        }
-        let placed = lattice.cli(&["get", "actors", "callee", "--output", "json"]);
-        assert!(placed.contains("h2"), "{placed}");
-        // The follower accepts changes, because its copy comes from the same control store.
-        lattice.cli(&["delete", "app", "kept"]);
-        lattice.settle().await;
-        assert_eq!(lattice.hosts[1].get("/mix").await.status, 404);
-    }
-}
-
-#[tokio::test]
 async fn version_and_the_list_of_hosts_name_the_commit() {
     let version = String::from_utf8(crate::support::weft(&["--version"]).stdout).unwrap();
     let commit = env!("WEFT_COMMIT");
@@ -56,18 +24,6 @@ async fn wait_for_three_voters(host: &Weft) {
         })
     })
     .await;
-}
-
-#[tokio::test]
-async fn data_folders_of_three_controllers_are_opened_and_they_agree() {
-    let replicated: Vec<_> = releases()
-        .into_iter()
-        .filter(|release| release.join("v1").exists())
-        .collect();
-    assert!(!replicated.is_empty());
-    for release in replicated {
-        three_controllers_agree(&release).await;
-    }
 }
 
 async fn three_controllers_agree(release: &std::path::Path) {
@@ -90,5 +46,54 @@ async fn three_controllers_agree(release: &std::path::Path) {
     lattice.settle_with(u64::MAX).await;
     for host in &lattice.hosts {
         assert!(!host.cli(&["get", "quotas"]).await.contains("press"));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn data_folders_of_a_released_lattice_are_opened_and_its_hosts_agree() {
+        for release in releases() {
+            let nats = Nats::start("");
+            let start =
+                |name: &str, args: &[&str]| Weft::host(&nats.url(), name, args, folder(&release, name));
+            // The follower serves from its copy of the records before a controller runs.
+            let second = start("h2", &[]);
+            eventually("the follower has compiled its actors", async || {
+                when(second.get("/mix").await.text().to_owned(), |text| {
+                    text == "same\n"
+                })
+            })
+            .await;
+            let first = start("h1", &["--controller"]);
+            let lattice = Lattice {
+                nats,
+                hosts: vec![first, second],
+            };
+            lattice.wait_for_members(2).await;
+            lattice.settle().await;
+            for host in &lattice.hosts {
+                assert_stored_data(host).await;
+            }
+            let placed = lattice.cli(&["get", "actors", "callee", "--output", "json"]);
+            assert!(placed.contains("h2"), "{placed}");
+            // The follower accepts changes, because its copy comes from the same control store.
+            lattice.cli(&["delete", "app", "kept"]);
+            lattice.settle().await;
+            assert_eq!(lattice.hosts[1].get("/mix").await.status, 404);
+        }
+    }
+
+    #[tokio::test]
+    async fn data_folders_of_three_controllers_are_opened_and_they_agree() {
+        let replicated: Vec<_> = releases()
+            .into_iter()
+            .filter(|release| release.join("v1").exists())
+            .collect();
+        assert!(!replicated.is_empty());
+        for release in replicated {
+            three_controllers_agree(&release).await;
+        }
     }
 }

@@ -46,39 +46,43 @@ pub(crate) async fn beside_host_of_level(lattice: &Lattice, level: u32, work: im
     }
 }
 
-#[tokio::test]
-async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
-    let lattice = Lattice::of_with(1, "", &["--label", "region=eu"]).await;
-    let deploys = async {
-        for (part, feature) in [
-            (
-                "providers: { p: { capability: messaging, backend: outside } }",
-                "external messaging providers",
-            ),
-            (
-                "providers: { p: { capability: custom, backend: outside, exports: {} } }",
-                "custom providers",
-            ),
-            (
-                &format!(
-                    "actors: {{ a: {{ component: {}, preinitialize: true }} }}",
-                    component(HELLO)
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn new_settings_are_rejected_while_a_host_announces_an_older_level() {
+        let lattice = Lattice::of_with(1, "", &["--label", "region=eu"]).await;
+        let deploys = async {
+            for (part, feature) in [
+                (
+                    "providers: { p: { capability: messaging, backend: outside } }",
+                    "external messaging providers",
                 ),
-                "`preinitialize`",
-            ),
-            (
-                &format!(
-                    "record: failures\nactors: {{ a: {{ component: {} }} }}",
-                    component(HELLO)
+                (
+                    "providers: { p: { capability: custom, backend: outside, exports: {} } }",
+                    "custom providers",
                 ),
-                "`record`",
-            ),
-        ] {
-            let app = AppFile::new(&format!("apiVersion: weft/v1\nname: new\n{part}"));
-            let output = lattice.hosts[0].try_cli(&["deploy", &app.arg()]).await;
-            assert!(!output.status.success(), "{part}");
-            assert_has(&String::from_utf8_lossy(&output.stderr), feature);
-        }
-    };
-    beside_host_of_level(&lattice, 10, deploys).await;
+                (
+                    &format!(
+                        "actors: {{ a: {{ component: {}, preinitialize: true }} }}",
+                        component(HELLO)
+                    ),
+                    "`preinitialize`",
+                ),
+                (
+                    &format!(
+                        "record: failures\nactors: {{ a: {{ component: {} }} }}",
+                        component(HELLO)
+                    ),
+                    "`record`",
+                ),
+            ] {
+                let app = AppFile::new(&format!("apiVersion: weft/v1\nname: new\n{part}"));
+                let output = lattice.hosts[0].try_cli(&["deploy", &app.arg()]).await;
+                assert!(!output.status.success(), "{part}");
+                assert_has(&String::from_utf8_lossy(&output.stderr), feature);
+            }
+        };
+        beside_host_of_level(&lattice, 10, deploys).await;
+    }
 }

@@ -195,31 +195,6 @@ async fn secrets_links_and_digests_are_no_way_around_the_policy() {
 }
 
 #[tokio::test]
-async fn a_namespace_over_its_disk_limit_can_read_and_delete_but_not_write() {
-    let lattice = Lattice::of(1).await;
-    let rest = "providers: { p: { capability: key-value, backend: redb } }\nroutes: [{ actor: web }]";
-    lattice
-        .deploy(&app(
-            "team",
-            "web",
-            &(web(KV, "links: { 'wasi:keyvalue': { provider: p } }") + rest),
-        ))
-        .await;
-    let host = &lattice.hosts[0];
-    assert_eq!(host.send("PUT", "/b/k", vec![b'x'; 100_000]).await.status, 200);
-    lattice.cli(&["policy", "limit", "team", "disk", "64KiB"]);
-    host.cli_until(&["get", "conditions"], "disk").await;
-    assert_eq!(host.send("PUT", "/b/other", "x").await.status, 500);
-    assert_eq!(host.get("/b/k").await.body.len(), 100_000);
-    assert_eq!(host.send("DELETE", "/b/k", "").await.status, 200);
-    lattice.cli(&["policy", "limit", "team", "disk", "none"]);
-    weft_servers::eventually("writes work", async || {
-        host.send("PUT", "/b/other", "x").await.status == 200
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn readers_do_not_see_the_arguments_or_variables_of_commands() {
     let lattice = Lattice::of_with(2, "", &["--admin", "127.0.0.1:0"]).await;
     let rest = "providers: { p: { capability: key-value, backend: outside, host: h1, command: [p, --pw=hidden1], env: { PW: hidden2 } } }";
@@ -262,5 +237,34 @@ fn variables_that_load_other_code_are_rejected_for_everyone() {
             "{variable}: {}",
             String::from_utf8_lossy(&output.stderr)
         );
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_namespace_over_its_disk_limit_can_read_and_delete_but_not_write() {
+        let lattice = Lattice::of(1).await;
+        let rest = "providers: { p: { capability: key-value, backend: redb } }\nroutes: [{ actor: web }]";
+        lattice
+            .deploy(&app(
+                "team",
+                "web",
+                &(web(KV, "links: { 'wasi:keyvalue': { provider: p } }") + rest),
+            ))
+            .await;
+        let host = &lattice.hosts[0];
+        assert_eq!(host.send("PUT", "/b/k", vec![b'x'; 100_000]).await.status, 200);
+        lattice.cli(&["policy", "limit", "team", "disk", "64KiB"]);
+        host.cli_until(&["get", "conditions"], "disk").await;
+        assert_eq!(host.send("PUT", "/b/other", "x").await.status, 500);
+        assert_eq!(host.get("/b/k").await.body.len(), 100_000);
+        assert_eq!(host.send("DELETE", "/b/k", "").await.status, 200);
+        lattice.cli(&["policy", "limit", "team", "disk", "none"]);
+        weft_servers::eventually("writes work", async || {
+            host.send("PUT", "/b/other", "x").await.status == 200
+        })
+        .await;
     }
 }

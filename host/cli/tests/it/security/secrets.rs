@@ -310,12 +310,15 @@ async fn redis_password_is_rotated_under_load_without_failed_calls() {
     assert!(healed.await, "the new password is not used: {}", weft.log());
 }
 
-#[tokio::test]
-async fn postgres_role_and_password_are_rotated_under_load_without_failed_calls() {
-    let server = Postgres::start();
-    let sql = component(SQL);
-    let app = AppFile::new(&format!(
-        "
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn postgres_role_and_password_are_rotated_under_load_without_failed_calls() {
+        let server = Postgres::start();
+        let sql = component(SQL);
+        let app = AppFile::new(&format!(
+            "
 apiVersion: weft/v1
 name: tables
 actors:
@@ -331,126 +334,127 @@ providers:
 routes:
   - actor: sql
 "
-    ));
-    let weft = Weft::up(&[], &[], &[], Arc::new(tempfile::tempdir().unwrap()));
-    must_put(&weft, "tables/address", server.url()).await;
-    weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
-    let execute = async |statement: &str| {
-        let body = serde_json::json!({ "sql": statement }).to_string();
-        let done = weft.send("POST", "/execute", body).await;
-        assert_eq!(done.status, 200, "{statement}: {}", done.text());
-    };
-    execute("CREATE TABLE t (n BIGINT)").await;
-    execute("CREATE ROLE next LOGIN PASSWORD 'new' SUPERUSER").await;
-    let visit = async |_: usize, _: usize| execute("INSERT INTO t VALUES (1)").await;
-    Load::during(6, visit, async |load| {
-        load.more(50).await;
-        let next = format!("postgres://next:new@127.0.0.1:{}/weft", server.port());
-        must_put(&weft, "address", next).await;
-        load.more(50).await;
-    })
-    .await;
-    let body = serde_json::json!({ "sql": "SELECT current_user" }).to_string();
-    let user = weft.send("POST", "/query", body).await;
-    assert!(user.text().contains("next"), "{}", user.text());
-}
+        ));
+        let weft = Weft::up(&[], &[], &[], Arc::new(tempfile::tempdir().unwrap()));
+        must_put(&weft, "tables/address", server.url()).await;
+        weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+        let execute = async |statement: &str| {
+            let body = serde_json::json!({ "sql": statement }).to_string();
+            let done = weft.send("POST", "/execute", body).await;
+            assert_eq!(done.status, 200, "{statement}: {}", done.text());
+        };
+        execute("CREATE TABLE t (n BIGINT)").await;
+        execute("CREATE ROLE next LOGIN PASSWORD 'new' SUPERUSER").await;
+        let visit = async |_: usize, _: usize| execute("INSERT INTO t VALUES (1)").await;
+        Load::during(6, visit, async |load| {
+            load.more(50).await;
+            let next = format!("postgres://next:new@127.0.0.1:{}/weft", server.port());
+            must_put(&weft, "address", next).await;
+            load.more(50).await;
+        })
+        .await;
+        let body = serde_json::json!({ "sql": "SELECT current_user" }).to_string();
+        let user = weft.send("POST", "/query", body).await;
+        assert!(user.text().contains("next"), "{}", user.text());
+    }
 
-#[tokio::test]
-async fn secret_values_appear_in_no_log_response_metric_or_file() {
-    let (right, wrong, typed) = ("s3cret-right-9f2", "s3cret-wrong-7c1", "s3cret-typed-5d0");
-    let server = Redis::start();
-    server.cli(&[
-        "acl",
-        "setuser",
-        "weft",
-        "on",
-        &format!(">{right}"),
-        "~*",
-        "+@all",
-    ]);
-    let app = kv_with_secrets(&server);
-    let clear = AppFile::new(&format!(
-        "
+    #[tokio::test]
+    async fn secret_values_appear_in_no_log_response_metric_or_file() {
+        let (right, wrong, typed) = ("s3cret-right-9f2", "s3cret-wrong-7c1", "s3cret-typed-5d0");
+        let server = Redis::start();
+        server.cli(&[
+            "acl",
+            "setuser",
+            "weft",
+            "on",
+            &format!(">{right}"),
+            "~*",
+            "+@all",
+        ]);
+        let app = kv_with_secrets(&server);
+        let clear = AppFile::new(&format!(
+            "
 apiVersion: weft/v1
 name: clear
 providers:
   values: {{ capability: key-value, backend: redis, config: {{ url: \"redis://weft:{typed}@127.0.0.1:1\" }} }}
   odd: {{ capability: key-value, backend: redis, config: {{ url: \"redis://h\", deployment: \"${{secret:odd}}\" }} }}
 "
-    ));
-    let collector = TestCollector::start().await.unwrap();
-    let endpoint = collector.endpoint();
-    let env = [
-        ("WEFT_LOG", "trace"),
-        ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
-        ("OTEL_BSP_SCHEDULE_DELAY", "100"),
-        ("OTEL_TRACES_SAMPLER", "always_on"),
-    ];
-    let weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
-    let mut said = String::new();
-    said += &must_put(&weft, "store/redis-password", right).await;
-    said += &must_put(&weft, "clear/odd", wrong).await;
-    said += &weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
-    let deployed = weft.try_cli(&["deploy", clear.path().to_str().unwrap()]).await;
-    said += &String::from_utf8_lossy(&deployed.stdout);
-    said += &String::from_utf8_lossy(&deployed.stderr);
-    assert!(said.contains("deployment is"), "{said}");
-    assert_eq!(weft.send("PUT", "/one/a", "1").await.status, 200);
+        ));
+        let collector = TestCollector::start().await.unwrap();
+        let endpoint = collector.endpoint();
+        let env = [
+            ("WEFT_LOG", "trace"),
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()),
+            ("OTEL_BSP_SCHEDULE_DELAY", "100"),
+            ("OTEL_TRACES_SAMPLER", "always_on"),
+        ];
+        let weft = Weft::up(&[], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
+        let mut said = String::new();
+        said += &must_put(&weft, "store/redis-password", right).await;
+        said += &must_put(&weft, "clear/odd", wrong).await;
+        said += &weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+        let deployed = weft.try_cli(&["deploy", clear.path().to_str().unwrap()]).await;
+        said += &String::from_utf8_lossy(&deployed.stdout);
+        said += &String::from_utf8_lossy(&deployed.stderr);
+        assert!(said.contains("deployment is"), "{said}");
+        assert_eq!(weft.send("PUT", "/one/a", "1").await.status, 200);
 
-    said += &must_put(&weft, "redis-password", wrong).await;
-    let mut failed = weft.get("/one/a").await;
-    for _ in 0..600 {
-        if failed.status == 403 {
-            break;
+        said += &must_put(&weft, "redis-password", wrong).await;
+        let mut failed = weft.get("/one/a").await;
+        for _ in 0..600 {
+            if failed.status == 403 {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            failed = weft.get("/one/a").await;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        failed = weft.get("/one/a").await;
-    }
-    assert_eq!((failed.status, failed.text()), (403, "access-denied\n"));
-    for kind in [
-        "apps",
-        "actors",
-        "providers",
-        "links",
-        "hosts",
-        "conditions",
-        "secrets",
-    ] {
-        for output in ["text", "json"] {
-            said += &weft.cli(&["get", kind, "--output", output]).await;
+        assert_eq!((failed.status, failed.text()), (403, "access-denied\n"));
+        for kind in [
+            "apps",
+            "actors",
+            "providers",
+            "links",
+            "hosts",
+            "conditions",
+            "secrets",
+        ] {
+            for output in ["text", "json"] {
+                said += &weft.cli(&["get", kind, "--output", output]).await;
+            }
         }
-    }
-    let metrics = crate::support::get(weft.monitor, "/metrics").await;
-    assert!(
-        metrics.text().contains("weft_secret_count 2"),
-        "{}",
-        metrics.text()
-    );
-    said += metrics.text();
-    said += &weft.cli(&["logs"]).await;
-    said += &weft.log();
-    // On shutdown the host exports the spans that it still holds.
-    let data = weft.stop();
-    let spans = collector.spans();
-    assert!(
-        spans.iter().any(|span| span.name.starts_with("GET /")),
-        "the calls were not traced: {spans:?}"
-    );
-    said.extend(spans.iter().map(|span| span.raw.as_str()));
-    said += &format!("{:?}", collector.lines());
-    for value in [right, wrong] {
-        assert!(!said.contains(value), "{value} is told");
-    }
-    // A password in clear text in the manifest is stored in the control store, but never shown.
-    assert!(!said.contains(typed), "{typed} is told");
-    assert!(said.contains("redis://weft:***@127.0.0.1:1"), "{said}");
-    assert!(said.contains("${secret:redis-password}"), "{said}");
-    let disk = contents(data.path());
-    assert!(
-        has(&disk, "db-password") || has(&disk, "redis-password"),
-        "the files were not read"
-    );
-    for value in [right, wrong] {
-        assert!(!has(&disk, value), "{value} is on disk in clear");
+        let metrics = crate::support::get(weft.monitor, "/metrics").await;
+        assert!(
+            metrics.text().contains("weft_secret_count 2"),
+            "{}",
+            metrics.text()
+        );
+        said += metrics.text();
+        said += &weft.cli(&["logs"]).await;
+        said += &weft.log();
+        // On shutdown the host exports the spans that it still holds.
+        let data = weft.stop();
+        let spans = collector.spans();
+        assert!(
+            spans.iter().any(|span| span.name.starts_with("GET /")),
+            "the calls were not traced: {spans:?}"
+        );
+        said.extend(spans.iter().map(|span| span.raw.as_str()));
+        said += &format!("{:?}", collector.lines());
+        for value in [right, wrong] {
+            assert!(!said.contains(value), "{value} is told");
+        }
+        // A password in clear text in the manifest is stored in the control store, but never shown.
+        assert!(!said.contains(typed), "{typed} is told");
+        assert!(said.contains("redis://weft:***@127.0.0.1:1"), "{said}");
+        assert!(said.contains("${secret:redis-password}"), "{said}");
+        let disk = contents(data.path());
+        assert!(
+            has(&disk, "db-password") || has(&disk, "redis-password"),
+            "the files were not read"
+        );
+        for value in [right, wrong] {
+            assert!(!has(&disk, value), "{value} is on disk in clear");
+        }
     }
 }

@@ -67,85 +67,89 @@ fn root_key_can_be_created_before_the_data_folder_exists() {
     assert!(data.join("root.key").is_file());
 }
 
-#[tokio::test]
-async fn host_without_the_root_key_reports_a_condition_until_it_gets_the_key() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("lattice.key");
-    let made = weft(&["secret", "key", "new", "--root-key", file.to_str().unwrap()]);
-    assert!(made.status.success());
-    let mut lattice = Lattice::of_with(1, "", &["--root-key", file.to_str().unwrap()]).await;
-    let url = lattice.nats.url();
-    let bare = Weft::host(&url, "h2", &[], Arc::new(tempfile::tempdir().unwrap()));
-    lattice.hosts.push(bare);
-    lattice.wait_for_members(2).await;
-    let put = put_by("safe/db-password", VALUE, &["--nats", &url]).await;
-    assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
-    let app = secret_app(1);
-    lattice.cli(&["deploy", app.path().to_str().unwrap()]);
-    let bare = &lattice.hosts[1];
-    bare.wait_for_log("which is not among this host's").await;
-    assert_eq!(lattice.hosts[0].get("/password").await.status, 200);
-    assert_eq!(bare.get("/password").await.status, 502);
-    std::fs::copy(&file, bare.data.path().join("root.key")).unwrap();
-    for _ in 0..600 {
-        if bare.get("/password").await.status == 200 {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
-    assert_eq!(bare.get("/password").await.text(), format!("string: {VALUE}"));
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn host_that_lacks_the_newest_key_stops_a_reseal_and_runs_no_actor_without_its_variable() {
-    let mut lattice = Lattice::of(1).await;
-    let (url, data) = (lattice.nats.url(), Arc::new(tempfile::tempdir().unwrap()));
-    for folder in [lattice.hosts[0].data.path(), data.path()] {
+    #[tokio::test]
+    async fn host_without_the_root_key_reports_a_condition_until_it_gets_the_key() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("lattice.key");
+        let made = weft(&["secret", "key", "new", "--root-key", file.to_str().unwrap()]);
+        assert!(made.status.success());
+        let mut lattice = Lattice::of_with(1, "", &["--root-key", file.to_str().unwrap()]).await;
+        let url = lattice.nats.url();
+        let bare = Weft::host(&url, "h2", &[], Arc::new(tempfile::tempdir().unwrap()));
+        lattice.hosts.push(bare);
+        lattice.wait_for_members(2).await;
+        let put = put_by("safe/db-password", VALUE, &["--nats", &url]).await;
+        assert!(put.status.success(), "{}", String::from_utf8_lossy(&put.stderr));
+        let app = secret_app(1);
+        lattice.cli(&["deploy", app.path().to_str().unwrap()]);
+        let bare = &lattice.hosts[1];
+        bare.wait_for_log("which is not among this host's").await;
+        assert_eq!(lattice.hosts[0].get("/password").await.status, 200);
+        assert_eq!(bare.get("/password").await.status, 502);
+        std::fs::copy(&file, bare.data.path().join("root.key")).unwrap();
+        for _ in 0..600 {
+            if bare.get("/password").await.status == 200 {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+        assert_eq!(bare.get("/password").await.text(), format!("string: {VALUE}"));
+    }
+
+    #[tokio::test]
+    async fn host_that_lacks_the_newest_key_stops_a_reseal_and_runs_no_actor_without_its_variable() {
+        let mut lattice = Lattice::of(1).await;
+        let (url, data) = (lattice.nats.url(), Arc::new(tempfile::tempdir().unwrap()));
+        for folder in [lattice.hosts[0].data.path(), data.path()] {
+            assert!(
+                weft(&["secret", "key", "new", "--data", folder.to_str().unwrap()])
+                    .status
+                    .success()
+            );
+        }
+        lattice.hosts.push(Weft::host(&url, "h2", &[], data));
+        lattice.wait_for_members(2).await;
+        let [first, second] = &lattice.hosts[..] else {
+            unreachable!()
+        };
+        assert_has(
+            &first.cli_fails(3, &["secret", "reseal"]).await,
+            ": h2; copy the key file",
+        );
+
         assert!(
-            weft(&["secret", "key", "new", "--data", folder.to_str().unwrap()])
+            super::super::secrets::put(first, "app/key", VALUE)
+                .await
                 .status
                 .success()
         );
-    }
-    lattice.hosts.push(Weft::host(&url, "h2", &[], data));
-    lattice.wait_for_members(2).await;
-    let [first, second] = &lattice.hosts[..] else {
-        unreachable!()
-    };
-    assert_has(
-        &first.cli_fails(3, &["secret", "reseal"]).await,
-        ": h2; copy the key file",
-    );
-
-    assert!(
-        super::secrets::put(first, "app/key", VALUE)
-            .await
-            .status
-            .success()
-    );
-    let app = AppFile::new(&format!(
-        "{{ apiVersion: weft/v1, name: app, routes: [{{ actor: web }}],
+        let app = AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: app, routes: [{{ actor: web }}],
            actors: {{ web: {{ component: {}, env: {{ KEY: '${{secret:key}}' }}, links: {{ test:call: {{ actor: web }} }} }} }} }}",
-        crate::support::lattice::component(SERVICE)
-    ));
-    crate::support::assert_has(
-        &lattice.hosts[0].cli_fails(1, &["deploy", &app.arg()]).await,
-        "on h2: secrets of",
-    );
-    assert_has(first.get("/env").await.text(), VALUE);
-    assert_eq!(
-        second.get("/env").await.problem(),
-        (503, "unavailable".to_owned())
-    );
+            crate::support::lattice::component(SERVICE)
+        ));
+        crate::support::assert_has(
+            &lattice.hosts[0].cli_fails(1, &["deploy", &app.arg()]).await,
+            "on h2: secrets of",
+        );
+        assert_has(first.get("/env").await.text(), VALUE);
+        assert_eq!(
+            second.get("/env").await.problem(),
+            (503, "unavailable".to_owned())
+        );
 
-    std::fs::copy(
-        first.data.path().join("root.key"),
-        second.data.path().join("root.key"),
-    )
-    .unwrap();
-    first.cli(&["secret", "reseal"]).await;
-    weft_servers::eventually("the actor runs", async || {
-        second.get("/env").await.text().contains(VALUE)
-    })
-    .await;
+        std::fs::copy(
+            first.data.path().join("root.key"),
+            second.data.path().join("root.key"),
+        )
+        .unwrap();
+        first.cli(&["secret", "reseal"]).await;
+        weft_servers::eventually("the actor runs", async || {
+            second.get("/env").await.text().contains(VALUE)
+        })
+        .await;
+    }
 }

@@ -161,103 +161,6 @@ pub(crate) fn app(namespace: &str) -> AppFile {
     ))
 }
 
-#[tokio::test]
-async fn clusters_in_two_regions_serve_and_accept_hosts_with_generated_names() {
-    let mut lattice = Secured::start(&["eu", "eu", "us"], "eu=a,eu=b,us=c");
-    lattice.change("add", &["pool", "workers", "--region", "us"]);
-    lattice.hosts.push(lattice.host("pools/workers"));
-    lattice.deploy_calls();
-    lattice.check_calls().await;
-    assert_has(
-        &lattice.admin(&["call", "callee", "test:call/echo.sum", "1, [2, 3], none"]),
-        "6",
-    );
-    assert!(!lattice.admin(&["doctor"]).contains("weft lattice init"));
-    for server in &lattice.servers {
-        assert!(!server.log().contains("Violation"), "{}", server.log());
-    }
-}
-
-#[tokio::test]
-async fn members_have_only_their_own_permissions_until_they_are_revoked() {
-    let lattice = Secured::start(&["eu"], "a");
-    let (url, ca) = (lattice.servers[0].url(), lattice.path("authority/ca.pem"));
-    result_of(
-        command()
-            .args(["get", "apps", "--nats", &url, "--lattice", "prod", "--nats-ca"])
-            .arg(ca),
-    )
-    .unwrap_err();
-    lattice.change("add", &["team", "shop"]);
-    lattice.change("add", &["reader", "shop"]);
-    for name in ["shop/web/cli", "shop/web/weft"] {
-        result_of(
-            command()
-                .args(["lattice", "add"])
-                .arg(lattice.folder.path())
-                .args(["provider", name]),
-        )
-        .unwrap_err();
-    }
-    lattice.admin(&["deploy", &app("bank").arg()]);
-    lattice
-        .run("teams/shop", &["deploy", &app("shop").arg()])
-        .unwrap();
-    let value = lattice.path("value");
-    std::fs::write(&value, "x").unwrap();
-    let put = lattice.run(
-        "teams/shop",
-        &["secret", "put", "web/key", "--from-file", value.to_str().unwrap()],
-    );
-    assert!(put.unwrap().contains("shop/web/key"));
-    let apps = lattice.run("readers/shop", &["get", "apps"]).unwrap();
-    assert!(apps.contains("shop/web") && !apps.contains("bank"), "{apps}");
-    for (member, args) in [
-        ("teams/shop", &["deploy", &app("bank").arg()][..]),
-        ("teams/shop", &["get", "apps", "--namespace", "bank"]),
-        ("teams/shop", &["policy", "allow", "shop", "secret", "*"]),
-        ("readers/shop", &["delete", "app", "shop/web"]),
-    ] {
-        lattice.run(member, args).unwrap_err();
-    }
-    lattice.change("revoke", &["team", "shop"]);
-    lattice.change("renew", &[]);
-    lattice.servers[0].reload();
-    eventually("the team is refused", async || {
-        lattice.run("teams/shop", &["get", "apps"]).is_err()
-    })
-    .await;
-    eventually("the reader is served", async || {
-        lattice.run("readers/shop", &["get", "apps"]).is_ok()
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn admin_api_uses_tls_and_refuses_a_token_once_it_has_expired() {
-    let lattice = Secured::start(&["eu"], "a");
-    let server = lattice.hosts[0].ready["admin_tcp"].as_str().unwrap();
-    let by = |token: &str, more: &[&str]| {
-        result_of(
-            command()
-                .args(["get", "apps", "--server", server])
-                .args(more)
-                .env("WEFT_TOKEN", token.trim()),
-        )
-    };
-    let [lasting, brief] = [("lasting", "30d"), ("brief", "1s")]
-        .map(|(name, time)| lattice.admin(&["token", "create", name, "--role", "reader", "--expires", time]));
-    assert!(lattice.hosts[0].api("/v1/diagnostics")["hosts"][0]["certificates"]["a"].is_u64());
-    let ca = lattice.path("authority/ca.pem");
-    let trusting = ["--server-ca", ca.to_str().unwrap()];
-    by(&lasting, &trusting).unwrap();
-    by(&lasting, &[]).unwrap_err();
-    eventually("the token has expired", async || {
-        by(&brief, &trusting).is_err_and(|error| error.contains("expired"))
-    })
-    .await;
-}
-
 #[test]
 fn init_keeps_a_given_root_key_and_never_overwrites_a_folder() {
     let folder = tempfile::tempdir().unwrap();
@@ -306,47 +209,149 @@ fn a_call_can_take_longer_than_two_minutes() {
     lattice.admin(&["call", "callee", "test:call/echo.wait", "130000"]);
 }
 
-#[tokio::test]
-async fn providers_serve_with_their_own_credentials_and_call_only_permitted_actors() {
-    use crate::providers::custom::{EchoApp, Language};
+mod slow {
+    use super::*;
 
-    let lattice = Secured::start(&["eu"], "eu=h1");
-    let host = &lattice.hosts[0];
-    for (language, name, actor) in [
-        (Language::Rust, "one", "callee"),
-        (Language::Python, "two", "callee"),
-        (Language::Rust, "three", "caller"),
-    ] {
-        let app = EchoApp::new(language);
-        lattice.change(
-            "add",
-            &["provider", &format!("default/{name}/echo"), "--calls", actor],
+    #[tokio::test]
+    async fn clusters_in_two_regions_serve_and_accept_hosts_with_generated_names() {
+        let mut lattice = Secured::start(&["eu", "eu", "us"], "eu=a,eu=b,us=c");
+        lattice.change("add", &["pool", "workers", "--region", "us"]);
+        lattice.hosts.push(lattice.host("pools/workers"));
+        lattice.deploy_calls();
+        lattice.check_calls().await;
+        assert_has(
+            &lattice.admin(&["call", "callee", "test:call/echo.sum", "1, [2, 3], none"]),
+            "6",
         );
-        let mut shell = tokio::process::Command::new("bash");
-        shell
-            .args(["-c", r#"source "$1/env.sh" && exec "$2""#, "-"])
-            .env("VERSION", "one");
-        shell
-            .arg(lattice.path(&format!("providers/default.{name}.echo")))
-            .arg(app.programs().join("echo"));
-        let _process = shell.kill_on_drop(true).spawn().unwrap();
-        let changes = "providers: { echo: { command: null, host: null, env: null } }, actors: { caller: { limits: { timeout: 2s } } }";
-        let overlay = app
-            .0
-            .beside("overlay.yaml", format!("{{ name: {name}, {changes} }}"));
-        lattice.admin(&["deploy", &app.0.arg(), "--overlay", overlay.to_str().unwrap()]);
-        eventually("the provider answers", async || {
-            host.get("/nothing").await.status == 200
+        assert!(!lattice.admin(&["doctor"]).contains("weft lattice init"));
+        for server in &lattice.servers {
+            assert!(!server.log().contains("Violation"), "{}", server.log());
+        }
+    }
+
+    #[tokio::test]
+    async fn members_have_only_their_own_permissions_until_they_are_revoked() {
+        let lattice = Secured::start(&["eu"], "a");
+        let (url, ca) = (lattice.servers[0].url(), lattice.path("authority/ca.pem"));
+        result_of(
+            command()
+                .args(["get", "apps", "--nats", &url, "--lattice", "prod", "--nats-ca"])
+                .arg(ca),
+        )
+        .unwrap_err();
+        lattice.change("add", &["team", "shop"]);
+        lattice.change("add", &["reader", "shop"]);
+        for name in ["shop/web/cli", "shop/web/weft"] {
+            result_of(
+                command()
+                    .args(["lattice", "add"])
+                    .arg(lattice.folder.path())
+                    .args(["provider", name]),
+            )
+            .unwrap_err();
+        }
+        lattice.admin(&["deploy", &app("bank").arg()]);
+        lattice
+            .run("teams/shop", &["deploy", &app("shop").arg()])
+            .unwrap();
+        let value = lattice.path("value");
+        std::fs::write(&value, "x").unwrap();
+        let put = lattice.run(
+            "teams/shop",
+            &["secret", "put", "web/key", "--from-file", value.to_str().unwrap()],
+        );
+        assert!(put.unwrap().contains("shop/web/key"));
+        let apps = lattice.run("readers/shop", &["get", "apps"]).unwrap();
+        assert!(apps.contains("shop/web") && !apps.contains("bank"), "{apps}");
+        for (member, args) in [
+            ("teams/shop", &["deploy", &app("bank").arg()][..]),
+            ("teams/shop", &["get", "apps", "--namespace", "bank"]),
+            ("teams/shop", &["policy", "allow", "shop", "secret", "*"]),
+            ("readers/shop", &["delete", "app", "shop/web"]),
+        ] {
+            lattice.run(member, args).unwrap_err();
+        }
+        lattice.change("revoke", &["team", "shop"]);
+        lattice.change("renew", &[]);
+        lattice.servers[0].reload();
+        eventually("the team is refused", async || {
+            lattice.run("teams/shop", &["get", "apps"]).is_err()
         })
         .await;
-        if actor == "callee" {
-            eventually("the provider reaches the actor", async || {
-                host.get("/mix").await.text() == "same\n"
+        eventually("the reader is served", async || {
+            lattice.run("readers/shop", &["get", "apps"]).is_ok()
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn admin_api_uses_tls_and_refuses_a_token_once_it_has_expired() {
+        let lattice = Secured::start(&["eu"], "a");
+        let server = lattice.hosts[0].ready["admin_tcp"].as_str().unwrap();
+        let by = |token: &str, more: &[&str]| {
+            result_of(
+                command()
+                    .args(["get", "apps", "--server", server])
+                    .args(more)
+                    .env("WEFT_TOKEN", token.trim()),
+            )
+        };
+        let [lasting, brief] = [("lasting", "30d"), ("brief", "1s")].map(|(name, time)| {
+            lattice.admin(&["token", "create", name, "--role", "reader", "--expires", time])
+        });
+        assert!(lattice.hosts[0].api("/v1/diagnostics")["hosts"][0]["certificates"]["a"].is_u64());
+        let ca = lattice.path("authority/ca.pem");
+        let trusting = ["--server-ca", ca.to_str().unwrap()];
+        by(&lasting, &trusting).unwrap();
+        by(&lasting, &[]).unwrap_err();
+        eventually("the token has expired", async || {
+            by(&brief, &trusting).is_err_and(|error| error.contains("expired"))
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn providers_serve_with_their_own_credentials_and_call_only_permitted_actors() {
+        use crate::providers::custom::{EchoApp, Language};
+
+        let lattice = Secured::start(&["eu"], "eu=h1");
+        let host = &lattice.hosts[0];
+        for (language, name, actor) in [
+            (Language::Rust, "one", "callee"),
+            (Language::Python, "two", "callee"),
+            (Language::Rust, "three", "caller"),
+        ] {
+            let app = EchoApp::new(language);
+            lattice.change(
+                "add",
+                &["provider", &format!("default/{name}/echo"), "--calls", actor],
+            );
+            let mut shell = tokio::process::Command::new("bash");
+            shell
+                .args(["-c", r#"source "$1/env.sh" && exec "$2""#, "-"])
+                .env("VERSION", "one");
+            shell
+                .arg(lattice.path(&format!("providers/default.{name}.echo")))
+                .arg(app.programs().join("echo"));
+            let _process = shell.kill_on_drop(true).spawn().unwrap();
+            let changes = "providers: { echo: { command: null, host: null, env: null } }, actors: { caller: { limits: { timeout: 2s } } }";
+            let overlay = app
+                .0
+                .beside("overlay.yaml", format!("{{ name: {name}, {changes} }}"));
+            lattice.admin(&["deploy", &app.0.arg(), "--overlay", overlay.to_str().unwrap()]);
+            eventually("the provider answers", async || {
+                host.get("/nothing").await.status == 200
             })
             .await;
-        } else {
-            assert_ne!(host.get("/mix").await.status, 200);
+            if actor == "callee" {
+                eventually("the provider reaches the actor", async || {
+                    host.get("/mix").await.text() == "same\n"
+                })
+                .await;
+            } else {
+                assert_ne!(host.get("/mix").await.status, 200);
+            }
+            lattice.admin(&["delete", "app", name]);
         }
-        lattice.admin(&["delete", "app", name]);
     }
 }

@@ -60,47 +60,6 @@ async fn metric(weft: &Weft, name: &str, provider: &str) -> String {
 }
 
 #[tokio::test]
-async fn store_with_an_unreachable_server_has_a_condition_until_it_recovers() {
-    let mut server = Redis::start();
-    let weft = Weft::app(&redis_at(&server.url()), &[]);
-    wait_for_state(&weft, "up").await;
-    assert_eq!(metric(&weft, "weft_provider_up", VALUES).await, "1");
-    assert_eq!(first(&weft, "apps").await["conditions"], 0);
-
-    // Only the health check can notice the failure, because no call is made.
-    server.kill();
-    let provider = wait_for_state(&weft, "down").await;
-    assert_ne!(provider["reason"], Value::Null);
-    assert!(provider["since"].as_u64().unwrap() > 1_600_000_000, "{provider}");
-    let link = first(&weft, "links").await;
-    assert!(link["condition"].as_str().unwrap().contains(VALUES), "{link}");
-    // One condition for the provider and one for its link.
-    assert_eq!(first(&weft, "apps").await["conditions"], 2);
-    let listed = weft.cli(&["get", "conditions"]).await;
-    assert!(listed.contains("link default/store/kv wasi:keyvalue"), "{listed}");
-    let table = weft.cli(&["get", "providers"]).await;
-    assert!(table.contains("down since"), "{table}");
-    for _ in 0..3 {
-        let refused = weft.get("/one/a").await;
-        assert_eq!(refused.status, 500);
-        assert!(refused.text().contains("unavailable"), "{}", refused.text());
-    }
-    assert_eq!(metric(&weft, "weft_provider_up", VALUES).await, "0");
-    assert_eq!(metric(&weft, "weft_provider_circuit_open", VALUES).await, "1");
-    assert_eq!(metric(&weft, "weft_provider_refused_total", VALUES).await, "3");
-
-    server.restart();
-    wait_for_state(&weft, "up").await;
-    assert_eq!(weft.send("PUT", "/one/a", "1").await.status, 200);
-    assert_eq!(metric(&weft, "weft_provider_circuit_open", VALUES).await, "0");
-    assert_eq!(metric(&weft, "weft_provider_downs_total", VALUES).await, "1");
-    assert_eq!(first(&weft, "apps").await["conditions"], 0);
-    let log = weft.log();
-    assert_eq!(log.matches("the provider does not answer").count(), 1, "{log}");
-    assert_eq!(log.matches("the provider answers again").count(), 1, "{log}");
-}
-
-#[tokio::test]
 async fn host_starts_with_a_wrong_redis_password_and_reports_it() {
     let server = Redis::start_with(&["--requirepass", "right"]);
     let url = format!("redis://:wrong@127.0.0.1:{}", server.port());
@@ -177,91 +136,6 @@ async fn unreachable_database_or_refused_login_is_a_condition_with_the_reason() 
     );
 }
 
-/// Regression test: messaging providers had no health checks and were reported as `up` while their server was down.
-#[tokio::test]
-async fn unreachable_nats_or_refused_login_is_a_condition_until_it_recovers() {
-    let guest = component(MESSENGER);
-    for backend in ["nats", "jetstream"] {
-        let mut server = Nats::start_with_jetstream("authorization { user: weft, password: secret }");
-        let port = server.port();
-        let with_password = |password: &str| {
-            AppFile::new(&format!(
-                "
-apiVersion: weft/v1
-name: post
-actors:
-  sender: {{ component: {guest}, links: {{ wasmcloud:messaging: {{ provider: events }}, wasi:keyvalue: {{ provider: words }} }} }}
-providers:
-  words: {{ capability: key-value, backend: memory }}
-  events: {{ capability: messaging, backend: {backend}, config: {{ url: \"nats://weft:{password}@127.0.0.1:{port}\" }} }}
-routes:
-  - {{ actor: sender }}
-"
-            ))
-        };
-        let app = with_password("secret");
-        let weft = Weft::app(&app, &[]);
-        let publish = || weft.send("POST", "/publish/orders.created", "one");
-        wait_for_state(&weft, "up").await;
-        assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
-
-        server.kill();
-        // The failed call triggers a health check.
-        assert_ne!(publish().await.status, 200, "{backend}");
-        let provider = wait_for_state(&weft, "down").await;
-        assert_ne!(provider["reason"], Value::Null, "{backend}");
-        let conditions = weft.cli(&["get", "conditions"]).await;
-        for of in [
-            "provider default/post/events",
-            "link default/post/sender wasmcloud:messaging",
-        ] {
-            assert!(conditions.contains(of), "{backend}: {conditions}");
-        }
-        let events = "default/post/events";
-        let refusals = async || {
-            metric(&weft, "weft_provider_refused_total", events)
-                .await
-                .parse::<u64>()
-                .unwrap()
-        };
-        let before = refusals().await;
-        let refused = publish().await;
-        assert!(
-            refused.text().contains("unavailable"),
-            "{backend}: {}",
-            refused.text()
-        );
-        assert!(
-            refusals().await > before,
-            "{backend}: the call did not fail at once"
-        );
-        assert_eq!(metric(&weft, "weft_provider_up", events).await, "0", "{backend}");
-        assert_eq!(
-            metric(&weft, "weft_provider_circuit_open", events).await,
-            "1",
-            "{backend}"
-        );
-
-        server.restart();
-        wait_for_state(&weft, "up").await;
-        assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
-        assert_eq!(first(&weft, "apps").await["conditions"], 0, "{backend}");
-
-        weft.cli(&[
-            "deploy",
-            with_password("wrong").path().to_str().unwrap(),
-            "--immediate",
-        ])
-        .await;
-        let provider = wait_for_state(&weft, "down").await;
-        let reason = provider["reason"].as_str().unwrap();
-        assert!(reason.contains("refuses the user"), "{backend}: {reason}");
-        weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
-        wait_for_state(&weft, "up").await;
-        assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
-    }
-}
-
 /// Regression test: an open provider kept its old connection until the next start, whatever address was deployed.
 #[tokio::test]
 async fn provider_switches_to_a_changed_address_without_failed_calls() {
@@ -319,4 +193,134 @@ async fn changing_the_backend_under_load_fails_no_call() {
         load.more(30).await;
     })
     .await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn store_with_an_unreachable_server_has_a_condition_until_it_recovers() {
+        let mut server = Redis::start();
+        let weft = Weft::app(&redis_at(&server.url()), &[]);
+        wait_for_state(&weft, "up").await;
+        assert_eq!(metric(&weft, "weft_provider_up", VALUES).await, "1");
+        assert_eq!(first(&weft, "apps").await["conditions"], 0);
+
+        // Only the health check can notice the failure, because no call is made.
+        server.kill();
+        let provider = wait_for_state(&weft, "down").await;
+        assert_ne!(provider["reason"], Value::Null);
+        assert!(provider["since"].as_u64().unwrap() > 1_600_000_000, "{provider}");
+        let link = first(&weft, "links").await;
+        assert!(link["condition"].as_str().unwrap().contains(VALUES), "{link}");
+        // One condition for the provider and one for its link.
+        assert_eq!(first(&weft, "apps").await["conditions"], 2);
+        let listed = weft.cli(&["get", "conditions"]).await;
+        assert!(listed.contains("link default/store/kv wasi:keyvalue"), "{listed}");
+        let table = weft.cli(&["get", "providers"]).await;
+        assert!(table.contains("down since"), "{table}");
+        for _ in 0..3 {
+            let refused = weft.get("/one/a").await;
+            assert_eq!(refused.status, 500);
+            assert!(refused.text().contains("unavailable"), "{}", refused.text());
+        }
+        assert_eq!(metric(&weft, "weft_provider_up", VALUES).await, "0");
+        assert_eq!(metric(&weft, "weft_provider_circuit_open", VALUES).await, "1");
+        assert_eq!(metric(&weft, "weft_provider_refused_total", VALUES).await, "3");
+
+        server.restart();
+        wait_for_state(&weft, "up").await;
+        assert_eq!(weft.send("PUT", "/one/a", "1").await.status, 200);
+        assert_eq!(metric(&weft, "weft_provider_circuit_open", VALUES).await, "0");
+        assert_eq!(metric(&weft, "weft_provider_downs_total", VALUES).await, "1");
+        assert_eq!(first(&weft, "apps").await["conditions"], 0);
+        let log = weft.log();
+        assert_eq!(log.matches("the provider does not answer").count(), 1, "{log}");
+        assert_eq!(log.matches("the provider answers again").count(), 1, "{log}");
+    }
+
+    /// Regression test: messaging providers had no health checks and were reported as `up` while their server was down.
+    #[tokio::test]
+    async fn unreachable_nats_or_refused_login_is_a_condition_until_it_recovers() {
+        let guest = component(MESSENGER);
+        for backend in ["nats", "jetstream"] {
+            let mut server = Nats::start_with_jetstream("authorization { user: weft, password: secret }");
+            let port = server.port();
+            let with_password = |password: &str| {
+                AppFile::new(&format!(
+                    "
+apiVersion: weft/v1
+name: post
+actors:
+  sender: {{ component: {guest}, links: {{ wasmcloud:messaging: {{ provider: events }}, wasi:keyvalue: {{ provider: words }} }} }}
+providers:
+  words: {{ capability: key-value, backend: memory }}
+  events: {{ capability: messaging, backend: {backend}, config: {{ url: \"nats://weft:{password}@127.0.0.1:{port}\" }} }}
+routes:
+  - {{ actor: sender }}
+"
+                ))
+            };
+            let app = with_password("secret");
+            let weft = Weft::app(&app, &[]);
+            let publish = || weft.send("POST", "/publish/orders.created", "one");
+            wait_for_state(&weft, "up").await;
+            assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
+
+            server.kill();
+            // The failed call triggers a health check.
+            assert_ne!(publish().await.status, 200, "{backend}");
+            let provider = wait_for_state(&weft, "down").await;
+            assert_ne!(provider["reason"], Value::Null, "{backend}");
+            let conditions = weft.cli(&["get", "conditions"]).await;
+            for of in [
+                "provider default/post/events",
+                "link default/post/sender wasmcloud:messaging",
+            ] {
+                assert!(conditions.contains(of), "{backend}: {conditions}");
+            }
+            let events = "default/post/events";
+            let refusals = async || {
+                metric(&weft, "weft_provider_refused_total", events)
+                    .await
+                    .parse::<u64>()
+                    .unwrap()
+            };
+            let before = refusals().await;
+            let refused = publish().await;
+            assert!(
+                refused.text().contains("unavailable"),
+                "{backend}: {}",
+                refused.text()
+            );
+            assert!(
+                refusals().await > before,
+                "{backend}: the call did not fail at once"
+            );
+            assert_eq!(metric(&weft, "weft_provider_up", events).await, "0", "{backend}");
+            assert_eq!(
+                metric(&weft, "weft_provider_circuit_open", events).await,
+                "1",
+                "{backend}"
+            );
+
+            server.restart();
+            wait_for_state(&weft, "up").await;
+            assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
+            assert_eq!(first(&weft, "apps").await["conditions"], 0, "{backend}");
+
+            weft.cli(&[
+                "deploy",
+                with_password("wrong").path().to_str().unwrap(),
+                "--immediate",
+            ])
+            .await;
+            let provider = wait_for_state(&weft, "down").await;
+            let reason = provider["reason"].as_str().unwrap();
+            assert!(reason.contains("refuses the user"), "{backend}: {reason}");
+            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+            wait_for_state(&weft, "up").await;
+            assert_eq!(publish().await.status, 200, "{backend}: {}", weft.log());
+        }
+    }
 }

@@ -64,111 +64,6 @@ async fn until_more_backups(host: &Weft, count: usize) {
 }
 
 #[tokio::test]
-async fn lattice_that_imported_an_archive_restores_the_originals_backups_and_deletes_none() {
-    let (server, production, folder) = (S3::start(), Lattice::of(1).await, fresh());
-    let (shelf, original) = (bucket(&server), &production.hosts[0]);
-    production.deploy(&saved(EACH_SECOND, "", &shelf)).await;
-    ok(original, "PUT", "/b/k", "of production".to_owned()).await;
-    until_more_backups(original, 3).await;
-    let archive = folder.path().join("lattice.tar").display().to_string();
-    original.cli(&["controller", "export", &archive]).await;
-    { production }.hosts.remove(0).stop();
-
-    let nats = Nats::start("");
-    let copy = Weft::host(&nats.url(), "h1", &["--controller"], fresh());
-    copy.cli(&["controller", "import", &archive]).await;
-    let inherited = eventually("the copy lists the backups", async || {
-        when(names(&copy, false), |names| names.len() >= 2)
-    })
-    .await;
-    assert_has(&copy.cli(&["provider", "backups", "values"]).await, "lattice ");
-    // Recovery needs no --force, because the import has kept the id of the store.
-    copy.cli(&[
-        "provider",
-        "restore",
-        "values",
-        "--backup",
-        inherited.last().unwrap(),
-    ])
-    .await;
-    assert_eq!(copy.get("/b/k").await.text(), "of production");
-    until_more_backups(&copy, 4).await;
-    assert_eq!(names(&copy, false), inherited);
-}
-
-#[tokio::test]
-async fn controller_in_a_copied_data_folder_deletes_none_of_the_originals_backups() {
-    let (server, mut production) = (S3::start(), Lattice::of(1).await);
-    production.deploy(&saved(EACH_SECOND, "", &bucket(&server))).await;
-    until_more_backups(&production.hosts[0], 3).await;
-    let data = production.hosts.remove(0).stop();
-
-    let nats = Nats::start("");
-    let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy_of_folder(data.path()));
-    copy.cli_until(&["events"], "the lattice has a new id").await;
-    until_more_backups(&copy, 4).await;
-    assert!(names(&copy, false).len() >= 2);
-
-    // The copy keeps its new id.
-    let inherited = names(&copy, false);
-    let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy.stop());
-    until_more_backups(&copy, 3).await;
-    assert_eq!(names(&copy, false), inherited);
-}
-
-#[tokio::test]
-async fn controller_in_a_snapshot_of_a_disk_and_its_original_delete_none_of_each_others_backups() {
-    let (server, mut production) = (S3::start(), Lattice::of(1).await);
-    production.deploy(&saved(EACH_SECOND, "", &bucket(&server))).await;
-    until_more_backups(&production.hosts[0], 3).await;
-    let data = production.hosts.remove(0).stop();
-
-    let nats = Nats::start("");
-    let twin = Weft::host(
-        &nats.url(),
-        "h1",
-        &["--controller"],
-        snapshot_of_folder(data.path()),
-    );
-    until_more_backups(&twin, 4).await;
-    // The backups from before the snapshot are the twin's own too, as they are after a reboot.
-    assert!(names(&twin, true).len() >= 4);
-    assert!(names(&twin, false).is_empty());
-    twin.stop();
-
-    let original = Weft::host(&production.nats.url(), "h1", &["--controller"], data);
-    let of_twin = names(&original, false);
-    assert!(of_twin.len() >= 2);
-    until_more_backups(&original, 4).await;
-    assert_eq!(names(&original, false), of_twin);
-}
-
-#[tokio::test]
-async fn backup_of_another_store_needs_force_only_if_it_replaces_data() {
-    let server = S3::start();
-    let first = Weft::app(&saved(EACH_SECOND, "", &bucket(&server)), &[]);
-    ok(&first, "PUT", "/b/k", "of the first".to_owned()).await;
-    until_more_backups(&first, 3).await;
-    first.stop();
-
-    let start = || Weft::app(&saved(RARELY, "", &bucket(&server)), &[]);
-    let empty = start();
-    // A host makes its first backup at once, so the second host starts after the choice.
-    let backup = names(&empty, false).pop_last().unwrap();
-    let used = start();
-    let restore = ["provider", "restore", "values", "--backup", &backup];
-    empty.cli(&restore).await;
-    assert_eq!(empty.get("/b/k").await.text(), "of the first");
-
-    ok(&used, "PUT", "/b/k", "of the second".to_owned()).await;
-    let refused = used.try_cli(&restore).await;
-    assert_has(&String::from_utf8_lossy(&refused.stderr), "is of another store");
-    assert_eq!(used.get("/b/k").await.text(), "of the second");
-    used.cli(&[&restore[..], &["--force"]].concat()).await;
-    assert_eq!(used.get("/b/k").await.text(), "of the first");
-}
-
-#[tokio::test]
 async fn backups_of_a_damaged_database_fail_and_leave_the_good_ones() {
     let app = |every: &str| {
         AppFile::new(&format!(
@@ -198,63 +93,176 @@ async fn backups_of_a_damaged_database_fail_and_leave_the_good_ones() {
     assert_has(&counted, "9000");
 }
 
-#[tokio::test]
-async fn condition_of_a_lost_home_has_the_command_that_restores_its_newest_backup() {
-    let mut lattice = Lattice::of(2).await;
-    let app = saved(EACH_SECOND, "host: h2", "fs, host: h1");
-    lattice.deploy(&app).await;
-    ok(&lattice.hosts[0], "PUT", "/b/k", "saved".to_owned()).await;
-    until_more_backups(&lattice.hosts[0], 3).await;
-    lattice.hosts.pop().unwrap().kill();
+mod slow {
+    use super::*;
 
-    let host = &lattice.hosts[0];
-    let conditions = host
-        .cli_until(&["get", "conditions"], "Its newest backup is")
-        .await;
-    let (_, advice) = conditions.split_once(" old: `weft ").unwrap();
-    let command: Vec<_> = advice.split_once('`').unwrap().0.split(' ').collect();
-    assert!(command.contains(&names(host, true).last().unwrap().as_str()));
-    host.cli(&command).await;
-    assert_eq!(host.get("/b/k").await.text(), "saved");
+    #[tokio::test]
+    async fn condition_of_a_lost_home_has_the_command_that_restores_its_newest_backup() {
+        let mut lattice = Lattice::of(2).await;
+        let app = saved(EACH_SECOND, "host: h2", "fs, host: h1");
+        lattice.deploy(&app).await;
+        ok(&lattice.hosts[0], "PUT", "/b/k", "saved".to_owned()).await;
+        until_more_backups(&lattice.hosts[0], 3).await;
+        lattice.hosts.pop().unwrap().kill();
+
+        let host = &lattice.hosts[0];
+        let conditions = host
+            .cli_until(&["get", "conditions"], "Its newest backup is")
+            .await;
+        let (_, advice) = conditions.split_once(" old: `weft ").unwrap();
+        let command: Vec<_> = advice.split_once('`').unwrap().0.split(' ').collect();
+        assert!(command.contains(&names(host, true).last().unwrap().as_str()));
+        host.cli(&command).await;
+        assert_eq!(host.get("/b/k").await.text(), "saved");
+    }
+
+    #[tokio::test]
+    async fn moves_and_restores_make_the_checks_of_a_deploy_about_the_place() {
+        let mut lattice = Lattice::of(1).await;
+        for name in ["h2", "h3"] {
+            let host = Weft::host(&lattice.nats.url(), name, &["--label", "disk=ssd"], fresh());
+            lattice.hosts.push(host);
+        }
+        lattice.wait_for_members(3).await;
+        let app = saved(RARELY, "hostLabels: { disk: ssd }", "fs, host: h3");
+        lattice.deploy(&app).await;
+        let (host, folder) = (&lattice.hosts[0], fresh());
+        let backup = folder.path().join("backup").display().to_string();
+        host.cli(&["provider", "backup", "values", "--to", &backup]).await;
+
+        if host.api("/v1/providers?name=values")["providers"][0]["host"] != "h2" {
+            host.cli(&["provider", "move", "values", "--to", "h2"]).await;
+        }
+        let moved = ["provider", "move", "values", "--to", "h1"];
+        assert_has(&host.cli_fails(3, &moved).await, "lacks the labels");
+        let beside = host.try_cli(&["provider", "move", "values", "--to", "h3"]).await;
+        assert!(beside.status.success());
+        assert_has(
+            &String::from_utf8_lossy(&beside.stderr),
+            "on the same host as its data",
+        );
+
+        lattice.hosts.pop().unwrap().kill();
+        let host = &lattice.hosts[0];
+        host.cli_until(&["get", "conditions"], "h3, can't be reached")
+            .await;
+        let restore = ["provider", "restore", "values", "--from", &backup, "--to", "h1"];
+        assert_has(&host.cli_fails(3, &restore).await, "lacks the labels");
+        assert!(
+            !host
+                .data
+                .path()
+                .join("providers/default/saved/values.redb")
+                .exists()
+        );
+    }
 }
 
-#[tokio::test]
-async fn moves_and_restores_make_the_checks_of_a_deploy_about_the_place() {
-    let mut lattice = Lattice::of(1).await;
-    for name in ["h2", "h3"] {
-        let host = Weft::host(&lattice.nats.url(), name, &["--label", "disk=ssd"], fresh());
-        lattice.hosts.push(host);
-    }
-    lattice.wait_for_members(3).await;
-    let app = saved(RARELY, "hostLabels: { disk: ssd }", "fs, host: h3");
-    lattice.deploy(&app).await;
-    let (host, folder) = (&lattice.hosts[0], fresh());
-    let backup = folder.path().join("backup").display().to_string();
-    host.cli(&["provider", "backup", "values", "--to", &backup]).await;
+mod services {
+    use super::*;
 
-    if host.api("/v1/providers?name=values")["providers"][0]["host"] != "h2" {
-        host.cli(&["provider", "move", "values", "--to", "h2"]).await;
-    }
-    let moved = ["provider", "move", "values", "--to", "h1"];
-    assert_has(&host.cli_fails(3, &moved).await, "lacks the labels");
-    let beside = host.try_cli(&["provider", "move", "values", "--to", "h3"]).await;
-    assert!(beside.status.success());
-    assert_has(
-        &String::from_utf8_lossy(&beside.stderr),
-        "on the same host as its data",
-    );
+    #[tokio::test]
+    async fn lattice_that_imported_an_archive_restores_the_originals_backups_and_deletes_none() {
+        let (server, production, folder) = (S3::start(), Lattice::of(1).await, fresh());
+        let (shelf, original) = (bucket(&server), &production.hosts[0]);
+        production.deploy(&saved(EACH_SECOND, "", &shelf)).await;
+        ok(original, "PUT", "/b/k", "of production".to_owned()).await;
+        until_more_backups(original, 3).await;
+        let archive = folder.path().join("lattice.tar").display().to_string();
+        original.cli(&["controller", "export", &archive]).await;
+        { production }.hosts.remove(0).stop();
 
-    lattice.hosts.pop().unwrap().kill();
-    let host = &lattice.hosts[0];
-    host.cli_until(&["get", "conditions"], "h3, can't be reached")
+        let nats = Nats::start("");
+        let copy = Weft::host(&nats.url(), "h1", &["--controller"], fresh());
+        copy.cli(&["controller", "import", &archive]).await;
+        let inherited = eventually("the copy lists the backups", async || {
+            when(names(&copy, false), |names| names.len() >= 2)
+        })
         .await;
-    let restore = ["provider", "restore", "values", "--from", &backup, "--to", "h1"];
-    assert_has(&host.cli_fails(3, &restore).await, "lacks the labels");
-    assert!(
-        !host
-            .data
-            .path()
-            .join("providers/default/saved/values.redb")
-            .exists()
-    );
+        assert_has(&copy.cli(&["provider", "backups", "values"]).await, "lattice ");
+        // Recovery needs no --force, because the import has kept the id of the store.
+        copy.cli(&[
+            "provider",
+            "restore",
+            "values",
+            "--backup",
+            inherited.last().unwrap(),
+        ])
+        .await;
+        assert_eq!(copy.get("/b/k").await.text(), "of production");
+        until_more_backups(&copy, 4).await;
+        assert_eq!(names(&copy, false), inherited);
+    }
+
+    #[tokio::test]
+    async fn controller_in_a_copied_data_folder_deletes_none_of_the_originals_backups() {
+        let (server, mut production) = (S3::start(), Lattice::of(1).await);
+        production.deploy(&saved(EACH_SECOND, "", &bucket(&server))).await;
+        until_more_backups(&production.hosts[0], 3).await;
+        let data = production.hosts.remove(0).stop();
+
+        let nats = Nats::start("");
+        let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy_of_folder(data.path()));
+        copy.cli_until(&["events"], "the lattice has a new id").await;
+        until_more_backups(&copy, 4).await;
+        assert!(names(&copy, false).len() >= 2);
+
+        // The copy keeps its new id.
+        let inherited = names(&copy, false);
+        let copy = Weft::host(&nats.url(), "h1", &["--controller"], copy.stop());
+        until_more_backups(&copy, 3).await;
+        assert_eq!(names(&copy, false), inherited);
+    }
+
+    #[tokio::test]
+    async fn controller_in_a_snapshot_of_a_disk_and_its_original_delete_none_of_each_others_backups() {
+        let (server, mut production) = (S3::start(), Lattice::of(1).await);
+        production.deploy(&saved(EACH_SECOND, "", &bucket(&server))).await;
+        until_more_backups(&production.hosts[0], 3).await;
+        let data = production.hosts.remove(0).stop();
+
+        let nats = Nats::start("");
+        let twin = Weft::host(
+            &nats.url(),
+            "h1",
+            &["--controller"],
+            snapshot_of_folder(data.path()),
+        );
+        until_more_backups(&twin, 4).await;
+        // The backups from before the snapshot are the twin's own too, as they are after a reboot.
+        assert!(names(&twin, true).len() >= 4);
+        assert!(names(&twin, false).is_empty());
+        twin.stop();
+
+        let original = Weft::host(&production.nats.url(), "h1", &["--controller"], data);
+        let of_twin = names(&original, false);
+        assert!(of_twin.len() >= 2);
+        until_more_backups(&original, 4).await;
+        assert_eq!(names(&original, false), of_twin);
+    }
+
+    #[tokio::test]
+    async fn backup_of_another_store_needs_force_only_if_it_replaces_data() {
+        let server = S3::start();
+        let first = Weft::app(&saved(EACH_SECOND, "", &bucket(&server)), &[]);
+        ok(&first, "PUT", "/b/k", "of the first".to_owned()).await;
+        until_more_backups(&first, 3).await;
+        first.stop();
+
+        let start = || Weft::app(&saved(RARELY, "", &bucket(&server)), &[]);
+        let empty = start();
+        // A host makes its first backup at once, so the second host starts after the choice.
+        let backup = names(&empty, false).pop_last().unwrap();
+        let used = start();
+        let restore = ["provider", "restore", "values", "--backup", &backup];
+        empty.cli(&restore).await;
+        assert_eq!(empty.get("/b/k").await.text(), "of the first");
+
+        ok(&used, "PUT", "/b/k", "of the second".to_owned()).await;
+        let refused = used.try_cli(&restore).await;
+        assert_has(&String::from_utf8_lossy(&refused.stderr), "is of another store");
+        assert_eq!(used.get("/b/k").await.text(), "of the second");
+        used.cli(&[&restore[..], &["--force"]].concat()).await;
+        assert_eq!(used.get("/b/k").await.text(), "of the first");
+    }
 }

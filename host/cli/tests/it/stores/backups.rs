@@ -110,125 +110,6 @@ pub(crate) async fn count(host: &Weft, n: u64) -> usize {
 }
 
 #[tokio::test]
-async fn backups_taken_under_writes_are_restored_on_another_host_after_the_home_is_destroyed() {
-    let mut lattice = Lattice::of(3).await;
-    deploy(&lattice, "h3").await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = |provider: &str| folder.path().join(provider).display().to_string();
-    let (acknowledged, is_over) = (Cell::new(0), Cell::new(false));
-    let writing = async {
-        while !is_over.get() {
-            write(&lattice.hosts[1], acknowledged.get()).await;
-            acknowledged.set(acknowledged.get() + 1);
-        }
-    };
-    let backing_up = async {
-        eventually("some writes are acknowledged", async || acknowledged.get() >= 30).await;
-        let before = acknowledged.get();
-        for provider in PROVIDERS {
-            succeeded(
-                &run(
-                    &lattice,
-                    &["provider", "backup", provider, "--to", &file(provider)],
-                )
-                .await,
-            );
-        }
-        is_over.set(true);
-        before
-    };
-    let ((), before) = tokio::join!(writing, backing_up);
-    assert!(
-        acknowledged.get() > before,
-        "nothing was written during the backups"
-    );
-    assert_eq!(
-        std::fs::metadata(file("tables")).unwrap().permissions().mode() & 0o777,
-        0o600
-    );
-
-    let destroyed = lattice.hosts.pop().unwrap().kill();
-    std::fs::remove_dir_all(destroyed.path()).unwrap();
-    lattice.wait_for_members(2).await;
-    for provider in PROVIDERS {
-        let restore = [
-            "provider",
-            "restore",
-            provider,
-            "--from",
-            &file(provider),
-            "--to",
-            "h2",
-        ];
-        assert_has(&lattice.cli(&restore), "on h2");
-    }
-    lattice.settle().await;
-    for n in 0..before {
-        assert_eq!(count(&lattice.hosts[0], n).await, 3, "{n}");
-    }
-    write(&lattice.hosts[0], 1_000_000).await;
-}
-
-#[tokio::test]
-async fn restore_refuses_a_damaged_file_and_keeps_the_data_that_it_replaces() {
-    let lattice = Lattice::of(2).await;
-    deploy(&lattice, "h2").await;
-    let (host, folder) = (&lattice.hosts[0], tempfile::tempdir().unwrap());
-    let file = |name: &str| folder.path().join(name).display().to_string();
-    write(host, 1).await;
-    for provider in PROVIDERS {
-        host.cli(&["provider", "backup", provider, "--to", &file(provider)])
-            .await;
-    }
-    write(host, 2).await;
-
-    for (provider, other) in PROVIDERS.into_iter().zip(["tables", "objects", "values"]) {
-        let whole = std::fs::read(file(provider)).unwrap();
-        // Flip one bit in every 512th byte after the first KiB.
-        let changed: Vec<_> = whole
-            .iter()
-            .enumerate()
-            .map(|(at, byte)| byte ^ u8::from(at % 512 == 0 && at > 1024))
-            .collect();
-        let of_another_backend = std::fs::read(file(other)).unwrap();
-        for damaged in [
-            &whole[..whole.len() / 2],
-            &changed,
-            &of_another_backend,
-            b"",
-            b"some text",
-        ] {
-            std::fs::write(file("damaged"), damaged).unwrap();
-            let refused = host
-                .try_cli(&["provider", "restore", provider, "--from", &file("damaged")])
-                .await;
-            assert!(!refused.status.success(), "{provider}, {} bytes", damaged.len());
-        }
-    }
-    // A file that is no backup of this provider is never overwritten.
-    for taken in ["damaged", "tables"] {
-        let before = std::fs::read(file(taken)).unwrap();
-        assert!(
-            !host
-                .try_cli(&["provider", "backup", "values", "--to", &file(taken)])
-                .await
-                .status
-                .success()
-        );
-        assert!(std::fs::read(file(taken)).unwrap() == before);
-    }
-    assert_eq!(count(host, 2).await, 3);
-
-    let restore = |provider, from: &str| lattice.json(&["provider", "restore", provider, "--from", from]);
-    let restored = PROVIDERS.map(|provider| restore(provider, &file(provider)));
-    assert_eq!((count(host, 1).await, count(host, 2).await), (3, 0));
-    for (provider, restored) in PROVIDERS.into_iter().zip(restored) {
-        restore(provider, restored["kept"].as_str().unwrap());
-    }
-    assert_eq!(count(host, 2).await, 3);
-}
-
-#[tokio::test]
 async fn scheduled_backups_are_restored_and_one_that_fails_is_a_condition() {
     let lattice = Lattice::of(2).await;
     let host = &lattice.hosts[0];
@@ -314,31 +195,154 @@ async fn single_host_backs_up_to_each_new_target_and_never_replaces_a_lost_file_
     .await;
 }
 
-#[tokio::test]
-async fn archive_that_is_older_than_a_move_leaves_the_data_where_it_is() {
-    let lattice = Lattice::of(3).await;
-    deploy(&lattice, "h2").await;
-    let (host, folder) = (&lattice.hosts[0], tempfile::tempdir().unwrap());
-    let archive = folder.path().join("lattice.tar").display().to_string();
-    write(host, 1).await;
-    lattice.cli(&["controller", "export", &archive]);
-    for provider in PROVIDERS {
-        lattice.cli(&["provider", "move", provider, "--to", "h3"]);
-    }
-    write(host, 2).await;
+mod slow {
+    use super::*;
 
-    let imported = lattice.cli(&["controller", "import", &archive, "--replace"]);
-    assert_has(&imported, "default/kept/tables stays on h3");
-    lattice.settle().await;
-    assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
-    let files = std::fs::read_dir(lattice.hosts[2].data.path().join("providers/default/kept")).unwrap();
-    let files: Vec<_> = files
-        .map(|file| file.unwrap().file_name().into_string().unwrap())
-        .collect();
-    assert!(
-        !files
-            .iter()
-            .any(|name| name.contains("before") || name.contains("replaced")),
-        "{files:?}"
-    );
+    #[tokio::test]
+    async fn backups_taken_under_writes_are_restored_on_another_host_after_the_home_is_destroyed() {
+        let mut lattice = Lattice::of(3).await;
+        deploy(&lattice, "h3").await;
+        let folder = tempfile::tempdir().unwrap();
+        let file = |provider: &str| folder.path().join(provider).display().to_string();
+        let (acknowledged, is_over) = (Cell::new(0), Cell::new(false));
+        let writing = async {
+            while !is_over.get() {
+                write(&lattice.hosts[1], acknowledged.get()).await;
+                acknowledged.set(acknowledged.get() + 1);
+            }
+        };
+        let backing_up = async {
+            eventually("some writes are acknowledged", async || acknowledged.get() >= 30).await;
+            let before = acknowledged.get();
+            for provider in PROVIDERS {
+                succeeded(
+                    &run(
+                        &lattice,
+                        &["provider", "backup", provider, "--to", &file(provider)],
+                    )
+                    .await,
+                );
+            }
+            is_over.set(true);
+            before
+        };
+        let ((), before) = tokio::join!(writing, backing_up);
+        assert!(
+            acknowledged.get() > before,
+            "nothing was written during the backups"
+        );
+        assert_eq!(
+            std::fs::metadata(file("tables")).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+
+        let destroyed = lattice.hosts.pop().unwrap().kill();
+        std::fs::remove_dir_all(destroyed.path()).unwrap();
+        lattice.wait_for_members(2).await;
+        for provider in PROVIDERS {
+            let restore = [
+                "provider",
+                "restore",
+                provider,
+                "--from",
+                &file(provider),
+                "--to",
+                "h2",
+            ];
+            assert_has(&lattice.cli(&restore), "on h2");
+        }
+        lattice.settle().await;
+        for n in 0..before {
+            assert_eq!(count(&lattice.hosts[0], n).await, 3, "{n}");
+        }
+        write(&lattice.hosts[0], 1_000_000).await;
+    }
+
+    #[tokio::test]
+    async fn restore_refuses_a_damaged_file_and_keeps_the_data_that_it_replaces() {
+        let lattice = Lattice::of(2).await;
+        deploy(&lattice, "h2").await;
+        let (host, folder) = (&lattice.hosts[0], tempfile::tempdir().unwrap());
+        let file = |name: &str| folder.path().join(name).display().to_string();
+        write(host, 1).await;
+        for provider in PROVIDERS {
+            host.cli(&["provider", "backup", provider, "--to", &file(provider)])
+                .await;
+        }
+        write(host, 2).await;
+
+        for (provider, other) in PROVIDERS.into_iter().zip(["tables", "objects", "values"]) {
+            let whole = std::fs::read(file(provider)).unwrap();
+            // Flip one bit in every 512th byte after the first KiB.
+            let changed: Vec<_> = whole
+                .iter()
+                .enumerate()
+                .map(|(at, byte)| byte ^ u8::from(at % 512 == 0 && at > 1024))
+                .collect();
+            let of_another_backend = std::fs::read(file(other)).unwrap();
+            for damaged in [
+                &whole[..whole.len() / 2],
+                &changed,
+                &of_another_backend,
+                b"",
+                b"some text",
+            ] {
+                std::fs::write(file("damaged"), damaged).unwrap();
+                let refused = host
+                    .try_cli(&["provider", "restore", provider, "--from", &file("damaged")])
+                    .await;
+                assert!(!refused.status.success(), "{provider}, {} bytes", damaged.len());
+            }
+        }
+        // A file that is no backup of this provider is never overwritten.
+        for taken in ["damaged", "tables"] {
+            let before = std::fs::read(file(taken)).unwrap();
+            assert!(
+                !host
+                    .try_cli(&["provider", "backup", "values", "--to", &file(taken)])
+                    .await
+                    .status
+                    .success()
+            );
+            assert!(std::fs::read(file(taken)).unwrap() == before);
+        }
+        assert_eq!(count(host, 2).await, 3);
+
+        let restore = |provider, from: &str| lattice.json(&["provider", "restore", provider, "--from", from]);
+        let restored = PROVIDERS.map(|provider| restore(provider, &file(provider)));
+        assert_eq!((count(host, 1).await, count(host, 2).await), (3, 0));
+        for (provider, restored) in PROVIDERS.into_iter().zip(restored) {
+            restore(provider, restored["kept"].as_str().unwrap());
+        }
+        assert_eq!(count(host, 2).await, 3);
+    }
+
+    #[tokio::test]
+    async fn archive_that_is_older_than_a_move_leaves_the_data_where_it_is() {
+        let lattice = Lattice::of(3).await;
+        deploy(&lattice, "h2").await;
+        let (host, folder) = (&lattice.hosts[0], tempfile::tempdir().unwrap());
+        let archive = folder.path().join("lattice.tar").display().to_string();
+        write(host, 1).await;
+        lattice.cli(&["controller", "export", &archive]);
+        for provider in PROVIDERS {
+            lattice.cli(&["provider", "move", provider, "--to", "h3"]);
+        }
+        write(host, 2).await;
+
+        let imported = lattice.cli(&["controller", "import", &archive, "--replace"]);
+        assert_has(&imported, "default/kept/tables stays on h3");
+        lattice.settle().await;
+        assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
+        let files = std::fs::read_dir(lattice.hosts[2].data.path().join("providers/default/kept")).unwrap();
+        let files: Vec<_> = files
+            .map(|file| file.unwrap().file_name().into_string().unwrap())
+            .collect();
+        assert!(
+            !files
+                .iter()
+                .any(|name| name.contains("before") || name.contains("replaced")),
+            "{files:?}"
+        );
+    }
 }

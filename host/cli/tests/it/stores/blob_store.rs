@@ -184,77 +184,12 @@ async fn blob_store_works_alike_in_memory_and_in_files() {
     }
 }
 
-#[tokio::test]
-async fn object_of_64_mib_streams_through_a_host_in_bounded_memory() {
-    let weft = Weft::app(&app("stores", &[("fs", "fs")]), &[]);
-    ok(&weft, "POST", "/fs/container?container=c", "").await;
-    // Load everything that is loaded only once before memory is measured.
-    ok(&weft, "POST", "/fs/fill?container=c&name=small&mib=1", "").await;
-    ok(&weft, "GET", "/fs/check?container=c&name=small&mib=1", "").await;
-    let before = weft.memory_kib("VmHWM");
-    ok(&weft, "POST", "/fs/fill?container=c&name=large&mib=64", "").await;
-    assert_eq!(
-        ok(&weft, "GET", "/fs/check?container=c&name=large&mib=64", "").await,
-        (64 << 20).to_string()
-    );
-    let whole = weft.get("/fs/object?container=c&name=large").await;
-    assert_eq!(whole.body.len(), 64 << 20);
-    let grown = weft.memory_kib("VmHWM") - before;
-    assert!(grown < GROWTH_KIB_MAX, "the host grew by {grown} KiB");
-
-    let list = refused(&weft, "GET", "/fs/object?container=c&name=large&list=1").await;
-    assert!(list.contains("consume it as a stream"), "{list}");
-    let held = ok(&weft, "GET", "/fs/hold?container=c&name=large", "").await;
-    assert!(
-        held.starts_with("16 reads, then: this invocation has too many blob reads"),
-        "{held}"
-    );
-}
-
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let nested = entries.map(|path| if path.is_dir() { files(&path) } else { vec![path] });
     nested.flatten().collect()
-}
-
-#[tokio::test]
-async fn names_of_objects_and_containers_cannot_escape_the_store() {
-    let weft = Weft::app(&app("stores", &[("fs", "fs")]), &[]);
-    let around: Vec<_> = files(weft.data.path());
-    let names = [
-        "../../../../escaped",
-        "/etc/escaped",
-        "..",
-        ".",
-        "a/../../escaped",
-        "..\\escaped",
-        "\0escaped",
-        "%2e%2e/escaped",
-    ];
-    for container in names {
-        let container = escaped(container);
-        ok(&weft, "POST", &format!("/fs/container?container={container}"), "").await;
-        for name in names {
-            let path = format!("/fs/object?container={container}&name={}", escaped(name));
-            ok(&weft, "PUT", &path, name.to_owned()).await;
-        }
-        for name in names {
-            let path = format!("/fs/object?container={container}&name={}", escaped(name));
-            assert_eq!(weft.get(&path).await.text(), name);
-        }
-    }
-    let store = weft
-        .data
-        .path()
-        .join("providers/default/stores/fs.blobs/objects/n.default/a.stores");
-    let made: Vec<_> = files(weft.data.path())
-        .into_iter()
-        .filter(|file| !around.contains(file))
-        .collect();
-    assert_eq!(made.len(), names.len() * names.len());
-    assert!(made.iter().all(|file| file.starts_with(&store)), "{made:?}");
 }
 
 #[tokio::test]
@@ -377,4 +312,73 @@ routes:
         reply.text(),
         "the store is unavailable: this actor is not linked to a blob store"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn object_of_64_mib_streams_through_a_host_in_bounded_memory() {
+        let weft = Weft::app(&app("stores", &[("fs", "fs")]), &[]);
+        ok(&weft, "POST", "/fs/container?container=c", "").await;
+        // Load everything that is loaded only once before memory is measured.
+        ok(&weft, "POST", "/fs/fill?container=c&name=small&mib=1", "").await;
+        ok(&weft, "GET", "/fs/check?container=c&name=small&mib=1", "").await;
+        let before = weft.memory_kib("VmHWM");
+        ok(&weft, "POST", "/fs/fill?container=c&name=large&mib=64", "").await;
+        assert_eq!(
+            ok(&weft, "GET", "/fs/check?container=c&name=large&mib=64", "").await,
+            (64 << 20).to_string()
+        );
+        let whole = weft.get("/fs/object?container=c&name=large").await;
+        assert_eq!(whole.body.len(), 64 << 20);
+        let grown = weft.memory_kib("VmHWM") - before;
+        assert!(grown < GROWTH_KIB_MAX, "the host grew by {grown} KiB");
+
+        let list = refused(&weft, "GET", "/fs/object?container=c&name=large&list=1").await;
+        assert!(list.contains("consume it as a stream"), "{list}");
+        let held = ok(&weft, "GET", "/fs/hold?container=c&name=large", "").await;
+        assert!(
+            held.starts_with("16 reads, then: this invocation has too many blob reads"),
+            "{held}"
+        );
+    }
+
+    #[tokio::test]
+    async fn names_of_objects_and_containers_cannot_escape_the_store() {
+        let weft = Weft::app(&app("stores", &[("fs", "fs")]), &[]);
+        let around: Vec<_> = files(weft.data.path());
+        let names = [
+            "../../../../escaped",
+            "/etc/escaped",
+            "..",
+            ".",
+            "a/../../escaped",
+            "..\\escaped",
+            "\0escaped",
+            "%2e%2e/escaped",
+        ];
+        for container in names {
+            let container = escaped(container);
+            ok(&weft, "POST", &format!("/fs/container?container={container}"), "").await;
+            for name in names {
+                let path = format!("/fs/object?container={container}&name={}", escaped(name));
+                ok(&weft, "PUT", &path, name.to_owned()).await;
+            }
+            for name in names {
+                let path = format!("/fs/object?container={container}&name={}", escaped(name));
+                assert_eq!(weft.get(&path).await.text(), name);
+            }
+        }
+        let store = weft
+            .data
+            .path()
+            .join("providers/default/stores/fs.blobs/objects/n.default/a.stores");
+        let made: Vec<_> = files(weft.data.path())
+            .into_iter()
+            .filter(|file| !around.contains(file))
+            .collect();
+        assert_eq!(made.len(), names.len() * names.len());
+        assert!(made.iter().all(|file| file.starts_with(&store)), "{made:?}");
+    }
 }

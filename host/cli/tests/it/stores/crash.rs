@@ -52,39 +52,43 @@ async fn acknowledged_keys_survive_sigkill_during_writes() {
     }
 }
 
-#[tokio::test]
-async fn acknowledged_orders_survive_sigkill_and_none_is_partial() {
-    let weft = shop::open(&[]).await;
-    let acknowledged = killed_while_writing(&weft, 60, async |client, turn| {
-        let quantity = turn % 12 + 1;
-        let body = json!({
-            "customer": format!("customer {client}"),
-            "lines": [
-                { "product": "rug", "quantity": quantity },
-                { "product": "scarf", "quantity": 1 },
-            ],
-        });
-        let reply = weft.try_send("POST", "/api/orders", body.to_string()).await?;
-        assert_eq!(reply.status, 201, "{}", reply.text());
-        Some(reply.json())
-    })
-    .await;
-    let weft = again(weft.kill());
-    for receipt in &acknowledged {
-        let path = format!("/api/orders/{}", receipt["id"].as_str().unwrap());
-        assert_eq!(weft.get(&path).await.json(), *receipt);
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn acknowledged_orders_survive_sigkill_and_none_is_partial() {
+        let weft = shop::open(&[]).await;
+        let acknowledged = killed_while_writing(&weft, 60, async |client, turn| {
+            let quantity = turn % 12 + 1;
+            let body = json!({
+                "customer": format!("customer {client}"),
+                "lines": [
+                    { "product": "rug", "quantity": quantity },
+                    { "product": "scarf", "quantity": 1 },
+                ],
+            });
+            let reply = weft.try_send("POST", "/api/orders", body.to_string()).await?;
+            assert_eq!(reply.status, 201, "{}", reply.text());
+            Some(reply.json())
+        })
+        .await;
+        let weft = again(weft.kill());
+        for receipt in &acknowledged {
+            let path = format!("/api/orders/{}", receipt["id"].as_str().unwrap());
+            assert_eq!(weft.get(&path).await.json(), *receipt);
+        }
+        let sales = weft.get("/api/sales").await.json();
+        for product in sales["sold"].as_array().unwrap() {
+            assert_eq!(product["counted"], product["summed"], "{sales}");
+        }
+        // Orders that were stored but not acknowledged may be there too, if they are complete.
+        let sold = |product: &str| {
+            let mut sold = sales["sold"].as_array().unwrap().iter();
+            let sold = sold.find(|sold| sold["product"] == product);
+            sold.and_then(|sold| sold["counted"].as_u64()).unwrap()
+        };
+        let of = |receipt: &Value, line: usize| receipt["lines"][line]["quantity"].as_u64().unwrap();
+        assert!(sold("rug") >= acknowledged.iter().map(|receipt| of(receipt, 0)).sum());
+        assert!(sold("scarf") >= acknowledged.len() as u64);
     }
-    let sales = weft.get("/api/sales").await.json();
-    for product in sales["sold"].as_array().unwrap() {
-        assert_eq!(product["counted"], product["summed"], "{sales}");
-    }
-    // Orders that were stored but not acknowledged may be there too, if they are complete.
-    let sold = |product: &str| {
-        let mut sold = sales["sold"].as_array().unwrap().iter();
-        let sold = sold.find(|sold| sold["product"] == product);
-        sold.and_then(|sold| sold["counted"].as_u64()).unwrap()
-    };
-    let of = |receipt: &Value, line: usize| receipt["lines"][line]["quantity"].as_u64().unwrap();
-    assert!(sold("rug") >= acknowledged.iter().map(|receipt| of(receipt, 0)).sum());
-    assert!(sold("scarf") >= acknowledged.len() as u64);
 }

@@ -90,157 +90,6 @@ async fn replace_home(host: &Weft, saved: &Saved) {
     saved.restore(host, &["--to", "h3"]).await;
 }
 
-#[tokio::test]
-async fn replaced_home_that_starts_without_a_leader_acknowledges_nothing_and_reports_its_files() {
-    let mut lattice = Lattice::of(3).await;
-    deploy(&lattice, "h2").await;
-    let saved = Saved::through(&lattice.hosts[0]).await;
-    write(&lattice.hosts[0], 1).await;
-    let data = lattice.hosts.remove(1).kill();
-    let (controller, new_home) = (&lattice.hosts[0], &lattice.hosts[1]);
-    replace_home(controller, &saved).await;
-
-    controller.signal("-STOP");
-    let old_home = Weft::host(&lattice.nats.url(), "h2", &[], data);
-    let early = acknowledged(&old_home, 2).await;
-    controller.signal("-CONT");
-    assert_eq!(early, 0);
-    let n = until_writable(&old_home, 2).await;
-    assert_eq!(count(new_home, n).await, 3);
-
-    // The files have the write that the backup lacks. They stay a condition until a person acts.
-    let old_home = Weft::host(&lattice.nats.url(), "h2", &[], old_home.stop());
-    let conditions = until_each_has(controller, "may hold acknowledged writes").await;
-    assert_has(
-        &controller.cli_fails(1, &["drain", "h2"]).await,
-        "may hold acknowledged writes",
-    );
-    for file in FILES.map(|file| folder_of_stores(&old_home.data).join(file)) {
-        assert_has(&conditions, file.to_str().unwrap());
-        std::fs::rename(&file, file.with_extension("read")).unwrap();
-    }
-    eventually("the conditions end", async || {
-        let conditions = controller.cli(&["get", "conditions"]).await;
-        when(conditions, |conditions| !conditions.contains("abandoned"))
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn home_that_was_replaced_during_a_pause_does_not_write_queued_requests_to_its_files() {
-    let lattice = Lattice::of(3).await;
-    deploy(&lattice, "h2").await;
-    let [controller, old_home, new_home] = &lattice.hosts[..] else {
-        panic!("the lattice has three hosts");
-    };
-    let saved = Saved::through(controller).await;
-    old_home.signal("-STOP");
-    replace_home(controller, &saved).await;
-
-    let queued = join_all((1..=5).map(|n| acknowledged(old_home, n)));
-    let resume = async {
-        // The requests must be in the sockets of the paused host by then.
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-        old_home.signal("-CONT");
-    };
-    let (queued, ()) = tokio::join!(queued, resume);
-    for (n, acknowledged) in (1..).zip(queued) {
-        assert!(count(new_home, n).await >= acknowledged, "the write {n} is lost");
-    }
-    let n = until_writable(old_home, 5).await;
-    assert_eq!(count(new_home, n).await, 3);
-}
-
-#[tokio::test]
-async fn home_that_is_cut_off_keeps_serving_and_its_files_can_be_read_as_the_condition_says() {
-    let mut lattice = Lattice::of(1).await;
-    let (proxy, fresh) = (Proxy::to(lattice.nats.port()), crate::lattice::controllers::fresh);
-    let through_proxy = format!("nats://127.0.0.1:{}", proxy.port());
-    let start = move || Weft::host(&through_proxy, "h2", &[], fresh());
-    let home = tokio::task::spawn_blocking(start).await.unwrap();
-    let other = Weft::host(&lattice.nats.url(), "h3", &[], fresh());
-    lattice.hosts.extend([home, other]);
-    lattice.wait_for_members(3).await;
-    let (controller, home) = (&lattice.hosts[0], &lattice.hosts[1]);
-    controller.cli(&["deploy", &app("h2").arg()]).await;
-    super::backups::prepare(controller).await;
-    let saved = Saved::through(controller).await;
-
-    proxy.cut();
-    replace_home(controller, &saved).await;
-    write(home, 1).await;
-    proxy.heal();
-    until_each_has(controller, "may hold acknowledged writes").await;
-    assert_eq!(count(controller, 1).await, 0);
-
-    let scratch = Weft::app(&app(""), &[]);
-    for (provider, file) in PROVIDERS.into_iter().zip(FILES) {
-        let file = folder_of_stores(&home.data).join(file).display().to_string();
-        scratch
-            .cli(&["provider", "restore", provider, "--from", &file])
-            .await;
-    }
-    assert_eq!(count(&scratch, 1).await, 3);
-    assert_has(&scratch.cli(&["kv", "list", "default/kept"]).await, "1");
-}
-
-#[tokio::test]
-async fn stores_are_open_when_a_deploy_returns_on_a_controller_that_has_just_started() {
-    for _ in 0..5 {
-        let nats = weft_servers::Nats::start("");
-        let host = Weft::host(
-            &nats.url(),
-            "h1",
-            &["--controller"],
-            crate::lattice::controllers::fresh(),
-        );
-        host.cli(&["deploy", &app("h1").arg()]).await;
-        assert_eq!(host.api("/v1/conditions")["conditions"], serde_json::json!([]));
-    }
-}
-
-#[tokio::test]
-async fn home_whose_controllers_are_gone_serves_after_the_local_override() {
-    let mut lattice = Lattice::of(2).await;
-    deploy(&lattice, "h2").await;
-    write(&lattice.hosts[0], 1).await;
-    let data = lattice.hosts.pop().unwrap().stop();
-    lattice.hosts.pop().unwrap().kill();
-
-    let home = Weft::host(&lattice.nats.url(), "h2", &[], data);
-    let file = home.data.path().join("trust-records");
-    until_each_has(&home, &format!("touch {}", file.display())).await;
-    assert_eq!(acknowledged(&home, 2).await, 0);
-    std::fs::write(&file, "").unwrap();
-    until_writable(&home, 2).await;
-    assert_eq!(count(&home, 1).await, 3);
-    assert!(!file.exists(), "the override must apply only once");
-}
-
-#[tokio::test]
-async fn only_controller_needs_nats_to_confirm_itself_only_if_it_has_had_other_hosts() {
-    for hosts in [1, 2] {
-        let mut lattice = Lattice::of(hosts).await;
-        deploy(&lattice, "h1").await;
-        let peers = lattice.hosts[0].data.path().join("peers");
-        eventually("the controller has noted its peers", async || {
-            std::fs::read_to_string(&peers).is_ok_and(|text| (text.trim() == "none") == (hosts == 1))
-        })
-        .await;
-        let data = lattice.hosts.remove(0).kill();
-        lattice.hosts.clear();
-        lattice.nats.kill();
-
-        let controller = Weft::host(&lattice.nats.url(), "h1", &["--controller"], data);
-        if hosts > 1 {
-            until_each_has(&controller, "can't reach NATS").await;
-            assert_eq!(acknowledged(&controller, 1).await, 0);
-            lattice.nats.restart();
-        }
-        until_writable(&controller, 1).await;
-    }
-}
-
 async fn single_host() -> Weft {
     let host = Weft::app(&app(""), &[]);
     super::backups::prepare(&host).await;
@@ -361,42 +210,6 @@ async fn file_that_was_replaced_while_open_is_still_a_condition_after_a_crash() 
     until_writable(&host, 3).await;
 }
 
-#[tokio::test]
-async fn deploy_warns_about_a_file_that_went_missing_while_its_app_was_deleted() {
-    let lattice = Lattice::of(2).await;
-    deploy(&lattice, "h2").await;
-    let (host, app) = (&lattice.hosts[0], app("h2"));
-    // A restore waits until the store has its record.
-    Saved::through(host).await.restore(host, &[]).await;
-    host.cli(&["delete", "app", "kept"]).await;
-    lattice.settle().await;
-    std::fs::remove_file(folder_of_stores(&lattice.hosts[1].data).join(FILES[0])).unwrap();
-    let warnings = String::from_utf8(host.try_cli(&["deploy", &app.arg()]).await.stderr).unwrap();
-    assert_has(&warnings, "default/kept/values starts empty");
-    assert_eq!(warnings.matches("starts empty").count(), 1, "{warnings}");
-}
-
-#[tokio::test]
-async fn import_keeps_serving_stores_that_were_restored_before_it() {
-    let (lost, recovered) = (Lattice::of(1).await, Lattice::of(1).await);
-    deploy(&lost, "h1").await;
-    write(&lost.hosts[0], 1).await;
-    Saved::through(&lost.hosts[0])
-        .await
-        .restore(&lost.hosts[0], &[])
-        .await;
-    let saved = Saved::through(&lost.hosts[0]).await;
-    lost.cli(&["controller", "export", &saved.file("archive")]);
-
-    recovered.deploy(&app("h1")).await;
-    let host = &recovered.hosts[0];
-    saved.restore(host, &[]).await;
-    write(host, 2).await;
-    recovered.cli(&["controller", "import", &saved.file("archive"), "--replace"]);
-    recovered.settle().await;
-    assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
-}
-
 /// Exports the records of `host` once they have the identities of all stores.
 async fn export_with_identities(host: &Weft, archive: &str) {
     eventually("the identities are recorded", async || {
@@ -410,27 +223,6 @@ async fn export_with_identities(host: &Weft, archive: &str) {
     .await;
 }
 
-#[tokio::test]
-async fn import_does_not_take_an_empty_store_for_the_archives_because_its_host_has_restarted() {
-    let (lost, mut other, folder) = (
-        Lattice::of(1).await,
-        Lattice::of(1).await,
-        crate::lattice::controllers::fresh(),
-    );
-    deploy(&lost, "h1").await;
-    write(&lost.hosts[0], 1).await;
-    let archive = folder.path().join("archive").display().to_string();
-    export_with_identities(&lost.hosts[0], &archive).await;
-
-    deploy(&other, "h1").await;
-    export_with_identities(&other.hosts[0], &format!("{archive}-other")).await;
-    let data = other.hosts.remove(0).stop();
-    let host = Weft::host(&other.nats.url(), "h1", &["--controller"], data);
-    until_writable(&host, 1).await;
-    host.cli(&["controller", "import", &archive, "--replace"]).await;
-    until_each_has(&host, "is not the provider's current data").await;
-}
-
 /// Starts `weft` with `args` and a small file system for its stores. Returns the host, and the path of a file on that file
 /// system.
 fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {
@@ -440,50 +232,266 @@ fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {
     (host, stores.join("filler"))
 }
 
-#[tokio::test]
-async fn stores_move_off_a_full_disk_whatever_their_schema() {
-    let mut lattice = Lattice::of(1).await;
-    let (home, filler) = on_small_disk(&["host", "--nats", &lattice.nats.url(), "--name", "h2"]);
-    lattice.hosts.push(home);
-    lattice.wait_for_members(2).await;
-    deploy(&lattice, "h2").await;
-    let host = &lattice.hosts[0];
-    host.cli(&["sql", "kept", "CREATE VIEW v AS SELECT n FROM t"])
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn replaced_home_that_starts_without_a_leader_acknowledges_nothing_and_reports_its_files() {
+        let mut lattice = Lattice::of(3).await;
+        deploy(&lattice, "h2").await;
+        let saved = Saved::through(&lattice.hosts[0]).await;
+        write(&lattice.hosts[0], 1).await;
+        let data = lattice.hosts.remove(1).kill();
+        let (controller, new_home) = (&lattice.hosts[0], &lattice.hosts[1]);
+        replace_home(controller, &saved).await;
+
+        controller.signal("-STOP");
+        let old_home = Weft::host(&lattice.nats.url(), "h2", &[], data);
+        let early = acknowledged(&old_home, 2).await;
+        controller.signal("-CONT");
+        assert_eq!(early, 0);
+        let n = until_writable(&old_home, 2).await;
+        assert_eq!(count(new_home, n).await, 3);
+
+        // The files have the write that the backup lacks. They stay a condition until a person acts.
+        let old_home = Weft::host(&lattice.nats.url(), "h2", &[], old_home.stop());
+        let conditions = until_each_has(controller, "may hold acknowledged writes").await;
+        assert_has(
+            &controller.cli_fails(1, &["drain", "h2"]).await,
+            "may hold acknowledged writes",
+        );
+        for file in FILES.map(|file| folder_of_stores(&old_home.data).join(file)) {
+            assert_has(&conditions, file.to_str().unwrap());
+            std::fs::rename(&file, file.with_extension("read")).unwrap();
+        }
+        eventually("the conditions end", async || {
+            let conditions = controller.cli(&["get", "conditions"]).await;
+            when(conditions, |conditions| !conditions.contains("abandoned"))
+        })
         .await;
-    write(host, 1).await;
-    fill(&filler);
-    until_each_has(host, "or move the store").await;
-    for provider in PROVIDERS {
-        host.cli(&["provider", "move", provider, "--to", "h1"]).await;
     }
-    write(host, 2).await;
-    assert_eq!(count(host, 1).await, 3);
+
+    #[tokio::test]
+    async fn home_that_was_replaced_during_a_pause_does_not_write_queued_requests_to_its_files() {
+        let lattice = Lattice::of(3).await;
+        deploy(&lattice, "h2").await;
+        let [controller, old_home, new_home] = &lattice.hosts[..] else {
+            panic!("the lattice has three hosts");
+        };
+        let saved = Saved::through(controller).await;
+        old_home.signal("-STOP");
+        replace_home(controller, &saved).await;
+
+        let queued = join_all((1..=5).map(|n| acknowledged(old_home, n)));
+        let resume = async {
+            // The requests must be in the sockets of the paused host by then.
+            tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+            old_home.signal("-CONT");
+        };
+        let (queued, ()) = tokio::join!(queued, resume);
+        for (n, acknowledged) in (1..).zip(queued) {
+            assert!(count(new_home, n).await >= acknowledged, "the write {n} is lost");
+        }
+        let n = until_writable(old_home, 5).await;
+        assert_eq!(count(new_home, n).await, 3);
+    }
+
+    #[tokio::test]
+    async fn home_that_is_cut_off_keeps_serving_and_its_files_can_be_read_as_the_condition_says() {
+        let mut lattice = Lattice::of(1).await;
+        let (proxy, fresh) = (Proxy::to(lattice.nats.port()), crate::lattice::controllers::fresh);
+        let through_proxy = format!("nats://127.0.0.1:{}", proxy.port());
+        let start = move || Weft::host(&through_proxy, "h2", &[], fresh());
+        let home = tokio::task::spawn_blocking(start).await.unwrap();
+        let other = Weft::host(&lattice.nats.url(), "h3", &[], fresh());
+        lattice.hosts.extend([home, other]);
+        lattice.wait_for_members(3).await;
+        let (controller, home) = (&lattice.hosts[0], &lattice.hosts[1]);
+        controller.cli(&["deploy", &app("h2").arg()]).await;
+        super::super::backups::prepare(controller).await;
+        let saved = Saved::through(controller).await;
+
+        proxy.cut();
+        replace_home(controller, &saved).await;
+        write(home, 1).await;
+        proxy.heal();
+        until_each_has(controller, "may hold acknowledged writes").await;
+        assert_eq!(count(controller, 1).await, 0);
+
+        let scratch = Weft::app(&app(""), &[]);
+        for (provider, file) in PROVIDERS.into_iter().zip(FILES) {
+            let file = folder_of_stores(&home.data).join(file).display().to_string();
+            scratch
+                .cli(&["provider", "restore", provider, "--from", &file])
+                .await;
+        }
+        assert_eq!(count(&scratch, 1).await, 3);
+        assert_has(&scratch.cli(&["kv", "list", "default/kept"]).await, "1");
+    }
+
+    #[tokio::test]
+    async fn stores_are_open_when_a_deploy_returns_on_a_controller_that_has_just_started() {
+        for _ in 0..5 {
+            let nats = weft_servers::Nats::start("");
+            let host = Weft::host(
+                &nats.url(),
+                "h1",
+                &["--controller"],
+                crate::lattice::controllers::fresh(),
+            );
+            host.cli(&["deploy", &app("h1").arg()]).await;
+            assert_eq!(host.api("/v1/conditions")["conditions"], serde_json::json!([]));
+        }
+    }
+
+    #[tokio::test]
+    async fn home_whose_controllers_are_gone_serves_after_the_local_override() {
+        let mut lattice = Lattice::of(2).await;
+        deploy(&lattice, "h2").await;
+        write(&lattice.hosts[0], 1).await;
+        let data = lattice.hosts.pop().unwrap().stop();
+        lattice.hosts.pop().unwrap().kill();
+
+        let home = Weft::host(&lattice.nats.url(), "h2", &[], data);
+        let file = home.data.path().join("trust-records");
+        until_each_has(&home, &format!("touch {}", file.display())).await;
+        assert_eq!(acknowledged(&home, 2).await, 0);
+        std::fs::write(&file, "").unwrap();
+        until_writable(&home, 2).await;
+        assert_eq!(count(&home, 1).await, 3);
+        assert!(!file.exists(), "the override must apply only once");
+    }
+
+    #[tokio::test]
+    async fn only_controller_needs_nats_to_confirm_itself_only_if_it_has_had_other_hosts() {
+        for hosts in [1, 2] {
+            let mut lattice = Lattice::of(hosts).await;
+            deploy(&lattice, "h1").await;
+            let peers = lattice.hosts[0].data.path().join("peers");
+            eventually("the controller has noted its peers", async || {
+                std::fs::read_to_string(&peers).is_ok_and(|text| (text.trim() == "none") == (hosts == 1))
+            })
+            .await;
+            let data = lattice.hosts.remove(0).kill();
+            lattice.hosts.clear();
+            lattice.nats.kill();
+
+            let controller = Weft::host(&lattice.nats.url(), "h1", &["--controller"], data);
+            if hosts > 1 {
+                until_each_has(&controller, "can't reach NATS").await;
+                assert_eq!(acknowledged(&controller, 1).await, 0);
+                lattice.nats.restart();
+            }
+            until_writable(&controller, 1).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn deploy_warns_about_a_file_that_went_missing_while_its_app_was_deleted() {
+        let lattice = Lattice::of(2).await;
+        deploy(&lattice, "h2").await;
+        let (host, app) = (&lattice.hosts[0], app("h2"));
+        // A restore waits until the store has its record.
+        Saved::through(host).await.restore(host, &[]).await;
+        host.cli(&["delete", "app", "kept"]).await;
+        lattice.settle().await;
+        std::fs::remove_file(folder_of_stores(&lattice.hosts[1].data).join(FILES[0])).unwrap();
+        let warnings = String::from_utf8(host.try_cli(&["deploy", &app.arg()]).await.stderr).unwrap();
+        assert_has(&warnings, "default/kept/values starts empty");
+        assert_eq!(warnings.matches("starts empty").count(), 1, "{warnings}");
+    }
+
+    #[tokio::test]
+    async fn import_keeps_serving_stores_that_were_restored_before_it() {
+        let (lost, recovered) = (Lattice::of(1).await, Lattice::of(1).await);
+        deploy(&lost, "h1").await;
+        write(&lost.hosts[0], 1).await;
+        Saved::through(&lost.hosts[0])
+            .await
+            .restore(&lost.hosts[0], &[])
+            .await;
+        let saved = Saved::through(&lost.hosts[0]).await;
+        lost.cli(&["controller", "export", &saved.file("archive")]);
+
+        recovered.deploy(&app("h1")).await;
+        let host = &recovered.hosts[0];
+        saved.restore(host, &[]).await;
+        write(host, 2).await;
+        recovered.cli(&["controller", "import", &saved.file("archive"), "--replace"]);
+        recovered.settle().await;
+        assert_eq!((count(host, 1).await, count(host, 2).await), (3, 3));
+    }
+
+    #[tokio::test]
+    async fn import_does_not_take_an_empty_store_for_the_archives_because_its_host_has_restarted() {
+        let (lost, mut other, folder) = (
+            Lattice::of(1).await,
+            Lattice::of(1).await,
+            crate::lattice::controllers::fresh(),
+        );
+        deploy(&lost, "h1").await;
+        write(&lost.hosts[0], 1).await;
+        let archive = folder.path().join("archive").display().to_string();
+        export_with_identities(&lost.hosts[0], &archive).await;
+
+        deploy(&other, "h1").await;
+        export_with_identities(&other.hosts[0], &format!("{archive}-other")).await;
+        let data = other.hosts.remove(0).stop();
+        let host = Weft::host(&other.nats.url(), "h1", &["--controller"], data);
+        until_writable(&host, 1).await;
+        host.cli(&["controller", "import", &archive, "--replace"]).await;
+        until_each_has(&host, "is not the provider's current data").await;
+    }
 }
 
-#[tokio::test]
-async fn full_disk_is_a_condition_until_there_is_space_again() {
-    let app = app("");
-    let (host, filler) = on_small_disk(&["up", &app.arg()]);
-    super::backups::prepare(&host).await;
-    fill(&filler);
+mod kernel {
+    use super::*;
 
-    let large = "x".repeat(500_000);
-    let row = json!({ "sql": "CREATE TABLE large AS SELECT zeroblob(500000)" }).to_string();
-    let mut keys = 0..;
-    eventually("the key-value store has used its spare pages", async || {
-        let path = format!("/values/b/large-{}", keys.next().unwrap());
-        host.send("PUT", &path, large.clone()).await.status != 200
-    })
-    .await;
-    assert_ne!(host.send("POST", "/tables/execute", row).await.status, 200);
-    let object = host.send("PUT", "/objects/object?container=c&name=large", large);
-    assert_ne!(object.await.status, 200);
-    until_each_has(&host, "is full").await;
+    #[tokio::test]
+    async fn stores_move_off_a_full_disk_whatever_their_schema() {
+        let mut lattice = Lattice::of(1).await;
+        let (home, filler) = on_small_disk(&["host", "--nats", &lattice.nats.url(), "--name", "h2"]);
+        lattice.hosts.push(home);
+        lattice.wait_for_members(2).await;
+        deploy(&lattice, "h2").await;
+        let host = &lattice.hosts[0];
+        host.cli(&["sql", "kept", "CREATE VIEW v AS SELECT n FROM t"])
+            .await;
+        write(host, 1).await;
+        fill(&filler);
+        until_each_has(host, "or move the store").await;
+        for provider in PROVIDERS {
+            host.cli(&["provider", "move", provider, "--to", "h1"]).await;
+        }
+        write(host, 2).await;
+        assert_eq!(count(host, 1).await, 3);
+    }
 
-    std::fs::remove_file(&filler).unwrap();
-    until_writable(&host, 0).await;
-    eventually("the conditions end", async || {
-        host.api("/v1/conditions")["conditions"] == json!([])
-    })
-    .await;
+    #[tokio::test]
+    async fn full_disk_is_a_condition_until_there_is_space_again() {
+        let app = app("");
+        let (host, filler) = on_small_disk(&["up", &app.arg()]);
+        super::super::backups::prepare(&host).await;
+        fill(&filler);
+
+        let large = "x".repeat(500_000);
+        let row = json!({ "sql": "CREATE TABLE large AS SELECT zeroblob(500000)" }).to_string();
+        let mut keys = 0..;
+        eventually("the key-value store has used its spare pages", async || {
+            let path = format!("/values/b/large-{}", keys.next().unwrap());
+            host.send("PUT", &path, large.clone()).await.status != 200
+        })
+        .await;
+        assert_ne!(host.send("POST", "/tables/execute", row).await.status, 200);
+        let object = host.send("PUT", "/objects/object?container=c&name=large", large);
+        assert_ne!(object.await.status, 200);
+        until_each_has(&host, "is full").await;
+
+        std::fs::remove_file(&filler).unwrap();
+        until_writable(&host, 0).await;
+        eventually("the conditions end", async || {
+            host.api("/v1/conditions")["conditions"] == json!([])
+        })
+        .await;
+    }
 }

@@ -391,21 +391,6 @@ async fn run(backend: Backend, seeds: std::ops::Range<u64>, cleans_up: bool) {
     assert!(operations > 0, "no operation has succeeded");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn short_run_of_keys_on_nats_matches_the_model() {
-    run(Backend::KeysOnNats, 1..2, false).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn short_run_of_objects_in_a_folder_matches_the_model() {
-    run(Backend::ObjectsInFolder, 1..2, false).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn short_run_of_messages_on_jetstream_matches_the_model() {
-    run(Backend::MessagesOnJetStream, 1..2, false).await;
-}
-
 /// Defines the long form for each backend. `WEFT_MODEL_SEEDS` contains the first seed and the number of seeds.
 macro_rules! long_runs {
     ($($name:ident: $backend:ident,)*) => {$(
@@ -438,4 +423,23 @@ long_runs! {
     keys_in_a_replicated_store: ReplicatedKeys,
     objects_in_a_replicated_store: ReplicatedObjects,
     messages_in_a_replicated_store: ReplicatedMessages,
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn short_run_of_keys_on_nats_matches_the_model() {
+        run(Backend::KeysOnNats, 1..2, false).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn short_run_of_objects_in_a_folder_matches_the_model() {
+        run(Backend::ObjectsInFolder, 1..2, false).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn short_run_of_messages_on_jetstream_matches_the_model() {
+        run(Backend::MessagesOnJetStream, 1..2, false).await;
+    }
 }

@@ -93,16 +93,6 @@ async fn post(weft: &Weft, path: &str, body: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn values_of_each_postgres_type_are_returned_or_reported_as_unsupported() {
-    let server = Postgres::start();
-    let weft = Weft::app(&on(&server), &[]);
-    let reply = weft.get("/values").await;
-    assert_eq!(reply.status, 200, "{}", reply.text());
-    let found: Vec<_> = reply.text().lines().collect();
-    assert_eq!(found, VALUES.lines().collect::<Vec<_>>());
-}
-
-#[tokio::test]
 async fn statements_run_singly_prepared_and_in_atomic_batches() {
     let server = Postgres::start();
     let weft = Weft::app(&on(&server), &[]);
@@ -167,23 +157,36 @@ async fn wasmcloud_postgres_link_to_another_database_is_refused() {
     assert!(error.contains(told), "{error}");
 }
 
-#[tokio::test]
-async fn revoked_access_to_a_database_is_reported_as_an_error_of_the_interface() {
-    let server = Postgres::start();
-    let offers = |allow: &str| {
-        format!(
-            "
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn values_of_each_postgres_type_are_returned_or_reported_as_unsupported() {
+        let server = Postgres::start();
+        let weft = Weft::app(&on(&server), &[]);
+        let reply = weft.get("/values").await;
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        let found: Vec<_> = reply.text().lines().collect();
+        assert_eq!(found, VALUES.lines().collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn revoked_access_to_a_database_is_reported_as_an_error_of_the_interface() {
+        let server = Postgres::start();
+        let offers = |allow: &str| {
+            format!(
+                "
 apiVersion: weft/v1
 name: offers
 providers:
   tables: {{ capability: sql, backend: postgres, config: {{ url: \"{}\" }}{allow} }}
 ",
-            server.url()
-        )
-    };
-    let guest = component(POSTGRES);
-    let wants = AppFile::new(&format!(
-        "
+                server.url()
+            )
+        };
+        let guest = component(POSTGRES);
+        let wants = AppFile::new(&format!(
+            "
 apiVersion: weft/v1
 name: wants
 actors:
@@ -191,47 +194,48 @@ actors:
 routes:
   - actor: books
 "
-    ));
-    let offered = AppFile::new(&offers(", allowFrom: [wants]"));
-    let weft = Weft::app(&offered, &[]);
-    weft.cli(&["deploy", wants.path().to_str().unwrap()]).await;
-    post(&weft, "/batch", "CREATE TABLE t (n int8)").await.unwrap();
-    let (query, insert) = ("SELECT 1::int8 AS n", "INSERT INTO t VALUES ($1)");
-    assert_eq!(post(&weft, "/query", query).await.unwrap(), "n=PgValue::Int8(1)");
-    assert_eq!(post(&weft, "/insert?rows=1", insert).await.unwrap(), "1");
+        ));
+        let offered = AppFile::new(&offers(", allowFrom: [wants]"));
+        let weft = Weft::app(&offered, &[]);
+        weft.cli(&["deploy", wants.path().to_str().unwrap()]).await;
+        post(&weft, "/batch", "CREATE TABLE t (n int8)").await.unwrap();
+        let (query, insert) = ("SELECT 1::int8 AS n", "INSERT INTO t VALUES ($1)");
+        assert_eq!(post(&weft, "/query", query).await.unwrap(), "n=PgValue::Int8(1)");
+        assert_eq!(post(&weft, "/insert?rows=1", insert).await.unwrap(), "1");
 
-    offered.write(&offers(""));
-    weft.cli(&["deploy", offered.path().to_str().unwrap()]).await;
-    let why = "access to another app's database without an entry in its `allowFrom` is denied to actors";
-    for (path, body, kind) in [
-        ("/query", query, "QueryError::InvalidQuery"),
-        ("/batch", query, "QueryError::InvalidQuery"),
-        ("/insert?rows=1", insert, "StatementPrepareError::Unexpected"),
-    ] {
-        let error = post(&weft, path, body).await.unwrap_err();
-        assert_eq!(error.trim_end(), format!("{kind}(\"{why}\")"), "{path}");
+        offered.write(&offers(""));
+        weft.cli(&["deploy", offered.path().to_str().unwrap()]).await;
+        let why = "access to another app's database without an entry in its `allowFrom` is denied to actors";
+        for (path, body, kind) in [
+            ("/query", query, "QueryError::InvalidQuery"),
+            ("/batch", query, "QueryError::InvalidQuery"),
+            ("/insert?rows=1", insert, "StatementPrepareError::Unexpected"),
+        ] {
+            let error = post(&weft, path, body).await.unwrap_err();
+            assert_eq!(error.trim_end(), format!("{kind}(\"{why}\")"), "{path}");
+        }
+        let conditions = weft.cli(&["get", "conditions"]).await;
+        assert!(
+            conditions.contains("link default/wants/books wasmcloud:postgres"),
+            "{conditions}"
+        );
     }
-    let conditions = weft.cli(&["get", "conditions"]).await;
-    assert!(
-        conditions.contains("link default/wants/books wasmcloud:postgres"),
-        "{conditions}"
-    );
-}
 
-#[tokio::test]
-async fn batch_can_begin_and_end_transactions_but_leaves_none_open() {
-    let server = Postgres::start();
-    let weft = Weft::app(&on(&server), &[]);
-    let batch = "BEGIN; CREATE TABLE t (n int4); INSERT INTO t VALUES (1); COMMIT; begin; INSERT INTO t VALUES (2); rollback; INSERT INTO t VALUES (4)";
-    post(&weft, "/batch", batch).await.unwrap();
-    for failing in [
-        "BEGIN; INSERT INTO t VALUES (8)",
-        "BEGIN; INSERT INTO t VALUES (16); SELEC; COMMIT",
-    ] {
-        post(&weft, "/batch", failing).await.unwrap_err();
+    #[tokio::test]
+    async fn batch_can_begin_and_end_transactions_but_leaves_none_open() {
+        let server = Postgres::start();
+        let weft = Weft::app(&on(&server), &[]);
+        let batch = "BEGIN; CREATE TABLE t (n int4); INSERT INTO t VALUES (1); COMMIT; begin; INSERT INTO t VALUES (2); rollback; INSERT INTO t VALUES (4)";
+        post(&weft, "/batch", batch).await.unwrap();
+        for failing in [
+            "BEGIN; INSERT INTO t VALUES (8)",
+            "BEGIN; INSERT INTO t VALUES (16); SELEC; COMMIT",
+        ] {
+            post(&weft, "/batch", failing).await.unwrap_err();
+        }
+        assert_eq!(
+            post(&weft, "/query", "SELECT sum(n) FROM t").await.unwrap(),
+            "sum=PgValue::Int8(5)"
+        );
     }
-    assert_eq!(
-        post(&weft, "/query", "SELECT sum(n) FROM t").await.unwrap(),
-        "sum=PgValue::Int8(5)"
-    );
 }

@@ -66,39 +66,6 @@ async fn bucket_that_would_lose_the_data_of_a_new_provider_is_refused() {
 }
 
 #[tokio::test]
-async fn new_options_apply_to_open_embedded_stores() {
-    let host = Weft::app(&store("served", "memory", ""), &[]);
-    host.send("PUT", "/b/permanent", "v").await;
-    host.cli(&["deploy", &store("served", "memory", "ttlSeconds: 1").arg()])
-        .await;
-    assert_eq!(host.send("PUT", "/b/expiring", "v").await.status, 200);
-    eventually("the new value expires", async || {
-        host.get("/b/expiring").await.status == 404
-    })
-    .await;
-    assert_eq!(host.get("/b/permanent").await.text(), "v");
-
-    host.cli(&["deploy", &store("cached", "redb", "").arg()]).await;
-    assert_has(
-        &warnings(&host, &store("cached", "redb", "cacheMiB: 64")).await,
-        "when its host restarts",
-    );
-
-    for (limit_mib, is_stored) in [(1, false), (3, true), (1, false)] {
-        let objects = AppFile::new(&format!(
-            "{{ apiVersion: weft/v1, name: served, routes: [{{ actor: blob }}],
-               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects }} }} }} }},
-               providers: {{ objects: {{ capability: blob-store, backend: fs, config: {{ objectMiB: {limit_mib} }} }} }} }}",
-            component(BLOB)
-        ));
-        host.cli(&["deploy", &objects.arg()]).await;
-        host.send("POST", "/container?container=c", "").await;
-        let written = host.send("POST", "/fill?container=c&name=o&mib=2", "").await;
-        assert_eq!(written.status == 200, is_stored, "{}", written.text());
-    }
-}
-
-#[tokio::test]
 async fn bucket_that_a_deploy_could_not_check_is_a_condition() {
     let mut server = Nats::start_with_jetstream("");
     let on_nats = |app, options| store(app, "nats", &format!("url: '{}', {options}", server.url()));
@@ -184,5 +151,42 @@ fn options_that_can_never_work_are_rejected_without_a_host() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.success(), is_valid, "{provider}: {said}");
         assert_eq!(said.contains("no host can open"), !is_valid, "{provider}: {said}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn new_options_apply_to_open_embedded_stores() {
+        let host = Weft::app(&store("served", "memory", ""), &[]);
+        host.send("PUT", "/b/permanent", "v").await;
+        host.cli(&["deploy", &store("served", "memory", "ttlSeconds: 1").arg()])
+            .await;
+        assert_eq!(host.send("PUT", "/b/expiring", "v").await.status, 200);
+        eventually("the new value expires", async || {
+            host.get("/b/expiring").await.status == 404
+        })
+        .await;
+        assert_eq!(host.get("/b/permanent").await.text(), "v");
+
+        host.cli(&["deploy", &store("cached", "redb", "").arg()]).await;
+        assert_has(
+            &warnings(&host, &store("cached", "redb", "cacheMiB: 64")).await,
+            "when its host restarts",
+        );
+
+        for (limit_mib, is_stored) in [(1, false), (3, true), (1, false)] {
+            let objects = AppFile::new(&format!(
+                "{{ apiVersion: weft/v1, name: served, routes: [{{ actor: blob }}],
+               actors: {{ blob: {{ component: {}, links: {{ wasi:blobstore: {{ provider: objects }} }} }} }},
+               providers: {{ objects: {{ capability: blob-store, backend: fs, config: {{ objectMiB: {limit_mib} }} }} }} }}",
+                component(BLOB)
+            ));
+            host.cli(&["deploy", &objects.arg()]).await;
+            host.send("POST", "/container?container=c", "").await;
+            let written = host.send("POST", "/fill?container=c&name=o&mib=2", "").await;
+            assert_eq!(written.status == 200, is_stored, "{}", written.text());
+        }
     }
 }

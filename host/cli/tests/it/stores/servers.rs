@@ -120,48 +120,6 @@ routes:
     assert_eq!(rows, json!([["1.50", "2024-02-29 10:00:00+00"]]));
 }
 
-#[tokio::test]
-async fn objects_in_s3_survive_a_new_host_and_stream_in_bounded_memory() {
-    let server = S3::start();
-    let config = format!(
-        "s3, config: {{ bucket: {}, endpoint: \"{}\", accessKeyId: {}, secretAccessKey: {} }}",
-        S3::BUCKET,
-        server.url(),
-        S3::ID,
-        S3::KEY
-    );
-    objects_outlive_their_host(&config, 64, 48).await;
-    let key = server
-        .folder()
-        .join(S3::BUCKET)
-        .join("apps/default/objects/c/o/o");
-    assert_eq!(std::fs::read_to_string(key).unwrap(), "kept");
-}
-
-#[tokio::test]
-async fn objects_in_azure_survive_a_new_host_and_stream_in_bounded_memory() {
-    let server = Azure::start();
-    let config = format!(
-        "azure, config: {{ bucket: {}, endpoint: \"{}\", account: {}, accessKey: \"{}\" }}",
-        Azure::CONTAINER,
-        server.url(),
-        Azure::ACCOUNT,
-        Azure::KEY
-    );
-    objects_outlive_their_host(&config, 64, 48).await;
-}
-
-#[tokio::test]
-async fn objects_in_nats_survive_a_new_host_and_stream_in_bounded_memory() {
-    let server = Nats::start_with_jetstream("");
-    let config = format!(
-        "nats, config: {{ url: \"{}\", prefix: shop, timeoutMs: 10000, objectMiB: 256 }}",
-        server.url()
-    );
-    // The NATS client reads one chunk ahead, and memory grows by 35 to 53 MiB once, also with an object of 400 MiB.
-    objects_outlive_their_host(&config, 128, 80).await;
-}
-
 /// Asserts that an object of `mib` MiB passes through a host whose memory grows by less than `grown_mib_max`.
 async fn objects_outlive_their_host(backend: &str, mib: u64, grown_mib_max: u64) {
     let blob = component(BLOB);
@@ -232,4 +190,54 @@ async fn shop_switches_to_redis_and_postgres_by_its_manifest_alone() {
 
 fn path(path: &Path) -> &str {
     path.to_str().unwrap()
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_in_nats_survive_a_new_host_and_stream_in_bounded_memory() {
+        let server = Nats::start_with_jetstream("");
+        let config = format!(
+            "nats, config: {{ url: \"{}\", prefix: shop, timeoutMs: 10000, objectMiB: 256 }}",
+            server.url()
+        );
+        // The NATS client reads one chunk ahead, and memory grows by 35 to 53 MiB once, also with an object of 400 MiB.
+        objects_outlive_their_host(&config, 128, 80).await;
+    }
+}
+
+mod services {
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_in_s3_survive_a_new_host_and_stream_in_bounded_memory() {
+        let server = S3::start();
+        let config = format!(
+            "s3, config: {{ bucket: {}, endpoint: \"{}\", accessKeyId: {}, secretAccessKey: {} }}",
+            S3::BUCKET,
+            server.url(),
+            S3::ID,
+            S3::KEY
+        );
+        objects_outlive_their_host(&config, 64, 48).await;
+        let key = server
+            .folder()
+            .join(S3::BUCKET)
+            .join("apps/default/objects/c/o/o");
+        assert_eq!(std::fs::read_to_string(key).unwrap(), "kept");
+    }
+
+    #[tokio::test]
+    async fn objects_in_azure_survive_a_new_host_and_stream_in_bounded_memory() {
+        let server = Azure::start();
+        let config = format!(
+            "azure, config: {{ bucket: {}, endpoint: \"{}\", account: {}, accessKey: \"{}\" }}",
+            Azure::CONTAINER,
+            server.url(),
+            Azure::ACCOUNT,
+            Azure::KEY
+        );
+        objects_outlive_their_host(&config, 64, 48).await;
+    }
 }

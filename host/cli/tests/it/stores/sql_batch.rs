@@ -60,13 +60,17 @@ async fn batches_and_overlapping_queries_run_and_replay() {
     }
 }
 
-#[tokio::test]
-async fn five_reads_are_in_flight_at_once() {
-    let postgres = Postgres::start();
-    let host = serve(Some(&postgres));
-    let sleeping = ["SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"];
-    tokio::select! {
-        ended = run(&host, "/overlap", &["SELECT 1 FROM pg_sleep(60)"; 5]) => panic!("{ended}"),
-        _ = eventually("all five sleep", async || when(run(&host, "/batch", &sleeping).await, |count| count.contains("(5)"))) => {}
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn five_reads_are_in_flight_at_once() {
+        let postgres = Postgres::start();
+        let host = serve(Some(&postgres));
+        let sleeping = ["SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"];
+        tokio::select! {
+            ended = run(&host, "/overlap", &["SELECT 1 FROM pg_sleep(60)"; 5]) => panic!("{ended}"),
+            _ = eventually("all five sleep", async || when(run(&host, "/batch", &sleeping).await, |count| count.contains("(5)"))) => {}
+        }
     }
 }

@@ -44,9 +44,10 @@ impl Terminal {
         }
         let weft = Path::new(env!("CARGO_BIN_EXE_weft")).parent().unwrap();
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let compilers = Path::new(RUST_TOOLS).with_file_name("compilers");
-        let path = [weft.to_owned(), compilers]
-            .into_iter()
+        let compilers =
+            weft_servers::is_declared("compilers").then(|| Path::new(RUST_TOOLS).with_file_name("compilers"));
+        let path = std::iter::once(weft.to_owned())
+            .chain(compilers)
             .chain(std::env::split_paths(&path));
         shell
             .env("PATH", std::env::join_paths(path).unwrap())

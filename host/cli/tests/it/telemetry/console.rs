@@ -40,71 +40,6 @@ pub(crate) fn run_with(args: &[&str], env: &[(&str, &Path)]) {
     assert!(status.unwrap().success());
 }
 
-#[test]
-fn describes_senders_as_the_command_line_does() {
-    run(&["senders.js"]);
-}
-
-#[test]
-fn dashboards_match_the_schema_of_grafana() {
-    run(&["dashboards.js"]);
-}
-
-#[test]
-fn alerts_link_to_runbooks_that_are_up_to_date() {
-    run(&["runbooks.js"]);
-}
-
-#[test]
-fn offers_the_recording_of_a_failed_trace() {
-    run(&["pages.js", "recording"]);
-}
-
-#[test]
-fn names_a_slow_database() {
-    run(&["faults.js", "slow", &Postgres::start().url()]);
-}
-
-#[test]
-fn names_a_store_that_is_away() {
-    run(&["faults.js", "away", &Redis::start().url()]);
-}
-
-#[test]
-fn names_a_release_that_fails_some_calls() {
-    run(&["faults.js", "release"]);
-}
-
-#[test]
-fn names_a_full_disk() {
-    run(&["faults.js", "disk"]);
-}
-
-#[test]
-fn names_a_dead_host() {
-    run(&["faults.js", "dead"]);
-}
-
-#[test]
-fn names_a_lost_region_once() {
-    run(&["faults.js", "region"]);
-}
-
-#[test]
-fn names_a_silent_controller() {
-    run(&["faults.js", "silent"]);
-}
-
-#[test]
-fn names_a_saturated_actor() {
-    run(&["faults.js", "saturated"]);
-}
-
-#[test]
-fn says_that_it_has_lost_nats() {
-    run_with_all_views(&["nats"]);
-}
-
 /// The long form of the tests above: eight faults in five views.
 mod all_views {
     use super::*;
@@ -132,47 +67,116 @@ mod all_views {
 }
 
 #[test]
-fn has_the_figures_of_top_and_of_the_metrics() {
-    run(&["pages.js", "figures"]);
-}
-
-#[test]
-fn keeps_filters_pauses_and_takes_keys() {
-    run(&["pages.js", "navigation"]);
-}
-
-#[test]
-fn changes_only_what_its_rights_allow() {
-    run(&["pages.js", "rights"]);
-}
-
-#[test]
-fn shows_pauses_and_aborts_a_rollout() {
-    run(&["pages.js", "rollout"]);
-}
-
-#[test]
-fn shows_retries_and_cancels_jobs() {
-    run(&["pages.js", "jobs"]);
-}
-
-#[test]
-fn is_accessible_fits_a_phone_and_shows_text_as_text() {
-    run(&["pages.js", "looks"]);
-}
-
-#[test]
-fn stays_small_with_a_thousand_actors() {
-    run(&["pages.js", "large"]);
-}
-
-#[test]
-fn takes_only_its_own_page_in_a_browser_that_signed_in() {
-    run(&["access.js"]);
-}
-
-#[test]
 #[ignore = "it rewrites the pictures in docs/operate/console, and takes minutes"]
 fn screenshots() {
     run(&["screenshots.js", &Redis::start().url()]);
+}
+
+mod browser {
+    use super::*;
+
+    #[test]
+    fn describes_senders_as_the_command_line_does() {
+        run(&["senders.js"]);
+    }
+
+    #[test]
+    fn dashboards_match_the_schema_of_grafana() {
+        run(&["dashboards.js"]);
+    }
+
+    #[test]
+    fn alerts_link_to_runbooks_that_are_up_to_date() {
+        run(&["runbooks.js"]);
+    }
+
+    #[test]
+    fn offers_the_recording_of_a_failed_trace() {
+        run(&["pages.js", "recording"]);
+    }
+
+    #[test]
+    fn names_a_slow_database() {
+        run(&["faults.js", "slow", &Postgres::start().url()]);
+    }
+
+    #[test]
+    fn names_a_store_that_is_away() {
+        run(&["faults.js", "away", &Redis::start().url()]);
+    }
+
+    #[test]
+    fn names_a_release_that_fails_some_calls() {
+        run(&["faults.js", "release"]);
+    }
+
+    #[test]
+    fn names_a_full_disk() {
+        run(&["faults.js", "disk"]);
+    }
+
+    #[test]
+    fn names_a_dead_host() {
+        run(&["faults.js", "dead"]);
+    }
+
+    #[test]
+    fn names_a_lost_region_once() {
+        run(&["faults.js", "region"]);
+    }
+
+    #[test]
+    fn names_a_silent_controller() {
+        run(&["faults.js", "silent"]);
+    }
+
+    #[test]
+    fn names_a_saturated_actor() {
+        run(&["faults.js", "saturated"]);
+    }
+
+    #[test]
+    fn says_that_it_has_lost_nats() {
+        run_with_all_views(&["nats"]);
+    }
+
+    #[test]
+    fn has_the_figures_of_top_and_of_the_metrics() {
+        run(&["pages.js", "figures"]);
+    }
+
+    #[test]
+    fn keeps_filters_pauses_and_takes_keys() {
+        run(&["pages.js", "navigation"]);
+    }
+
+    #[test]
+    fn changes_only_what_its_rights_allow() {
+        run(&["pages.js", "rights"]);
+    }
+
+    #[test]
+    fn shows_pauses_and_aborts_a_rollout() {
+        run(&["pages.js", "rollout"]);
+    }
+
+    #[test]
+    fn shows_retries_and_cancels_jobs() {
+        run(&["pages.js", "jobs"]);
+    }
+
+    #[test]
+    fn is_accessible_fits_a_phone_and_shows_text_as_text() {
+        run(&["pages.js", "looks"]);
+    }
+
+    #[test]
+    fn stays_small_with_a_thousand_actors() {
+        run(&["pages.js", "large"]);
+    }
+
+    #[test]
+    fn takes_only_its_own_page_in_a_browser_that_signed_in() {
+        run(&["access.js"]);
+    }
 }

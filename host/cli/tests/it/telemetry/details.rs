@@ -228,33 +228,37 @@ async fn statements_beyond_the_limit_are_counted_in_one_row() {
     );
 }
 
-#[tokio::test]
-async fn job_appears_in_the_graph_of_calls_only_if_its_transaction_commits() {
-    let weft = Weft::app(&Work::with("queue: db").file(), &[]);
-    for end in ["", "&end=batch", "&end=batch&after=NOT+SQL"] {
-        // In the last request, a statement fails after the job was stored.
-        let reply = weft.get(&format!("/enqueue?name=a{end}")).await;
-        assert_eq!(reply.status == 200, !end.contains("after"), "{}", reply.text());
-    }
-    assert_eq!(weft.api("/v1/stats")["jobs"][0]["calls"], 2);
-}
+mod slow {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn last_export_of_a_stop_does_not_take_a_closed_store_for_a_deleted_one() {
-    let collector = TestCollector::start().await.unwrap();
-    let (app, env) = (
-        Work::with("").file(),
-        [("OTEL_EXPORTER_OTLP_ENDPOINT", &*collector.endpoint())],
-    );
-    let mut data = fresh();
-    // A host looks at the files of a store at most once a second, so a stop may skip that.
-    for _ in 0..4 {
-        let mut weft = Weft::up(&[app.path()], &[], &env, data);
-        assert_eq!(weft.get("/kv/get?key=a").await.status, 200);
-        tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
-        weft.signal("-TERM");
-        assert!(weft.wait().success());
-        assert!(!weft.log().contains("deleted or replaced"), "{}", weft.log());
-        data = weft.data.clone();
+    #[tokio::test]
+    async fn job_appears_in_the_graph_of_calls_only_if_its_transaction_commits() {
+        let weft = Weft::app(&Work::with("queue: db").file(), &[]);
+        for end in ["", "&end=batch", "&end=batch&after=NOT+SQL"] {
+            // In the last request, a statement fails after the job was stored.
+            let reply = weft.get(&format!("/enqueue?name=a{end}")).await;
+            assert_eq!(reply.status == 200, !end.contains("after"), "{}", reply.text());
+        }
+        assert_eq!(weft.api("/v1/stats")["jobs"][0]["calls"], 2);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn last_export_of_a_stop_does_not_take_a_closed_store_for_a_deleted_one() {
+        let collector = TestCollector::start().await.unwrap();
+        let (app, env) = (
+            Work::with("").file(),
+            [("OTEL_EXPORTER_OTLP_ENDPOINT", &*collector.endpoint())],
+        );
+        let mut data = fresh();
+        // A host looks at the files of a store at most once a second, so a stop may skip that.
+        for _ in 0..4 {
+            let mut weft = Weft::up(&[app.path()], &[], &env, data);
+            assert_eq!(weft.get("/kv/get?key=a").await.status, 200);
+            tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+            weft.signal("-TERM");
+            assert!(weft.wait().success());
+            assert!(!weft.log().contains("deleted or replaced"), "{}", weft.log());
+            data = weft.data.clone();
+        }
     }
 }

@@ -169,292 +169,297 @@ async fn alert_selectors(prometheus: &Prometheus) -> BTreeSet<String> {
     selectors
 }
 
-#[test]
-fn each_alert_fires_and_stays_quiet() {
-    let tests = format!("{FOLDER}/alerts/tests.yaml");
-    let output = Prometheus::tool()
-        .args(["test", "rules", &tests])
-        .output()
-        .unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    for name in RULES
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("- alert: "))
-    {
-        assert_has(
-            &fs::read_to_string(&tests).unwrap(),
-            &format!("alertname: {name}\n"),
+mod services {
+    use super::*;
+
+    #[test]
+    fn each_alert_fires_and_stays_quiet() {
+        let tests = format!("{FOLDER}/alerts/tests.yaml");
+        let output = Prometheus::tool()
+            .args(["test", "rules", &tests])
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
         );
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn each_panel_and_each_selector_of_an_alert_has_series() {
-    let shop = AppFile::new(&manifest("pricing-sale"));
-    let own = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
-    let files = [("pem", own.cert.pem()), ("key", own.signing_key.serialize_pem())]
-        .map(|(name, text)| shop.beside(name, text).display().to_string());
-    let collector = TestCollector::start().await.unwrap();
-    let (lattice, servers) = monitored(
-        [&["--https", "127.0.0.1:0", "--tls", &files.join(":")]; 3],
-        &collector,
-    )
-    .await;
-    lattice.open_shop().await;
-    lattice.deploy(&post(&lattice.nats)).await;
-    // A rollback, a rollout that does not end, a drain and a condition.
-    lattice.deploy(&shop).await;
-    lattice.cli(&["rollback", "shop"]);
-    let ledger = "links: { weft:sql: { provider: ledger } }";
-    let fault = format!(
-        "\nactors:\n  fault: {{ component: {} }}\n  items: {{ component: {}, {ledger} }}\n  sql: {{ component: {}, {ledger} }}\n",
-        component(FAULT),
-        component(INSTRUMENTED),
-        component(SQL)
-    );
-    let with_trap = |pricing| {
-        manifest(pricing).replace("\nactors:\n", &fault).replace(
-            "\nroutes:\n",
-            "\nroutes:\n  - { actor: fault, path: /trap }\n  - { actor: fault, path: /log }\n  - { actor: items, path: /items }\n  - { actor: sql, path: /transaction }\n",
-        )
-    };
-    lattice.deploy(&AppFile::new(&with_trap("pricing"))).await;
-    shop.write(&(with_trap("pricing-sale") + "rollout: { steps: [50%], each: 1h, maxErrors: 100% }"));
-    lattice.cli(&["deploy", &shop.arg(), "--detach"]);
-    let many = format!(
-        "{{ apiVersion: weft/v1, name: many, actors: {{ many: {{ component: {}, placement: {{ hosts: 9 }} }} }} }}",
-        component(HELLO)
-    );
-    lattice.cli(&["deploy", &AppFile::new(&many).arg()]);
-    lattice.cli(&[
-        "deploy",
-        &crate::stores::backups::one_works_and_one_fails("@hourly").arg(),
-    ]);
-    let work = Work::with("queue: db").file();
-    work.write(
-        &fs::read_to_string(work.arg())
-            .unwrap()
-            .replace("routes: [{ actor: front }]", "record: 1%"),
-    );
-    lattice.cli(&["deploy", &work.arg()]);
-    // The monitor has no keys at this path, which is a condition.
-    let jwt = format!(
-        "{{ issuer: i, jwks: 'http://{}/keys' }}",
-        lattice.hosts[0].monitor
-    );
-    lattice.cli(&[
-        "deploy",
-        &crate::ingress::web::pusher(&format!(
-            "[{{ actor: api, path: /live, push: true, jwt: {jwt} }}]"
-        ))
-        .arg(),
-    ]);
-    lattice.cli(&["fault", "work/front", "weft:sql", "--fail", "1%"]);
-    lattice.cli(&["drain", "h3", "--keep-data"]);
-
-    let (panels, selectors) = (dashboard_queries(), alert_selectors(&servers[0]).await);
-    assert!(
-        panels.len() > 70 && selectors.len() > 15,
-        "{} {}",
-        panels.len(),
-        selectors.len()
-    );
-    let read = names_of_readings()
-        .map(|name| format!(r#"{{__name__=~"{name}(_seconds|_bytes)?(_total|_count)?"}}"#));
-    // These statements exceed the limit of the list.
-    let statements = (0..201).map(|number| json!({ "sql": format!("SELECT 1 AS name_{number}") }));
-    let statements = Value::from_iter(statements).to_string();
-    let queries: Vec<_> = panels.into_iter().chain(selectors).chain(read).collect();
-    let (edge, started) = (&lattice.hosts[0], Instant::now());
-    for (prometheus, job, host) in [
-        (&servers[0], "weft", &*edge.monitor.to_string()),
-        (&servers[1], "default/weft", "h1"),
-    ] {
-        let mut empty: Vec<_> = queries.iter().map(|query| filled(query, job, host)).collect();
-        while !empty.is_empty() {
-            assert!(started.elapsed() < WAIT_MAX, "without data: {empty:#?}");
-            edge.send("POST", "/api/orders", ORDER).await;
-            edge.send("POST", "/post/publish/orders.new", "rug").await;
-            edge.get("/trap").await;
-            edge.get("/items/7").await;
-            edge.send("POST", "/transaction", statements.clone()).await;
-            // This request outgrows the large reserve of memory, so its instance is discarded.
-            edge.get("/log?n=0&len=12000000").await;
-            // This commits an event.
-            edge.cli(&["get", "messages", "reader", "--payloads"]).await;
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            for query in std::mem::take(&mut empty) {
-                empty.extend(number(prometheus, &query).await.is_none().then_some(query));
-            }
-        }
-        assert_eq!(
-            number(
-                prometheus,
-                r#"min(weft_app_below_minimum{weft_app="default/many"})"#
-            )
-            .await,
-            Some(1.0)
-        );
-    }
-    let exemplars = ask(
-        &servers[0],
-        "query_exemplars",
-        "weft_call_duration_seconds_bucket",
-    )
-    .await;
-    let id = &exemplars[0]["exemplars"][0]["labels"]["trace_id"];
-    eventually("the exemplar's trace is there", async || {
-        collector
-            .spans()
-            .iter()
-            .any(|span| *id == format!("{:032x}", span.trace_id))
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn top_metrics_and_prometheus_count_the_same_in_a_closed_window() {
-    let collector = TestCollector::start().await.unwrap();
-    let (lattice, servers) = monitored([&[]; 3], &collector).await;
-    lattice.deploy(&calls()).await;
-    lattice.place("callee", "h3").await;
-    for number in 0..300 {
-        let (path, status) = if number % 20 == 0 {
-            ("/trap", 500)
-        } else {
-            ("/nothing", 200)
-        };
-        assert_eq!(lattice.hosts[number % 3].get(path).await.status, status);
-    }
-    let top = lattice.json(&["top", "--window", "1h"]);
-    let mut scraped = String::new();
-    for host in &lattice.hosts {
-        scraped += get(host.monitor, "/metrics").await.text();
-    }
-    for (row, metric, actor) in [
-        (&top["routes"][0], "weft_http_route_duration_seconds", "caller"),
-        (&top["calls"][0], "weft_call_duration_seconds", "caller"),
-        (&top["actors"][0], "weft_invocation_duration_seconds", "callee"),
-    ] {
-        assert_eq!([&row["calls"], &row["errors"]], [300, 15], "{row}");
-        let label = format!(r#"weft_actor="default/calls/{actor}""#);
-        let lines = scraped
+        for name in RULES
             .lines()
-            .filter(|line| line.starts_with(&format!("{metric}_count")) && line.contains(&label));
-        assert_eq!(
-            lines
-                .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
-                .sum::<u64>(),
-            300
+            .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        {
+            assert_has(
+                &fs::read_to_string(&tests).unwrap(),
+                &format!("alertname: {name}\n"),
+            );
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_panel_and_each_selector_of_an_alert_has_series() {
+        let shop = AppFile::new(&manifest("pricing-sale"));
+        let own = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
+        let files = [("pem", own.cert.pem()), ("key", own.signing_key.serialize_pem())]
+            .map(|(name, text)| shop.beside(name, text).display().to_string());
+        let collector = TestCollector::start().await.unwrap();
+        let (lattice, servers) = monitored(
+            [&["--https", "127.0.0.1:0", "--tls", &files.join(":")]; 3],
+            &collector,
+        )
+        .await;
+        lattice.open_shop().await;
+        lattice.deploy(&post(&lattice.nats)).await;
+        // A rollback, a rollout that does not end, a drain and a condition.
+        lattice.deploy(&shop).await;
+        lattice.cli(&["rollback", "shop"]);
+        let ledger = "links: { weft:sql: { provider: ledger } }";
+        let fault = format!(
+            "\nactors:\n  fault: {{ component: {} }}\n  items: {{ component: {}, {ledger} }}\n  sql: {{ component: {}, {ledger} }}\n",
+            component(FAULT),
+            component(INSTRUMENTED),
+            component(SQL)
         );
-        for prometheus in &servers {
-            let counted = async {
-                while number(prometheus, &format!("sum({metric}_count{{{label}}})")).await != Some(300.0) {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
+        let with_trap = |pricing| {
+            manifest(pricing).replace("\nactors:\n", &fault).replace(
+                "\nroutes:\n",
+                "\nroutes:\n  - { actor: fault, path: /trap }\n  - { actor: fault, path: /log }\n  - { actor: items, path: /items }\n  - { actor: sql, path: /transaction }\n",
+            )
+        };
+        lattice.deploy(&AppFile::new(&with_trap("pricing"))).await;
+        shop.write(&(with_trap("pricing-sale") + "rollout: { steps: [50%], each: 1h, maxErrors: 100% }"));
+        lattice.cli(&["deploy", &shop.arg(), "--detach"]);
+        let many = format!(
+            "{{ apiVersion: weft/v1, name: many, actors: {{ many: {{ component: {}, placement: {{ hosts: 9 }} }} }} }}",
+            component(HELLO)
+        );
+        lattice.cli(&["deploy", &AppFile::new(&many).arg()]);
+        lattice.cli(&[
+            "deploy",
+            &crate::stores::backups::one_works_and_one_fails("@hourly").arg(),
+        ]);
+        let work = Work::with("queue: db").file();
+        work.write(
+            &fs::read_to_string(work.arg())
+                .unwrap()
+                .replace("routes: [{ actor: front }]", "record: 1%"),
+        );
+        lattice.cli(&["deploy", &work.arg()]);
+        // The monitor has no keys at this path, which is a condition.
+        let jwt = format!(
+            "{{ issuer: i, jwks: 'http://{}/keys' }}",
+            lattice.hosts[0].monitor
+        );
+        lattice.cli(&[
+            "deploy",
+            &crate::ingress::web::pusher(&format!(
+                "[{{ actor: api, path: /live, push: true, jwt: {jwt} }}]"
+            ))
+            .arg(),
+        ]);
+        lattice.cli(&["fault", "work/front", "weft:sql", "--fail", "1%"]);
+        lattice.cli(&["drain", "h3", "--keep-data"]);
+
+        let (panels, selectors) = (dashboard_queries(), alert_selectors(&servers[0]).await);
+        assert!(
+            panels.len() > 70 && selectors.len() > 15,
+            "{} {}",
+            panels.len(),
+            selectors.len()
+        );
+        let read = names_of_readings()
+            .map(|name| format!(r#"{{__name__=~"{name}(_seconds|_bytes)?(_total|_count)?"}}"#));
+        // These statements exceed the limit of the list.
+        let statements = (0..201).map(|number| json!({ "sql": format!("SELECT 1 AS name_{number}") }));
+        let statements = Value::from_iter(statements).to_string();
+        let queries: Vec<_> = panels.into_iter().chain(selectors).chain(read).collect();
+        let (edge, started) = (&lattice.hosts[0], Instant::now());
+        for (prometheus, job, host) in [
+            (&servers[0], "weft", &*edge.monitor.to_string()),
+            (&servers[1], "default/weft", "h1"),
+        ] {
+            let mut empty: Vec<_> = queries.iter().map(|query| filled(query, job, host)).collect();
+            while !empty.is_empty() {
+                assert!(started.elapsed() < WAIT_MAX, "without data: {empty:#?}");
+                edge.send("POST", "/api/orders", ORDER).await;
+                edge.send("POST", "/post/publish/orders.new", "rug").await;
+                edge.get("/trap").await;
+                edge.get("/items/7").await;
+                edge.send("POST", "/transaction", statements.clone()).await;
+                // This request outgrows the large reserve of memory, so its instance is discarded.
+                edge.get("/log?n=0&len=12000000").await;
+                // This commits an event.
+                edge.cli(&["get", "messages", "reader", "--payloads"]).await;
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                for query in std::mem::take(&mut empty) {
+                    empty.extend(number(prometheus, &query).await.is_none().then_some(query));
                 }
-            };
-            tokio::time::timeout(WAIT_MAX, counted).await.unwrap();
+            }
             assert_eq!(
                 number(
                     prometheus,
-                    &format!(r#"sum({metric}_count{{{label}, weft_outcome!="ok"}})"#)
+                    r#"min(weft_app_below_minimum{weft_app="default/many"})"#
                 )
                 .await,
-                Some(15.0)
-            );
-            let p95 = number(
-                prometheus,
-                &format!("histogram_quantile(0.95, sum by (le) ({metric}_bucket{{{label}}}))"),
-            )
-            .await;
-            assert!(
-                (p95.unwrap() * 1e3 - row["p95_ms"].as_f64().unwrap()).abs() < 0.002,
-                "{p95:?} {row}"
+                Some(1.0)
             );
         }
-    }
-    // Later requests are not in a window that has ended.
-    let until = top["end"].as_u64().unwrap().next_multiple_of(10);
-    for host in &lattice.hosts {
-        eventually("the next sample has begun", async || {
-            host.api("/v1/stats?local=true&window_s=1")["start"].as_u64() >= Some(until)
+        let exemplars = ask(
+            &servers[0],
+            "query_exemplars",
+            "weft_call_duration_seconds_bucket",
+        )
+        .await;
+        let id = &exemplars[0]["exemplars"][0]["labels"]["trace_id"];
+        eventually("the exemplar's trace is there", async || {
+            collector
+                .spans()
+                .iter()
+                .any(|span| *id == format!("{:032x}", span.trace_id))
         })
         .await;
     }
-    lattice.hosts[1].get("/nothing").await;
-    let counted =
-        |query: &str| lattice.hosts[0].api(&format!("/v1/stats?{query}"))["routes"][0]["calls"].take();
-    assert_eq!(
-        [
-            counted(&format!("window_s=600&until={until}")),
-            counted("window_s=600")
-        ],
-        [300, 301]
-    );
-}
 
-#[tokio::test(flavor = "multi_thread")]
-async fn known_load_is_counted_once_across_failures_a_deploy_a_stop_and_a_crash() {
-    let collector = TestCollector::start().await.unwrap();
-    // A host copies its counts to another region if it can, so `h1` keeps those of the hosts that end.
-    let (mut lattice, servers) = monitored([&["--label", "region=eu"], &[], &[]], &collector).await;
-    let jobs = ["weft", "default/weft"];
-    let (mut sent, mut failed) = (0, 0);
-    let mut load = async |lattice: &Lattice| {
-        for number in 0..60 {
-            let path = if number % 10 == 0 { "/trap" } else { "/nothing" };
-            let status = lattice.hosts[number % lattice.hosts.len()].get(path).await.status;
-            (sent, failed) = (sent + 1, failed + u32::from(status >= 500));
+    #[tokio::test(flavor = "multi_thread")]
+    async fn top_metrics_and_prometheus_count_the_same_in_a_closed_window() {
+        let collector = TestCollector::start().await.unwrap();
+        let (lattice, servers) = monitored([&[]; 3], &collector).await;
+        lattice.deploy(&calls()).await;
+        lattice.place("callee", "h3").await;
+        for number in 0..300 {
+            let (path, status) = if number % 20 == 0 {
+                ("/trap", 500)
+            } else {
+                ("/nothing", 200)
+            };
+            assert_eq!(lattice.hosts[number % 3].get(path).await.status, status);
         }
-        // The load pauses until both stores have the counts.
-        for (prometheus, job) in servers.iter().zip(jobs) {
-            let counted =
-                async |title| number(prometheus, &filled(&counter_of("lattice", title), job, "")).await;
-            eventually(&format!("the panel of {job} has {sent} requests"), async || {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                counted("Requests").await == Some(sent.into())
+        let top = lattice.json(&["top", "--window", "1h"]);
+        let mut scraped = String::new();
+        for host in &lattice.hosts {
+            scraped += get(host.monitor, "/metrics").await.text();
+        }
+        for (row, metric, actor) in [
+            (&top["routes"][0], "weft_http_route_duration_seconds", "caller"),
+            (&top["calls"][0], "weft_call_duration_seconds", "caller"),
+            (&top["actors"][0], "weft_invocation_duration_seconds", "callee"),
+        ] {
+            assert_eq!([&row["calls"], &row["errors"]], [300, 15], "{row}");
+            let label = format!(r#"weft_actor="default/calls/{actor}""#);
+            let lines = scraped
+                .lines()
+                .filter(|line| line.starts_with(&format!("{metric}_count")) && line.contains(&label));
+            assert_eq!(
+                lines
+                    .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+                    .sum::<u64>(),
+                300
+            );
+            for prometheus in &servers {
+                let counted = async {
+                    while number(prometheus, &format!("sum({metric}_count{{{label}}})")).await != Some(300.0)
+                    {
+                        tokio::time::sleep(Duration::from_millis(100)).await;
+                    }
+                };
+                tokio::time::timeout(WAIT_MAX, counted).await.unwrap();
+                assert_eq!(
+                    number(
+                        prometheus,
+                        &format!(r#"sum({metric}_count{{{label}, weft_outcome!="ok"}})"#)
+                    )
+                    .await,
+                    Some(15.0)
+                );
+                let p95 = number(
+                    prometheus,
+                    &format!("histogram_quantile(0.95, sum by (le) ({metric}_bucket{{{label}}}))"),
+                )
+                .await;
+                assert!(
+                    (p95.unwrap() * 1e3 - row["p95_ms"].as_f64().unwrap()).abs() < 0.002,
+                    "{p95:?} {row}"
+                );
+            }
+        }
+        // Later requests are not in a window that has ended.
+        let until = top["end"].as_u64().unwrap().next_multiple_of(10);
+        for host in &lattice.hosts {
+            eventually("the next sample has begun", async || {
+                host.api("/v1/stats?local=true&window_s=1")["start"].as_u64() >= Some(until)
             })
             .await;
-            assert_eq!(
-                counted("Requests failed").await,
-                Some(f64::from(failed) / f64::from(sent))
-            );
         }
-        eventually(&format!("{sent} requests have a server span"), async || {
-            let mut spans = collector.spans();
-            spans.retain(|span| {
-                span.kind == SpanKind::Server && span.resource["service.name"] == "calls/caller"
-            });
-            let counts = [spans.len(), spans.iter().filter(|span| span.is_error).count()];
-            when(counts, |counts| {
-                *counts == [sent, failed].map(|count| count as usize)
+        lattice.hosts[1].get("/nothing").await;
+        let counted =
+            |query: &str| lattice.hosts[0].api(&format!("/v1/stats?{query}"))["routes"][0]["calls"].take();
+        assert_eq!(
+            [
+                counted(&format!("window_s=600&until={until}")),
+                counted("window_s=600")
+            ],
+            [300, 301]
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn known_load_is_counted_once_across_failures_a_deploy_a_stop_and_a_crash() {
+        let collector = TestCollector::start().await.unwrap();
+        // A host copies its counts to another region if it can, so `h1` keeps those of the hosts that end.
+        let (mut lattice, servers) = monitored([&["--label", "region=eu"], &[], &[]], &collector).await;
+        let jobs = ["weft", "default/weft"];
+        let (mut sent, mut failed) = (0, 0);
+        let mut load = async |lattice: &Lattice| {
+            for number in 0..60 {
+                let path = if number % 10 == 0 { "/trap" } else { "/nothing" };
+                let status = lattice.hosts[number % lattice.hosts.len()].get(path).await.status;
+                (sent, failed) = (sent + 1, failed + u32::from(status >= 500));
+            }
+            // The load pauses until both stores have the counts.
+            for (prometheus, job) in servers.iter().zip(jobs) {
+                let counted =
+                    async |title| number(prometheus, &filled(&counter_of("lattice", title), job, "")).await;
+                eventually(&format!("the panel of {job} has {sent} requests"), async || {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    counted("Requests").await == Some(sent.into())
+                })
+                .await;
+                assert_eq!(
+                    counted("Requests failed").await,
+                    Some(f64::from(failed) / f64::from(sent))
+                );
+            }
+            eventually(&format!("{sent} requests have a server span"), async || {
+                let mut spans = collector.spans();
+                spans.retain(|span| {
+                    span.kind == SpanKind::Server && span.resource["service.name"] == "calls/caller"
+                });
+                let counts = [spans.len(), spans.iter().filter(|span| span.is_error).count()];
+                when(counts, |counts| {
+                    *counts == [sent, failed].map(|count| count as usize)
+                })
             })
-        })
-        .await;
-        eventually(&format!("`weft top` has {sent} requests"), async || {
-            let route = lattice.json(&["top", "--window", "1h"])["routes"][0].take();
-            when(route, |route| {
-                [&route["calls"], &route["errors"]] == [sent, failed]
+            .await;
+            eventually(&format!("`weft top` has {sent} requests"), async || {
+                let route = lattice.json(&["top", "--window", "1h"])["routes"][0].take();
+                when(route, |route| {
+                    [&route["calls"], &route["errors"]] == [sent, failed]
+                })
             })
-        })
-        .await;
-    };
-    lattice.deploy(&calls()).await;
-    load(&lattice).await;
-    lattice
-        .deploy(&crate::support::lattice::calls_with("timeout: 9s"))
-        .await;
-    load(&lattice).await;
-    let stopping = lattice.hosts.remove(2);
-    tokio::task::spawn_blocking(|| stopping.stop()).await.unwrap();
-    load(&lattice).await;
-    // A host sends a copy of its counts every 2 s.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    lattice.hosts.remove(1).kill();
-    load(&lattice).await;
-    assert_eq!((sent, failed), (240, 24));
+            .await;
+        };
+        lattice.deploy(&calls()).await;
+        load(&lattice).await;
+        lattice
+            .deploy(&crate::support::lattice::calls_with("timeout: 9s"))
+            .await;
+        load(&lattice).await;
+        let stopping = lattice.hosts.remove(2);
+        tokio::task::spawn_blocking(|| stopping.stop()).await.unwrap();
+        load(&lattice).await;
+        // A host sends a copy of its counts every 2 s.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        lattice.hosts.remove(1).kill();
+        load(&lattice).await;
+        assert_eq!((sent, failed), (240, 24));
+    }
 }

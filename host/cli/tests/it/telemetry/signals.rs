@@ -97,83 +97,6 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
     );
 }
 
-#[tokio::test]
-async fn each_view_names_a_store_that_is_down_and_a_missing_product_is_no_error() {
-    let (lattice, redis) = (Lattice::of(2).await, Redis::start());
-    let address = redis
-        .url()
-        .trim_start_matches("redis://")
-        .trim_end_matches('/')
-        .to_owned();
-    let goods = format!(
-        "  goods: {{ capability: key-value, backend: redis, config: {{ url: \"redis://{address}\" }} }}"
-    );
-    let shop = manifest("pricing");
-    let shop: Vec<_> = shop
-        .lines()
-        .map(|line| {
-            if line.starts_with("  goods: {") {
-                &goods
-            } else {
-                line
-            }
-        })
-        .collect();
-    lattice.deploy(&AppFile::new(&shop.join("\n"))).await;
-    lattice.place("storefront", "h1").await;
-    lattice.place("catalog", "h2").await;
-    let edge = &lattice.hosts[0];
-    let errors = |list: &str, name: &str| -> u64 {
-        let top = lattice.json(&["top"]);
-        let rows = top[list]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter(|row| row["name"] == name);
-        rows.map(|row| row["errors"].as_u64().unwrap()).sum()
-    };
-    let all_errors = || {
-        [
-            ("actors", "default/shop/storefront"),
-            ("actors", "default/shop/catalog"),
-            ("calls", "default/shop/storefront"),
-        ]
-        .map(|(list, name)| errors(list, name))
-    };
-    assert_eq!(edge.get("/api/products/no-such-thing").await.status, 404);
-    assert_eq!(all_errors(), [0; 3]);
-    assert_has(&lattice.cli(&["get", "routes"]), "default/shop/storefront");
-    assert_has(&edge.cli(&["doctor"]).await, "current problems     0");
-
-    drop(redis);
-    for _ in 0..5 {
-        assert_eq!(edge.get("/api/products").await.status, 503);
-    }
-    assert_eq!(all_errors(), [5; 3]);
-    let failed = lattice.json(&["get", "traces", "--failed"]);
-    let trace = lattice.cli(&["trace", failed["traces"][0]["root_id"].as_str().unwrap()]);
-    let causes: Vec<_> = trace.lines().filter(|line| line.starts_with("cause:")).collect();
-    assert_eq!(causes.len(), 1, "{trace}");
-    assert_has(
-        causes[0],
-        &format!("on h2: provider shop/goods (Redis at {address}): "),
-    );
-
-    edge.cli_until(&["doctor"], &format!("does not answer: Redis at {address}"))
-        .await;
-    assert_eq!(
-        edge.try_cli(&["doctor", "--exit-code"]).await.status.code(),
-        Some(1)
-    );
-    let top = edge.try_cli(&["top"]).await;
-    assert_has(
-        &String::from_utf8(top.stderr).unwrap(),
-        "provider default/shop/goods",
-    );
-    edge.cli_until(&["events", "shop"], "provider default/shop/goods is unavailable")
-        .await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn baggage_reaches_an_outside_service_through_an_actor_on_another_host() {
     let (lattice, service) = (Lattice::of(2).await, EchoServer::start().await);
@@ -202,4 +125,85 @@ async fn followed_log_continues_after_its_host_has_restarted() {
     host.get("/log?n=1&len=20").await;
     let after = follower.wait_for(&"x".repeat(20));
     assert_ne!(after, before, "a line was printed twice");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_view_names_a_store_that_is_down_and_a_missing_product_is_no_error() {
+        let (lattice, redis) = (Lattice::of(2).await, Redis::start());
+        let address = redis
+            .url()
+            .trim_start_matches("redis://")
+            .trim_end_matches('/')
+            .to_owned();
+        let goods = format!(
+            "  goods: {{ capability: key-value, backend: redis, config: {{ url: \"redis://{address}\" }} }}"
+        );
+        let shop = manifest("pricing");
+        let shop: Vec<_> = shop
+            .lines()
+            .map(|line| {
+                if line.starts_with("  goods: {") {
+                    &goods
+                } else {
+                    line
+                }
+            })
+            .collect();
+        lattice.deploy(&AppFile::new(&shop.join("\n"))).await;
+        lattice.place("storefront", "h1").await;
+        lattice.place("catalog", "h2").await;
+        let edge = &lattice.hosts[0];
+        let errors = |list: &str, name: &str| -> u64 {
+            let top = lattice.json(&["top"]);
+            let rows = top[list]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter(|row| row["name"] == name);
+            rows.map(|row| row["errors"].as_u64().unwrap()).sum()
+        };
+        let all_errors = || {
+            [
+                ("actors", "default/shop/storefront"),
+                ("actors", "default/shop/catalog"),
+                ("calls", "default/shop/storefront"),
+            ]
+            .map(|(list, name)| errors(list, name))
+        };
+        assert_eq!(edge.get("/api/products/no-such-thing").await.status, 404);
+        assert_eq!(all_errors(), [0; 3]);
+        assert_has(&lattice.cli(&["get", "routes"]), "default/shop/storefront");
+        assert_has(&edge.cli(&["doctor"]).await, "current problems     0");
+
+        drop(redis);
+        for _ in 0..5 {
+            assert_eq!(edge.get("/api/products").await.status, 503);
+        }
+        assert_eq!(all_errors(), [5; 3]);
+        let failed = lattice.json(&["get", "traces", "--failed"]);
+        let trace = lattice.cli(&["trace", failed["traces"][0]["root_id"].as_str().unwrap()]);
+        let causes: Vec<_> = trace.lines().filter(|line| line.starts_with("cause:")).collect();
+        assert_eq!(causes.len(), 1, "{trace}");
+        assert_has(
+            causes[0],
+            &format!("on h2: provider shop/goods (Redis at {address}): "),
+        );
+
+        edge.cli_until(&["doctor"], &format!("does not answer: Redis at {address}"))
+            .await;
+        assert_eq!(
+            edge.try_cli(&["doctor", "--exit-code"]).await.status.code(),
+            Some(1)
+        );
+        let top = edge.try_cli(&["top"]).await;
+        assert_has(
+            &String::from_utf8(top.stderr).unwrap(),
+            "provider default/shop/goods",
+        );
+        edge.cli_until(&["events", "shop"], "provider default/shop/goods is unavailable")
+            .await;
+    }
 }

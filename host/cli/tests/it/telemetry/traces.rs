@@ -146,102 +146,106 @@ async fn order_on_three_hosts_is_the_same_trace_at_the_receiver_and_in_the_termi
     assert_eq!(of_requests.len(), spans.len(), "other requests were not sampled");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn failed_order_is_gathered_from_all_hosts_with_sampling_off() {
-    let (lattice, collector) = shop("always_off").await;
-    let starved = crate::deploys::shop::manifest("pricing")
-        .replace("orders.wasm", "orders.wasm\n    limits: { memory: 1Mi }");
-    lattice.cli(&["deploy", "--immediate", &AppFile::new(&starved).arg()]);
-    lattice.settle().await;
-    let failed = lattice.hosts[0].send("POST", "/api/orders", ORDER).await.json();
-    let id = failed["invocation"].as_str().unwrap();
-    let spans = assert_trace(&lattice, &collector, id, UNTIL_ORDERS).await;
-    let errors: Vec<_> = spans.iter().map(|span| span.is_error).collect();
-    assert_eq!(errors, [true, false, false, false, false, false, true, true]);
-    assert_eq!(spans[7].attributes["error.type"], "memory");
-    assert_has(
-        &lattice.cli(&["trace", &id[..8]]),
-        "cause: shop/orders orders.place on h3",
-    );
-    eventually("the receiver has the lines of both hosts", async || {
-        let lines = collector
-            .lines()
-            .into_iter()
-            .filter(|line| line.trace_id == Some(spans[0].trace_id));
-        lines
-            .map(|line| line.attributes["service.instance.id"].clone())
-            .collect::<BTreeSet<_>>()
-            .iter()
-            .eq(["h1", "h3"])
-    })
-    .await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn id_in_an_error_finds_the_cause_on_another_host_after_the_ring_has_turned() {
-    // Other requests must not count as slow on a busy machine, because slow traces displace the failed ones.
-    let env = [("WEFT_TRACE_SPANS", "512"), ("WEFT_TRACE_SLOW_MS", "2400")];
-    let lattice = Lattice::on(Nats::start(""), 3, &[], &env).await;
-    lattice.deploy(&calls()).await;
-    lattice.place("caller", "h2").await;
-    lattice.place("callee", "h3").await;
-    let edge = &lattice.hosts[0];
-    let failed = edge.get("/trap").await.json();
-    let id = failed["invocation"].as_str().unwrap();
-    edge.get("/trap").await;
-    edge.get("/wait?ms=2500").await;
-    for _ in 0..100 {
-        edge.get("/repeat?n=20&len=1").await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn failed_order_is_gathered_from_all_hosts_with_sampling_off() {
+        let (lattice, collector) = shop("always_off").await;
+        let starved = crate::deploys::shop::manifest("pricing")
+            .replace("orders.wasm", "orders.wasm\n    limits: { memory: 1Mi }");
+        lattice.cli(&["deploy", "--immediate", &AppFile::new(&starved).arg()]);
+        lattice.settle().await;
+        let failed = lattice.hosts[0].send("POST", "/api/orders", ORDER).await.json();
+        let id = failed["invocation"].as_str().unwrap();
+        let spans = assert_trace(&lattice, &collector, id, UNTIL_ORDERS).await;
+        let errors: Vec<_> = spans.iter().map(|span| span.is_error).collect();
+        assert_eq!(errors, [true, false, false, false, false, false, true, true]);
+        assert_eq!(spans[7].attributes["error.type"], "memory");
+        assert_has(
+            &lattice.cli(&["trace", &id[..8]]),
+            "cause: shop/orders orders.place on h3",
+        );
+        eventually("the receiver has the lines of both hosts", async || {
+            let lines = collector
+                .lines()
+                .into_iter()
+                .filter(|line| line.trace_id == Some(spans[0].trace_id));
+            lines
+                .map(|line| line.attributes["service.instance.id"].clone())
+                .collect::<BTreeSet<_>>()
+                .iter()
+                .eq(["h1", "h3"])
+        })
+        .await;
     }
 
-    let logs = edge.cli(&["logs", "--invocation", id]).await;
-    assert_has(&logs, "cause: calls/callee echo.trap on h3");
-    assert_has(&logs, "h2 default/calls/caller: an invocation failed");
-    let (waterfall, lines) = logs.split_once("\n\n").unwrap();
-    assert_has(waterfall, "the callee was asked to trap");
-    assert_eq!(
-        lines.matches("stderr: the callee was asked to trap").count(),
-        1,
-        "{logs}"
-    );
-    assert_has(&lattice.hosts[2].log(), id);
+    #[tokio::test]
+    async fn id_in_an_error_finds_the_cause_on_another_host_after_the_ring_has_turned() {
+        // Other requests must not count as slow on a busy machine, because slow traces displace the failed ones.
+        let env = [("WEFT_TRACE_SPANS", "512"), ("WEFT_TRACE_SLOW_MS", "2400")];
+        let lattice = Lattice::on(Nats::start(""), 3, &[], &env).await;
+        lattice.deploy(&calls()).await;
+        lattice.place("caller", "h2").await;
+        lattice.place("callee", "h3").await;
+        let edge = &lattice.hosts[0];
+        let failed = edge.get("/trap").await.json();
+        let id = failed["invocation"].as_str().unwrap();
+        edge.get("/trap").await;
+        edge.get("/wait?ms=2500").await;
+        for _ in 0..100 {
+            edge.get("/repeat?n=20&len=1").await;
+        }
 
-    let listed = async |filter: &[&str]| {
-        let answer = from_all_hosts(&lattice, &[&["get", "traces"], filter].concat()).await;
-        answer["traces"].as_array().unwrap().clone()
-    };
-    for filter in [
-        &["--failed"][..],
-        &["--failed", "--actor", "caller"],
-        &["--failed", "callee"],
-    ] {
-        let traces = listed(filter).await;
-        assert!(
-            matches!(&traces[..], [_, first] if first["root_id"] == id),
-            "{filter:?}: {traces:?}"
+        let logs = edge.cli(&["logs", "--invocation", id]).await;
+        assert_has(&logs, "cause: calls/callee echo.trap on h3");
+        assert_has(&logs, "h2 default/calls/caller: an invocation failed");
+        let (waterfall, lines) = logs.split_once("\n\n").unwrap();
+        assert_has(waterfall, "the callee was asked to trap");
+        assert_eq!(
+            lines.matches("stderr: the callee was asked to trap").count(),
+            1,
+            "{logs}"
         );
-    }
-    let slow = listed(&["--actor", "callee", "--over", "2.4s"]).await;
-    assert!(slow.iter().any(|span| span["name"] == "test:call/echo/wait"));
-    assert!(
-        slow.iter()
-            .all(|span| span["duration_us"].as_u64() >= Some(2_400_000))
-    );
+        assert_has(&lattice.hosts[2].log(), id);
 
-    // A query that is scoped to another namespace shows nothing of the trace.
-    assert_has(&lattice.cli(&["trace", id, "--namespace", "default"]), "h3");
-    for args in [
-        &["trace", id][..],
-        &["get", "traces"],
-        &["logs", "--invocation", id],
-        &["top"],
-        &["top", "calls"],
-        &["top", "routes"],
-    ] {
-        let output = weft(&[args, &["--namespace", "other", "--nats", &lattice.nats.url()]].concat());
+        let listed = async |filter: &[&str]| {
+            let answer = from_all_hosts(&lattice, &[&["get", "traces"], filter].concat()).await;
+            answer["traces"].as_array().unwrap().clone()
+        };
+        for filter in [
+            &["--failed"][..],
+            &["--failed", "--actor", "caller"],
+            &["--failed", "callee"],
+        ] {
+            let traces = listed(filter).await;
+            assert!(
+                matches!(&traces[..], [_, first] if first["root_id"] == id),
+                "{filter:?}: {traces:?}"
+            );
+        }
+        let slow = listed(&["--actor", "callee", "--over", "2.4s"]).await;
+        assert!(slow.iter().any(|span| span["name"] == "test:call/echo/wait"));
         assert!(
-            !String::from_utf8_lossy(&output.stdout).contains("calls/"),
-            "{args:?}"
+            slow.iter()
+                .all(|span| span["duration_us"].as_u64() >= Some(2_400_000))
         );
+
+        // A query that is scoped to another namespace shows nothing of the trace.
+        assert_has(&lattice.cli(&["trace", id, "--namespace", "default"]), "h3");
+        for args in [
+            &["trace", id][..],
+            &["get", "traces"],
+            &["logs", "--invocation", id],
+            &["top"],
+            &["top", "calls"],
+            &["top", "routes"],
+        ] {
+            let output = weft(&[args, &["--namespace", "other", "--nats", &lattice.nats.url()]].concat());
+            assert!(
+                !String::from_utf8_lossy(&output.stdout).contains("calls/"),
+                "{args:?}"
+            );
+        }
     }
 }

@@ -78,21 +78,24 @@ fn started(engine: &Engine, component: &[u8]) -> wasmtime::Result<Vec<u8>> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_start_function_with_the_same_effect_everywhere_is_removed() {
-        for (start, is_restorable) in [
-            ("(i32.store (i32.const 8) (i32.const 7))", true),
-            ("(drop (memory.grow (i32.const 2)))", true),
-            ("(if (i32.load (i32.const 0)) (then (call $import)))", true),
-            ("(call $import)", false),
-            ("(call_indirect (i32.const 0))", false),
-            ("(drop (call $new (i32.const 0)))", false),
-            ("(drop (memory.grow (i32.const 2000)))", false),
-            ("(loop $more (br $more))", false),
-            ("unreachable", false),
-        ] {
-            let text = format!(
-                r#"(component
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn only_a_start_function_with_the_same_effect_everywhere_is_removed() {
+            for (start, is_restorable) in [
+                ("(i32.store (i32.const 8) (i32.const 7))", true),
+                ("(drop (memory.grow (i32.const 2)))", true),
+                ("(if (i32.load (i32.const 0)) (then (call $import)))", true),
+                ("(call $import)", false),
+                ("(call_indirect (i32.const 0))", false),
+                ("(drop (call $new (i32.const 0)))", false),
+                ("(drop (memory.grow (i32.const 2000)))", false),
+                ("(loop $more (br $more))", false),
+                ("unreachable", false),
+            ] {
+                let text = format!(
+                    r#"(component
                     (import "a:b/c" (instance $c (export "f" (func))))
                     (type $thing (resource (rep i32)))
                     (core func $import (canon lower (func $c "f")))
@@ -102,23 +105,24 @@ mod tests {
                         (memory (export "memory") 1) (table funcref (elem $import)) (func $start {start}) (start $start))
                     (core instance (instantiate $m
                         (with "" (instance (export "f" (func $import)) (export "new" (func $new)))))))"#
-            );
-            let with_event_loop = text.replace(
-                "(type $thing",
-                "(core func (canon waitable-set.new)) (type $thing",
-            );
-            let without_exports = text.replace(r#"(export "memory")"#, "");
-            for (text, is_restorable) in [
-                (&text, is_restorable),
-                (&with_event_loop, is_restorable),
-                (&without_exports, false),
-            ] {
-                let expected = (!is_restorable).then_some(NotRestorable::Start);
-                assert_eq!(
-                    why_not_restorable(&wat::parse_str(text).unwrap()),
-                    expected,
-                    "{text}"
                 );
+                let with_event_loop = text.replace(
+                    "(type $thing",
+                    "(core func (canon waitable-set.new)) (type $thing",
+                );
+                let without_exports = text.replace(r#"(export "memory")"#, "");
+                for (text, is_restorable) in [
+                    (&text, is_restorable),
+                    (&with_event_loop, is_restorable),
+                    (&without_exports, false),
+                ] {
+                    let expected = (!is_restorable).then_some(NotRestorable::Start);
+                    assert_eq!(
+                        why_not_restorable(&wat::parse_str(text).unwrap()),
+                        expected,
+                        "{text}"
+                    );
+                }
             }
         }
     }

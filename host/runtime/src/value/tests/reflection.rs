@@ -199,62 +199,6 @@ fn typed_values() -> impl Strategy<Value = (Type, Value)> {
     types().prop_flat_map(|ty| (Just(ty.clone()), values(&ty)))
 }
 
-proptest! {
-    #[test]
-    fn each_side_reads_what_the_other_has_written(
-        params in prop::collection::vec(typed_values(), 0..7),
-        result in prop::option::weighted(0.9, typed_values()),
-        (engine, is_async) in prop::sample::select(&[(0, false), (1, false), (1, true)]),
-        encoding in prop::sample::select(&["utf8", "utf16", "latin1+utf16"]),
-    ) {
-        let (params, args): (Vec<_>, Vec<_>) = params.into_iter().unzip();
-        let (result, answer) = result.unzip();
-        let component = component(&ENGINES[engine], &[], &relay(&params, result.as_ref(), is_async, encoding));
-        for is_reflected in [false, true] {
-            let linker = linker(&component, answer.clone(), !is_reflected);
-            let seen = call(&linker, &component, &args, result.as_ref(), is_reflected).unwrap();
-            prop_assert_eq!(seen, [vals(answer.as_slice()), vals(&args)]);
-        }
-    }
-
-    #[test]
-    fn result_of_an_asynchronous_export_is_read(members in prop::collection::vec(typed_values(), 1..7)) {
-        let (types, values) = members.into_iter().unzip();
-        let (ty, args, mut declarations) = (Type::Tuple(types), [Value::Tuple(values)], String::new());
-        let (written, (flat, passed)) = (text(&ty, &mut declarations), core_params(std::slice::from_ref(&ty)));
-        let echo = component(&ENGINES[1], &[], &format!(
-            r#"{declarations} (core func $return (canon task.return (result {written}) (memory (core memory $heap "memory"))))
-            (core module $m (import "" "return" (func $return (param {flat})))
-              (func (export "g") (param {flat}) (result i32) {passed} call $return i32.const 0)
-              (func (export "callback") (param i32 i32 i32) (result i32) unreachable))
-            (core instance $m (instantiate $m (with "" (instance (export "return" (func $return))))))
-            (func (export "g") async (param "p" {written}) (result {written})
-              (canon lift (core func $m "g") {OPTIONS} async (callback (core func $m "callback"))))"#
-        ));
-        let [returned, _] = call(&Linker::new(&ENGINES[1]), &echo, &args, Some(&ty), false).unwrap();
-        prop_assert_eq!(returned, vals(&args));
-    }
-
-    #[test]
-    fn hostile_memory_gives_the_same_value_or_an_error(
-        ty in types(),
-        words in prop::collection::vec(prop_oneof![5 => 0..2_u32, 4 => 0..40_u32, 1 => 0x11_0000..=u32::MAX], 64),
-    ) {
-        let (ty, mut declarations) = (Type::Tuple(vec![ty, Type::U8]), String::new());
-        let written = text(&ty, &mut declarations);
-        let data: Vec<_> = words.into_iter().flat_map(u32::to_le_bytes).collect();
-        let guest = component(&ENGINES[0], &data, &format!(
-            r#"{declarations} (core module $m (func (export "g") (param i32) (result i32) local.get 0))
-            (core instance $m (instantiate $m))
-            (func (export "g") (param "address" u32) (result {written}) (canon lift (core func $m "g") {OPTIONS}))"#
-        ));
-        for address in [0, 1, 2, 4, 8, 16, 64, (1 << 20) - 8, 1 << 20, u32::MAX] {
-            let read = |is_reflected| call(&Linker::new(&ENGINES[0]), &guest, &[Value::U32(address)], Some(&ty), is_reflected);
-            prop_assert_eq!(read(false).ok(), read(true).ok(), "at {}", address);
-        }
-    }
-}
-
 #[test]
 fn wide_enums_and_flags_take_more_bytes() {
     let names = |count: usize| Names::new((0..count).map(|n| format!("n{n}"))).unwrap();
@@ -315,5 +259,65 @@ fn value_of_a_different_type_is_refused() {
         let component = component(&ENGINES[0], &[], &relay(&[ty], None, false, "utf8"));
         let error = call(&linker(&component, None, true), &component, &[value], None, false).unwrap_err();
         assert_eq!(error.downcast_ref(), Some(&ValueError::Mismatch));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn each_side_reads_what_the_other_has_written(
+            params in prop::collection::vec(typed_values(), 0..7),
+            result in prop::option::weighted(0.9, typed_values()),
+            (engine, is_async) in prop::sample::select(&[(0, false), (1, false), (1, true)]),
+            encoding in prop::sample::select(&["utf8", "utf16", "latin1+utf16"]),
+        ) {
+            let (params, args): (Vec<_>, Vec<_>) = params.into_iter().unzip();
+            let (result, answer) = result.unzip();
+            let component = component(&ENGINES[engine], &[], &relay(&params, result.as_ref(), is_async, encoding));
+            for is_reflected in [false, true] {
+                let linker = linker(&component, answer.clone(), !is_reflected);
+                let seen = call(&linker, &component, &args, result.as_ref(), is_reflected).unwrap();
+                prop_assert_eq!(seen, [vals(answer.as_slice()), vals(&args)]);
+            }
+        }
+
+        #[test]
+        fn result_of_an_asynchronous_export_is_read(members in prop::collection::vec(typed_values(), 1..7)) {
+            let (types, values) = members.into_iter().unzip();
+            let (ty, args, mut declarations) = (Type::Tuple(types), [Value::Tuple(values)], String::new());
+            let (written, (flat, passed)) = (text(&ty, &mut declarations), core_params(std::slice::from_ref(&ty)));
+            let echo = component(&ENGINES[1], &[], &format!(
+                r#"{declarations} (core func $return (canon task.return (result {written}) (memory (core memory $heap "memory"))))
+            (core module $m (import "" "return" (func $return (param {flat})))
+              (func (export "g") (param {flat}) (result i32) {passed} call $return i32.const 0)
+              (func (export "callback") (param i32 i32 i32) (result i32) unreachable))
+            (core instance $m (instantiate $m (with "" (instance (export "return" (func $return))))))
+            (func (export "g") async (param "p" {written}) (result {written})
+              (canon lift (core func $m "g") {OPTIONS} async (callback (core func $m "callback"))))"#
+            ));
+            let [returned, _] = call(&Linker::new(&ENGINES[1]), &echo, &args, Some(&ty), false).unwrap();
+            prop_assert_eq!(returned, vals(&args));
+        }
+
+        #[test]
+        fn hostile_memory_gives_the_same_value_or_an_error(
+            ty in types(),
+            words in prop::collection::vec(prop_oneof![5 => 0..2_u32, 4 => 0..40_u32, 1 => 0x11_0000..=u32::MAX], 64),
+        ) {
+            let (ty, mut declarations) = (Type::Tuple(vec![ty, Type::U8]), String::new());
+            let written = text(&ty, &mut declarations);
+            let data: Vec<_> = words.into_iter().flat_map(u32::to_le_bytes).collect();
+            let guest = component(&ENGINES[0], &data, &format!(
+                r#"{declarations} (core module $m (func (export "g") (param i32) (result i32) local.get 0))
+            (core instance $m (instantiate $m))
+            (func (export "g") (param "address" u32) (result {written}) (canon lift (core func $m "g") {OPTIONS}))"#
+            ));
+            for address in [0, 1, 2, 4, 8, 16, 64, (1 << 20) - 8, 1 << 20, u32::MAX] {
+                let read = |is_reflected| call(&Linker::new(&ENGINES[0]), &guest, &[Value::U32(address)], Some(&ty), is_reflected);
+                prop_assert_eq!(read(false).ok(), read(true).ok(), "at {}", address);
+            }
+        }
     }
 }

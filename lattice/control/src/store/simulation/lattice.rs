@@ -100,12 +100,16 @@ async fn run(seed: u64, count: usize) -> usize {
     check(run)
 }
 
-#[test]
-fn three_voters_agree_beside_membership_and_calls() {
-    run_seeds(120, 1, async |seed| run(seed, 3).await);
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn five_voters_agree_beside_membership_and_calls() {
-    run_seeds(50, 2, async |seed| run(seed, 5).await);
+    #[test]
+    fn three_voters_agree_beside_membership_and_calls() {
+        run_seeds(120, 1, async |seed| run(seed, 3).await);
+    }
+
+    #[test]
+    fn five_voters_agree_beside_membership_and_calls() {
+        run_seeds(50, 2, async |seed| run(seed, 5).await);
+    }
 }

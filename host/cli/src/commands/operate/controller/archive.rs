@@ -477,23 +477,6 @@ mod tests {
     }
 
     #[test]
-    fn no_damaged_byte_changes_what_is_imported() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, ..) = written(&folder);
-        let whole = fs::read(&path).unwrap();
-        let expected = imported(&Archive::open(&path).unwrap());
-        for at in 0..whole.len() {
-            let mut changed = whole.clone();
-            changed[at] ^= 1;
-            fs::write(&path, &changed).unwrap();
-            // Some bytes, such as the timestamps of files, do not affect the import.
-            if let Ok(archive) = Archive::open(&path) {
-                assert_eq!(imported(&archive), expected, "byte {at}");
-            }
-        }
-    }
-
-    #[test]
     fn what_is_wrong_with_a_file_is_said_with_the_remedy() {
         let folder = tempfile::tempdir().unwrap();
         let (path, ..) = written(&folder);
@@ -544,5 +527,26 @@ mod tests {
         other.append_data(&mut header, "a/file", io::empty()).unwrap();
         other.finish().unwrap();
         assert!(refusal(&path).contains("does not begin with lattice.json"));
+    }
+
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn no_damaged_byte_changes_what_is_imported() {
+            let folder = tempfile::tempdir().unwrap();
+            let (path, ..) = written(&folder);
+            let whole = fs::read(&path).unwrap();
+            let expected = imported(&Archive::open(&path).unwrap());
+            for at in 0..whole.len() {
+                let mut changed = whole.clone();
+                changed[at] ^= 1;
+                fs::write(&path, &changed).unwrap();
+                // Some bytes, such as the timestamps of files, do not affect the import.
+                if let Ok(archive) = Archive::open(&path) {
+                    assert_eq!(imported(&archive), expected, "byte {at}");
+                }
+            }
+        }
     }
 }

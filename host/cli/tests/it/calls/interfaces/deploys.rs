@@ -164,52 +164,6 @@ async fn each_side_must_fit_both_revisions_of_the_others_rollout() {
     );
 }
 
-/// A schema migration runs between the review of a deploy and its commit, so a slow one lets the other app's deploy pass it.
-#[tokio::test]
-async fn only_one_of_two_conflicting_deploys_succeeds() {
-    const SLOW: &str = "CREATE TABLE t AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000000) SELECT max(i) FROM n";
-    for slow in 0..2 {
-        let host = Weft::start(&[], &[]);
-        deploy(&host, &pay(BASE, PROTECTED)).await;
-        let apps = [pay(&with(WIDER_ID), PROTECTED), book("1.0.0", BASE)];
-        for app in &apps {
-            host.cli(&["plan", &app.arg()]).await;
-        }
-        apps[slow].beside("1.sql", SLOW);
-        let overlay = apps[slow].beside(
-            "db.yaml",
-            "providers: { db: { capability: sql, backend: sqlite, migrations: . } }",
-        );
-        let outputs = tokio::join!(
-            async {
-                host.try_cli(&[
-                    "deploy",
-                    &apps[slow].arg(),
-                    "--overlay",
-                    overlay.to_str().unwrap(),
-                ])
-                .await
-            },
-            async {
-                weft_servers::eventually("the migration runs", async || {
-                    host.data.path().join("providers").exists()
-                })
-                .await;
-                host.try_cli(&["deploy", &apps[1 - slow].arg()]).await
-            }
-        );
-        assert_ne!(
-            outputs.0.status.success(),
-            outputs.1.status.success(),
-            "{outputs:?}"
-        );
-        assert_has(
-            &String::from_utf8_lossy(&[outputs.0.stderr, outputs.1.stderr].concat()),
-            "`orders[].id`",
-        );
-    }
-}
-
 #[tokio::test]
 async fn conversions_are_refused_beside_a_host_that_lacks_them() {
     let lattice = Lattice::of_with(1, "", &["--label", "region=eu"]).await;
@@ -310,39 +264,6 @@ async fn link_that_a_rollout_breaks_is_shown_and_leaves_its_caller_deployable() 
 }
 
 #[tokio::test]
-async fn order_of_parameters_outlasts_a_deletion_that_could_not_look_it_up() {
-    // So many functions do not fit into the record of a deleted app.
-    let many = String::from_iter(
-        (0..300).map(|n| format!("a-function-with-a-long-name{n}: func(one: string, two: string);")),
-    );
-    for (is_stopped, more) in [(true, ""), (false, &*many)] {
-        let callee = |body: &str| pay(&format!("{body} {more}"), "");
-        let mut host = Weft::app(&callee(BASE), &[]);
-        let own_names = with([SWAPPED[0], "a: string, b: string"]) + &more.replace("one:", "uno:");
-        deploy(&host, &book("1.0.0", &own_names)).await;
-        if is_stopped {
-            let data = host.stop();
-            assert!(
-                weft(&["delete", "app", "pay", "--data", data.path().to_str().unwrap()])
-                    .status
-                    .success()
-            );
-            host = Weft::up(&[], &[], &[], data);
-        } else {
-            host.cli(&["delete", "app", "pay"]).await;
-        }
-        let refusal = host
-            .cli_fails(3, &["deploy", &callee(&with(SWAPPED)).arg(), "--break-callers"])
-            .await;
-        assert_has(
-            &refusal,
-            "another app calls `transfer` of default/pay/charges, which took (payer, payee)",
-        );
-        deploy(&host, &callee(&with(NEW_FIELD))).await;
-    }
-}
-
-#[tokio::test]
 async fn order_of_parameters_outlasts_deploys_without_their_actor() {
     let host = Weft::app(&pay(BASE, ""), &[]);
     deploy(&host, &book("1.0.0", &with([SWAPPED[0], "a: string, b: string"]))).await;
@@ -368,5 +289,88 @@ async fn order_of_parameters_outlasts_deploys_without_their_actor() {
             "took (payer, payee) until it was deleted",
         );
         deploy(&host, &pay(BASE, "")).await;
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// A schema migration runs between the review of a deploy and its commit, so a slow one lets the other app's deploy pass it.
+    #[tokio::test]
+    async fn only_one_of_two_conflicting_deploys_succeeds() {
+        const SLOW: &str = "CREATE TABLE t AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000000) SELECT max(i) FROM n";
+        for slow in 0..2 {
+            let host = Weft::start(&[], &[]);
+            deploy(&host, &pay(BASE, PROTECTED)).await;
+            let apps = [pay(&with(WIDER_ID), PROTECTED), book("1.0.0", BASE)];
+            for app in &apps {
+                host.cli(&["plan", &app.arg()]).await;
+            }
+            apps[slow].beside("1.sql", SLOW);
+            let overlay = apps[slow].beside(
+                "db.yaml",
+                "providers: { db: { capability: sql, backend: sqlite, migrations: . } }",
+            );
+            let outputs = tokio::join!(
+                async {
+                    host.try_cli(&[
+                        "deploy",
+                        &apps[slow].arg(),
+                        "--overlay",
+                        overlay.to_str().unwrap(),
+                    ])
+                    .await
+                },
+                async {
+                    weft_servers::eventually("the migration runs", async || {
+                        host.data.path().join("providers").exists()
+                    })
+                    .await;
+                    host.try_cli(&["deploy", &apps[1 - slow].arg()]).await
+                }
+            );
+            assert_ne!(
+                outputs.0.status.success(),
+                outputs.1.status.success(),
+                "{outputs:?}"
+            );
+            assert_has(
+                &String::from_utf8_lossy(&[outputs.0.stderr, outputs.1.stderr].concat()),
+                "`orders[].id`",
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn order_of_parameters_outlasts_a_deletion_that_could_not_look_it_up() {
+        // So many functions do not fit into the record of a deleted app.
+        let many = String::from_iter(
+            (0..300).map(|n| format!("a-function-with-a-long-name{n}: func(one: string, two: string);")),
+        );
+        for (is_stopped, more) in [(true, ""), (false, &*many)] {
+            let callee = |body: &str| pay(&format!("{body} {more}"), "");
+            let mut host = Weft::app(&callee(BASE), &[]);
+            let own_names = with([SWAPPED[0], "a: string, b: string"]) + &more.replace("one:", "uno:");
+            deploy(&host, &book("1.0.0", &own_names)).await;
+            if is_stopped {
+                let data = host.stop();
+                assert!(
+                    weft(&["delete", "app", "pay", "--data", data.path().to_str().unwrap()])
+                        .status
+                        .success()
+                );
+                host = Weft::up(&[], &[], &[], data);
+            } else {
+                host.cli(&["delete", "app", "pay"]).await;
+            }
+            let refusal = host
+                .cli_fails(3, &["deploy", &callee(&with(SWAPPED)).arg(), "--break-callers"])
+                .await;
+            assert_has(
+                &refusal,
+                "another app calls `transfer` of default/pay/charges, which took (payer, payee)",
+            );
+            deploy(&host, &callee(&with(NEW_FIELD))).await;
+        }
     }
 }

@@ -78,38 +78,42 @@ impl Generator {
     }
 }
 
-#[tokio::test]
-async fn local_and_remote_calls_give_the_same_result() {
-    let seed =
-        std::env::var("PROPTEST_RNG_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    eprintln!("PROPTEST_RNG_SEED={seed}");
-    let mut generator = Generator {
-        random: StdRng::seed_from_u64(seed),
-        bodies: Default::default(),
-    };
-    let mut values = Vec::new();
-    for at in 0..60 {
-        let (ty, value) = generator.ty(3);
-        generator.bodies.iter_mut().for_each(|body| {
-            *body += &format!("call{at}: func(p: list<{ty}>) -> result<list<{ty}>, string>;\n")
-        });
-        values.push(format!("[{value}]"));
-    }
-    let lattice = two_hosts("").await;
-    let (host, [caller, callee]) = (&lattice.hosts[0], &generator.bodies);
-    for app in [pay(caller, ""), book("1.0.0", caller), pay(callee, "")] {
-        deploy(host, &app).await;
-    }
-    let mut failures = 0;
-    for (at, value) in values.iter().enumerate() {
-        let result = call(host, &format!("call{at}"), value).await;
-        if result.starts_with("err") {
-            assert_has(&result, "the callee did not run");
-            failures += 1;
-        } else {
-            let required = |text: &str| text.replace(", b: some(5)", "");
-            assert_eq!(required(&result), required(&format!("ok({value})")));
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn local_and_remote_calls_give_the_same_result() {
+        let seed =
+            std::env::var("PROPTEST_RNG_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+        eprintln!("PROPTEST_RNG_SEED={seed}");
+        let mut generator = Generator {
+            random: StdRng::seed_from_u64(seed),
+            bodies: Default::default(),
+        };
+        let mut values = Vec::new();
+        for at in 0..60 {
+            let (ty, value) = generator.ty(3);
+            generator.bodies.iter_mut().for_each(|body| {
+                *body += &format!("call{at}: func(p: list<{ty}>) -> result<list<{ty}>, string>;\n")
+            });
+            values.push(format!("[{value}]"));
         }
+        let lattice = two_hosts("").await;
+        let (host, [caller, callee]) = (&lattice.hosts[0], &generator.bodies);
+        for app in [pay(caller, ""), book("1.0.0", caller), pay(callee, "")] {
+            deploy(host, &app).await;
+        }
+        let mut failures = 0;
+        for (at, value) in values.iter().enumerate() {
+            let result = call(host, &format!("call{at}"), value).await;
+            if result.starts_with("err") {
+                assert_has(&result, "the callee did not run");
+                failures += 1;
+            } else {
+                let required = |text: &str| text.replace(", b: some(5)", "");
+                assert_eq!(required(&result), required(&format!("ok({value})")));
+            }
+        }
+        assert!((1..values.len()).contains(&failures), "{failures} calls failed");
     }
-    assert!((1..values.len()).contains(&failures), "{failures} calls failed");
 }

@@ -42,35 +42,6 @@ async fn with_waiting_job(app: &AppFile) -> Lattice {
 }
 
 #[tokio::test]
-async fn stored_job_blocks_an_incompatible_change_and_runs_after_a_compatible_one() {
-    let lattice = with_waiting_job(&app([""; 2])).await;
-    let host = &lattice.hosts[0];
-    for (change, remedy) in [
-        (WIDER_ID, "--break-callers"),
-        (["settle", "pay"], "--break-callers"),
-        (SWAPPED, "keep the order"),
-    ] {
-        let said = host.cli_fails(3, &["deploy", &app(change).arg()]).await;
-        assert_has(&said, "stores 1 job for `settle`");
-        assert_has(&said, remedy);
-    }
-    host.cli(&["link", "delete", "desk", "acme:pay"]).await;
-    assert_has(
-        &host.cli_fails(3, &["deploy", &app(WIDER_ID).arg()]).await,
-        "stores 1 job",
-    );
-    deploy(host, &app([", note: option<string>", ""])).await;
-    host.cli(&["actor", "place", "worker", "--host", "h1"]).await;
-    until_counts(host, [0; 4]).await;
-    assert_eq!(
-        host.metric(r#"weft_call_dropped_values_total{weft_actor="default/shop/worker"}"#)
-            .await,
-        Some(1.0)
-    );
-    deploy(host, &app(SWAPPED)).await;
-}
-
-#[tokio::test]
 async fn rollout_must_fit_the_jobs_that_are_stored_until_it_ends() {
     let lattice = Lattice::of(1).await;
     lattice.deploy(&app([""; 2])).await;
@@ -82,19 +53,6 @@ async fn rollout_must_fit_the_jobs_that_are_stored_until_it_ends() {
         "until the rollout ends",
     );
     deploy(host, &wider).await;
-}
-
-#[tokio::test]
-async fn job_that_no_deploy_has_seen_does_not_run_with_moved_parameters() {
-    // The second signature is too long to be stored with each job.
-    let fields: String = (0..200)
-        .map(|n| format!("further-field-n{n}: option<u8>, "))
-        .collect();
-    let long = format!(
-        "record more {{ {fields} }} {}",
-        SETTLE.replace("id: u32,", "id: u32, more: option<list<more>>,")
-    );
-    tokio::join!(hide_a_job_from_a_swap(SETTLE), hide_a_job_from_a_swap(&long));
 }
 
 async fn hide_a_job_from_a_swap(interface: &str) {
@@ -147,4 +105,50 @@ async fn jobs_that_a_deletion_could_not_read_keep_their_order_of_parameters() {
         "a stored job may call `settle`",
     );
     deploy(host, &app([""; 2])).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn stored_job_blocks_an_incompatible_change_and_runs_after_a_compatible_one() {
+        let lattice = with_waiting_job(&app([""; 2])).await;
+        let host = &lattice.hosts[0];
+        for (change, remedy) in [
+            (WIDER_ID, "--break-callers"),
+            (["settle", "pay"], "--break-callers"),
+            (SWAPPED, "keep the order"),
+        ] {
+            let said = host.cli_fails(3, &["deploy", &app(change).arg()]).await;
+            assert_has(&said, "stores 1 job for `settle`");
+            assert_has(&said, remedy);
+        }
+        host.cli(&["link", "delete", "desk", "acme:pay"]).await;
+        assert_has(
+            &host.cli_fails(3, &["deploy", &app(WIDER_ID).arg()]).await,
+            "stores 1 job",
+        );
+        deploy(host, &app([", note: option<string>", ""])).await;
+        host.cli(&["actor", "place", "worker", "--host", "h1"]).await;
+        until_counts(host, [0; 4]).await;
+        assert_eq!(
+            host.metric(r#"weft_call_dropped_values_total{weft_actor="default/shop/worker"}"#)
+                .await,
+            Some(1.0)
+        );
+        deploy(host, &app(SWAPPED)).await;
+    }
+
+    #[tokio::test]
+    async fn job_that_no_deploy_has_seen_does_not_run_with_moved_parameters() {
+        // The second signature is too long to be stored with each job.
+        let fields: String = (0..200)
+            .map(|n| format!("further-field-n{n}: option<u8>, "))
+            .collect();
+        let long = format!(
+            "record more {{ {fields} }} {}",
+            SETTLE.replace("id: u32,", "id: u32, more: option<list<more>>,")
+        );
+        tokio::join!(hide_a_job_from_a_swap(SETTLE), hide_a_job_from_a_swap(&long));
+    }
 }

@@ -64,51 +64,55 @@ async fn key_value_store_limits_value_sizes_key_counts_and_names() {
 }
 
 #[tokio::test]
-async fn endless_statement_ends_with_its_call_and_results_are_size_limited() {
-    let arena = Arena::open().await;
-    let reply = arena.attack("/sql-forever").await;
-    assert!(
-        reply.status == 504 || reply.text().contains("DeadlineExceeded"),
-        "{} {}",
-        reply.status,
-        reply.text()
-    );
-    let reply = arena.attack("/sql-large").await;
-    assert!(reply.text().contains("too large"), "{}", reply.text());
-    arena.assert_peak_is_bounded();
-}
-
-#[tokio::test]
 async fn configuration_lookup_of_a_megabyte_long_key_finds_nothing() {
     let arena = Arena::open().await;
     assert_eq!(arena.attack("/config-large").await.text(), "None\n");
 }
 
-#[tokio::test]
-async fn outgoing_requests_end_with_their_guest_and_cannot_use_up_all_connections() {
-    let server = Server::start().await;
-    let address = server.address;
-    let links = format!(", wasi:http/outgoing-handler: {{ allow: [\"http://{address}\"] }}");
-    let arena = Arena::with(&links, &[]).await;
-    let few = arena
-        .attack(&format!("/fetches?url=http://{address}/&n=50"))
-        .await;
-    assert_eq!(few.text(), "50 answered, 0 failed, 0 refused \n");
-    let (status, code) = arena
-        .problem(&format!("/fetches?url=http://{address}/&n=5000"))
-        .await;
-    assert!(
-        status == 500 && (code == "trap" || code == "cpu"),
-        "{status} {code}"
-    );
-    // These are more than the requests that one actor may have in progress: those over its share fail, and the others
-    // time out.
-    let (status, code) = arena
-        .problem(&format!("/fetches?url=http://{address}/never&n=700"))
-        .await;
-    assert!(
-        matches!((status, code.as_str()), (504, "deadline") | (500, "cpu")),
-        "{status} {code}"
-    );
-    arena.assert_peak_is_bounded();
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn endless_statement_ends_with_its_call_and_results_are_size_limited() {
+        let arena = Arena::open().await;
+        let reply = arena.attack("/sql-forever").await;
+        assert!(
+            reply.status == 504 || reply.text().contains("DeadlineExceeded"),
+            "{} {}",
+            reply.status,
+            reply.text()
+        );
+        let reply = arena.attack("/sql-large").await;
+        assert!(reply.text().contains("too large"), "{}", reply.text());
+        arena.assert_peak_is_bounded();
+    }
+
+    #[tokio::test]
+    async fn outgoing_requests_end_with_their_guest_and_cannot_use_up_all_connections() {
+        let server = Server::start().await;
+        let address = server.address;
+        let links = format!(", wasi:http/outgoing-handler: {{ allow: [\"http://{address}\"] }}");
+        let arena = Arena::with(&links, &[]).await;
+        let few = arena
+            .attack(&format!("/fetches?url=http://{address}/&n=50"))
+            .await;
+        assert_eq!(few.text(), "50 answered, 0 failed, 0 refused \n");
+        let (status, code) = arena
+            .problem(&format!("/fetches?url=http://{address}/&n=5000"))
+            .await;
+        assert!(
+            status == 500 && (code == "trap" || code == "cpu"),
+            "{status} {code}"
+        );
+        // These are more than the requests that one actor may have in progress: those over its share fail, and the others
+        // time out.
+        let (status, code) = arena
+            .problem(&format!("/fetches?url=http://{address}/never&n=700"))
+            .await;
+        assert!(
+            matches!((status, code.as_str()), (504, "deadline") | (500, "cpu")),
+            "{status} {code}"
+        );
+        arena.assert_peak_is_bounded();
+    }
 }

@@ -77,37 +77,41 @@ fn run(command: &str, arguments: &[&str]) {
     assert!(Command::new(command).args(arguments).status().unwrap().success());
 }
 
-#[tokio::test]
-async fn killed_or_starved_compile_process_fails_only_its_deploy() {
-    // Use an empty cache, so that the component has to be compiled.
-    let cache = tempfile::tempdir().unwrap();
-    let env = [("WEFT_CACHE_DIR", cache.path().to_str().unwrap())];
-    let weft = Weft::start_with(&[HELLO], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
-    let killed = deploy_and(&weft, |pid| run("kill", &["-KILL", &pid.to_string()])).await;
-    let error = String::from_utf8(killed.stderr).unwrap();
-    assert!(
-        !killed.status.success() && error.contains("the compile process was terminated"),
-        "{error}"
-    );
-    assert!(error.contains("signal: 9"), "{error}");
+mod languages {
+    use super::*;
 
-    let starved = deploy_and(&weft, |pid| {
-        run("prlimit", &["--pid", &pid.to_string(), "--as=100000000"]);
-    })
-    .await;
-    let error = String::from_utf8(starved.stderr).unwrap();
-    // Some allocations report that memory ran out, others end the process.
-    let told = [
-        "the compile process was terminated",
-        "the compile process failed: out of memory",
-    ];
-    assert!(
-        !starved.status.success() && told.iter().any(|told| error.contains(told)),
-        "{error}"
-    );
-    // No incomplete file is left that could be loaded.
-    let left = std::fs::read_dir(weft.data.path().join("aot")).unwrap().flatten();
-    let left = left.flat_map(|engine| std::fs::read_dir(engine.path()).unwrap().flatten());
-    let names: Vec<_> = left.map(|file| file.file_name().into_string().unwrap()).collect();
-    assert!(names.iter().all(|name| !name.ends_with(".new")), "{names:?}");
+    #[tokio::test]
+    async fn killed_or_starved_compile_process_fails_only_its_deploy() {
+        // Use an empty cache, so that the component has to be compiled.
+        let cache = tempfile::tempdir().unwrap();
+        let env = [("WEFT_CACHE_DIR", cache.path().to_str().unwrap())];
+        let weft = Weft::start_with(&[HELLO], &[], &env, Arc::new(tempfile::tempdir().unwrap()));
+        let killed = deploy_and(&weft, |pid| run("kill", &["-KILL", &pid.to_string()])).await;
+        let error = String::from_utf8(killed.stderr).unwrap();
+        assert!(
+            !killed.status.success() && error.contains("the compile process was terminated"),
+            "{error}"
+        );
+        assert!(error.contains("signal: 9"), "{error}");
+
+        let starved = deploy_and(&weft, |pid| {
+            run("prlimit", &["--pid", &pid.to_string(), "--as=100000000"]);
+        })
+        .await;
+        let error = String::from_utf8(starved.stderr).unwrap();
+        // Some allocations report that memory ran out, others end the process.
+        let told = [
+            "the compile process was terminated",
+            "the compile process failed: out of memory",
+        ];
+        assert!(
+            !starved.status.success() && told.iter().any(|told| error.contains(told)),
+            "{error}"
+        );
+        // No incomplete file is left that could be loaded.
+        let left = std::fs::read_dir(weft.data.path().join("aot")).unwrap().flatten();
+        let left = left.flat_map(|engine| std::fs::read_dir(engine.path()).unwrap().flatten());
+        let names: Vec<_> = left.map(|file| file.file_name().into_string().unwrap()).collect();
+        assert!(names.iter().all(|name| !name.ends_with(".new")), "{names:?}");
+    }
 }

@@ -9,65 +9,6 @@ use crate::support::{AppFile, Weft, guest};
 const CROWD: usize = 64;
 
 #[tokio::test]
-async fn busy_loops_of_one_actor_leave_processor_time_for_others() {
-    let arena = Arena::open().await;
-    let attack = async {
-        let replies = join_all((0..CROWD).map(|_| arena.weft.get("/hostile/loop"))).await;
-        for reply in replies {
-            let (status, code) = reply.problem();
-            // On a slow machine the deadline may come before the limit on processor time.
-            assert!(
-                (status, code.as_str()) == (500, "cpu") || code == "deadline",
-                "{status} {code}"
-            );
-        }
-    };
-    arena.beside(attack).await;
-}
-
-#[tokio::test]
-async fn log_lines_of_one_actor_are_limited_however_many_callers_it_has() {
-    let arena = Arena::without_deadline().await;
-    let attack = async {
-        for _ in 0..4 {
-            for reply in join_all((0..8).map(|_| arena.weft.get("/hostile/log-flood?n=20000"))).await {
-                // On a slow machine the limit on processor time may end the guest before the flood.
-                assert!(
-                    reply.status == 200 || reply.problem() == ended(500, "cpu"),
-                    "{}",
-                    reply.text()
-                );
-            }
-        }
-    };
-    arena.beside(attack).await;
-    arena
-        .weft
-        .wait_for_log("log cut: this actor wrote more than")
-        .await;
-}
-
-#[tokio::test]
-async fn callers_that_fill_the_pool_are_refused_and_all_slots_are_released() {
-    let arena = Arena::with("", &["--instances", "32"]).await;
-    let crowd = async {
-        let paths = ["/calls-deep", "/loop", "/handles", "/recursion", "/nothing"];
-        let attack = async |path: &str| arena.weft.get(&format!("/hostile{path}")).await;
-        let attacks = (0..CROWD).map(|at| attack(paths[at % paths.len()]));
-        for reply in join_all(attacks).await {
-            assert!(reply.status >= 500, "{}", reply.text());
-        }
-    };
-    crowd.await;
-    arena.wait_for_released_resources().await;
-    assert_eq!(
-        arena.attack("/calls-deep?n=20").await.text(),
-        "20\n",
-        "the pool lost slots"
-    );
-}
-
-#[tokio::test]
 async fn two_actors_that_call_each_other_endlessly_stop_at_the_chain_limit() {
     let (hostile, hello) = (
         guest(HOSTILE).display().to_string(),
@@ -124,4 +65,67 @@ routes:
         "30\n",
         "the pool lost slots"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn busy_loops_of_one_actor_leave_processor_time_for_others() {
+        let arena = Arena::open().await;
+        let attack = async {
+            let replies = join_all((0..CROWD).map(|_| arena.weft.get("/hostile/loop"))).await;
+            for reply in replies {
+                let (status, code) = reply.problem();
+                // On a slow machine the deadline may come before the limit on processor time.
+                assert!(
+                    (status, code.as_str()) == (500, "cpu") || code == "deadline",
+                    "{status} {code}"
+                );
+            }
+        };
+        arena.beside(attack).await;
+    }
+
+    #[tokio::test]
+    async fn log_lines_of_one_actor_are_limited_however_many_callers_it_has() {
+        let arena = Arena::without_deadline().await;
+        let attack = async {
+            for _ in 0..4 {
+                for reply in join_all((0..8).map(|_| arena.weft.get("/hostile/log-flood?n=20000"))).await {
+                    // On a slow machine the limit on processor time may end the guest before the flood.
+                    assert!(
+                        reply.status == 200 || reply.problem() == ended(500, "cpu"),
+                        "{}",
+                        reply.text()
+                    );
+                }
+            }
+        };
+        arena.beside(attack).await;
+        arena
+            .weft
+            .wait_for_log("log cut: this actor wrote more than")
+            .await;
+    }
+
+    #[tokio::test]
+    async fn callers_that_fill_the_pool_are_refused_and_all_slots_are_released() {
+        let arena = Arena::with("", &["--instances", "32"]).await;
+        let crowd = async {
+            let paths = ["/calls-deep", "/loop", "/handles", "/recursion", "/nothing"];
+            let attack = async |path: &str| arena.weft.get(&format!("/hostile{path}")).await;
+            let attacks = (0..CROWD).map(|at| attack(paths[at % paths.len()]));
+            for reply in join_all(attacks).await {
+                assert!(reply.status >= 500, "{}", reply.text());
+            }
+        };
+        crowd.await;
+        arena.wait_for_released_resources().await;
+        assert_eq!(
+            arena.attack("/calls-deep?n=20").await.text(),
+            "20\n",
+            "the pool lost slots"
+        );
+    }
 }

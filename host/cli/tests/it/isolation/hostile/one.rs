@@ -42,15 +42,6 @@ async fn guest_that_leaks_handles_is_ended_and_costs_the_host_bounded_memory() {
 }
 
 #[tokio::test]
-async fn timers_and_poll_lists_are_limited() {
-    let arena = Arena::with("", &["--drain-timeout", "1s"]).await;
-    assert_eq!(arena.problem("/timers?n=4096").await, ended(500, "trap"));
-    assert_eq!(arena.problem("/poll-one").await, ended(500, "trap"));
-    assert_eq!(arena.problem("/timers?n=500").await, ended(504, "deadline"));
-    arena.assert_peak_is_bounded();
-}
-
-#[tokio::test]
 async fn requests_for_more_than_64_kib_of_random_bytes_trap() {
     let arena = Arena::open().await;
     assert_eq!(arena.problem("/random").await, ended(500, "trap"));
@@ -147,31 +138,6 @@ async fn guest_that_drops_its_response_handle_gives_502() {
 }
 
 #[tokio::test]
-async fn endless_response_bodies_end_with_their_client_or_deadline() {
-    let arena = Arena::open().await;
-    for path in ["/endless-body", "/stalled-body"] {
-        let leaves = async {
-            let mut connection = http1(arena.weft.http).await;
-            let sent = request("GET", &format!("/hostile{path}")).body(empty()).unwrap();
-            let response = connection.sender.send_request(sent).await.unwrap();
-            let body = tokio::time::timeout(A_WHILE, response.into_body().collect()).await;
-            assert!(
-                body.is_err() || body.is_ok_and(|body| body.is_err()),
-                "{path} ended well"
-            );
-        };
-        arena.beside(leaves).await;
-    }
-    for path in ["/stalled-body", "/trap-mid-body"] {
-        let cut = arena
-            .beside(arena.weft.try_send("GET", &format!("/hostile{path}"), ""))
-            .await;
-        assert!(cut.is_none(), "{path}: a body that was cut looked whole");
-    }
-    arena.assert_peak_is_bounded();
-}
-
-#[tokio::test]
 async fn guest_that_reads_a_body_byte_by_byte_slows_no_other_actor() {
     let arena = Arena::open().await;
     let small = arena.weft.send("POST", "/hostile/byte-by-byte", vec![0; 1_000]);
@@ -191,4 +157,42 @@ async fn actor_that_calls_itself_endlessly_stops_at_the_chain_limit() {
     let arena = Arena::open().await;
     assert_eq!(arena.problem("/calls-deep").await, ended(500, "denied"));
     assert_eq!(arena.attack("/calls-deep?n=10").await.text(), "10\n");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn timers_and_poll_lists_are_limited() {
+        let arena = Arena::with("", &["--drain-timeout", "1s"]).await;
+        assert_eq!(arena.problem("/timers?n=4096").await, ended(500, "trap"));
+        assert_eq!(arena.problem("/poll-one").await, ended(500, "trap"));
+        assert_eq!(arena.problem("/timers?n=500").await, ended(504, "deadline"));
+        arena.assert_peak_is_bounded();
+    }
+
+    #[tokio::test]
+    async fn endless_response_bodies_end_with_their_client_or_deadline() {
+        let arena = Arena::open().await;
+        for path in ["/endless-body", "/stalled-body"] {
+            let leaves = async {
+                let mut connection = http1(arena.weft.http).await;
+                let sent = request("GET", &format!("/hostile{path}")).body(empty()).unwrap();
+                let response = connection.sender.send_request(sent).await.unwrap();
+                let body = tokio::time::timeout(A_WHILE, response.into_body().collect()).await;
+                assert!(
+                    body.is_err() || body.is_ok_and(|body| body.is_err()),
+                    "{path} ended well"
+                );
+            };
+            arena.beside(leaves).await;
+        }
+        for path in ["/stalled-body", "/trap-mid-body"] {
+            let cut = arena
+                .beside(arena.weft.try_send("GET", &format!("/hostile{path}"), ""))
+                .await;
+            assert!(cut.is_none(), "{path}: a body that was cut looked whole");
+        }
+        arena.assert_peak_is_bounded();
+    }
 }

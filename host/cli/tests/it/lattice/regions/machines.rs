@@ -190,11 +190,6 @@ async fn lose_in_turn(machines: std::ops::Range<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_write_is_lost_with_one_machine() {
-    lose_in_turn(0..1).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes over a minute: `cargo xtask faults --only regions` runs it"]
 async fn no_write_is_lost_with_any_machine() {
     lose_in_turn(0..3).await;
@@ -287,5 +282,14 @@ async fn either_of_two_servers_may_lose_its_disk() {
         })
         .await;
         assert_eq!(ok(host, "GET", "/a/default/k", "").await, "kept");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_write_is_lost_with_one_machine() {
+        lose_in_turn(0..1).await;
     }
 }
