@@ -36,7 +36,7 @@ pub(crate) struct Args {
     /// Run only this part
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// Minutes of mixed load, and of fuzzing; the figures in xtask/bench/README.md come from a run of ten minutes
+    /// Minutes of mixed load, and of fuzzing; the published figures come from a run of ten minutes
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
     /// Seconds of overload

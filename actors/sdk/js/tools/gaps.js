@@ -1,5 +1,5 @@
 // Finds the features that a bundle uses and the engine lacks. The build adds a polyfill for each, or warns about it.
-// docs/languages/javascript.md has the same two lists.
+// docs/reference/javascript.md has the same two lists.
 import { writeFileSync } from "node:fs";
 import { intlModule } from "./intl.js";
 import { builtinsModule, isMissing } from "./node-modules.js";
