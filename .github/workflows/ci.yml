@@ -1,4 +1,4 @@
-# Runs the checks and the tests for each change, and before each release.
+# Runs the checks and every suite of tests for each change, and before each release.
 name: ci
 on:
   push:
@@ -8,16 +8,41 @@ on:
 permissions:
   contents: read
 jobs:
-  test:
+  default:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/tools
+        with:
+          cache: default
       - run: .ci/run
       - name: Keep the time of each test
         if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4
         with:
-          name: test-times
+          name: test-times-default
           path: target/nextest/default/junit.xml
+  named:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [slow, services, languages, browser, kernel]
+    runs-on: ubuntu-24.04
+    # Setup takes some servers from Debian, because Ubuntu's are too old. Full disks and proxies need the right to mount.
+    container:
+      image: rust:1.95-trixie
+      options: --init --privileged
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/tools
+        with:
+          cache: ${{ matrix.suite }}
+      - run: cargo xtask test --suite ${{ matrix.suite }}
+      - name: Keep the time of each test
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-times-${{ matrix.suite }}
+          path: target/nextest/${{ matrix.suite }}/junit.xml

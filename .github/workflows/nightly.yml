@@ -11,12 +11,21 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        # `soak` includes the part `releases`, which compiles the released commits for the tests that run their hosts.
         command: [soak, faults]
     runs-on: ubuntu-24.04
+    # The long tests use the tools of all suites, some of which come from Debian.
+    container:
+      image: rust:1.95-trixie
+      options: --init --privileged
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - uses: ./.github/actions/tools
+        with:
+          cache: ${{ matrix.command }}
       - uses: sigstore/cosign-installer@v3
       - run: cargo xtask ${{ matrix.command }}
   advisories:

@@ -1,14 +1,23 @@
 name: tools
 description: Installs what `cargo xtask` needs and does not install itself, and restores its cache.
+inputs:
+  cache:
+    description: The name under which the job keeps its tools.
+    required: true
 runs:
   using: composite
   steps:
+    - name: Complete the container
+      if: job.container.id
+      shell: bash
+      run: |
+        apt-get update
+        apt-get install --yes bsdutils procps python3-pip python3-venv
+        # The checkout belongs to the runner's user, and the container runs as root.
+        git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - uses: actions/setup-node@v4
       with:
         node-version: 22
-    - uses: actions/setup-python@v5
-      with:
-        python-version: "3.12"
     - uses: mamba-org/setup-micromamba@v2
     - uses: taiki-e/install-action@v2
       with:
@@ -18,9 +27,6 @@ runs:
         path: |
           ~/.cache/weft
           ~/.cargo/registry
-        key: ${{ github.job }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
+        key: ${{ inputs.cache }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
     - shell: bash
-      run: |
-        rustup toolchain install
-        # The tests of full disks and the browser need user namespaces, which Ubuntu restricts.
-        sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      run: rustup toolchain install

@@ -28,7 +28,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use weft_servers::Postgres;
 use xtask::cache;
 use xtask::project::{Profile, Project};
 use xtask::setup::Tool;

@@ -214,11 +214,7 @@ fn the_manifest_reference_is_up_to_date() {
 
 #[test]
 fn the_benchmark_tables_are_up_to_date() {
-    let pages = [
-        "README.md",
-        "docs/operate/performance.md",
-        "xtask/bench/README.md",
-    ];
+    let pages = ["README.md", "docs/operate/performance.md"];
     let results: Value = serde_json::from_str(&read("xtask/bench/results.json")).unwrap();
     let text = pages.map(read).concat();
     let stored = results["tables"].as_object().unwrap().keys().map(String::as_str);

@@ -32,7 +32,7 @@ struct Controllers {
 
 impl Controllers {
     /// Starts `count` controllers with data in `folder`, and waits until all of them vote.
-    fn start(subjects: &Subjects, weft: &Path, folder: &Path, count: usize) -> anyhow::Result<Self> {
+    fn start(weft: &Path, folder: &Path, count: usize) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
         let nats = crate::hosts::nats::single(folder, "nats", "");
         let urls = [nats.url()];
@@ -78,8 +78,7 @@ impl Controllers {
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
     let scratch = subjects.scratch.join("commits");
     cache::remove(&scratch)?;
-    let start =
-        |weft: &Path, name: &str, count| Controllers::start(subjects, weft, &scratch.join(name), count);
+    let start = |weft: &Path, name: &str, count| Controllers::start(weft, &scratch.join(name), count);
     let one = start(&subjects.weft, "one", 1)?;
     let three = start(&subjects.weft, "three", 3)?;
     let before = subjects.before.as_ref().map(|weft| start(weft, "before", 1));

@@ -5,7 +5,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -14,8 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde_json::{Value, json};
 use weft_servers::{Postgres, Process};
-use xtask::cache::{self, Cache};
-use xtask::{setup, sh};
+use xtask::{cache, sh};
 
 use super::process::{Kind, Server, memory_kib, send};
 use super::{Row, Subjects, measured, median};

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use weft_servers::Postgres;
 use xtask::cache::{self, Cache};
 use xtask::project::Project;
 use xtask::{setup, sh};

@@ -121,7 +121,7 @@ routes:
             Some(lines) => lines,
             None => {
                 let lines = self.nats.iter().map(|server| Proxy::to(server.port()));
-                lines.collect::<std::io::Result<Vec<_>>>()?
+                lines.collect()
             }
         };
         let urls = lines.iter().map(|line| format!("nats://{}", line.address()));

@@ -36,10 +36,7 @@ impl<'s> World<'s> {
         cache::remove(&folder)?;
         fs::create_dir_all(&folder)?;
         let (nats, gateways) = crate::hosts::nats::distant_regions(&folder, &REGIONS, ROUND_TRIP / 2);
-        let access = nats
-            .iter()
-            .map(|server| Proxy::to(server.port()))
-            .collect::<Result<_, _>>()?;
+        let access = nats.iter().map(|server| Proxy::to(server.port())).collect();
         let mut world = Self {
             hosts: BTreeMap::new(),
             nats,

@@ -112,7 +112,8 @@ impl Rounds<'_> {
             Failure::Pause => {
                 self.testbed.host(name)?.pause();
                 self.wait(round.lasts)?;
-                self.testbed.host(name)?.resume()
+                self.testbed.host(name)?.resume();
+                Ok(())
             }
             Failure::CutOff => {
                 self.testbed.cut(name, true);
