@@ -174,3 +174,36 @@ impl Project {
         serde_json::from_str(&text).context("failed to read the answer of cargo metadata")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The `strip` that cargo passes to the linker of `weft`, after all overrides of the profile.
+    fn strip_of_weft(profile: Profile) -> String {
+        let mut cargo = Project::find().unwrap().cargo();
+        cargo.args([
+            "build",
+            "--offline",
+            "--package",
+            "weft",
+            "--profile",
+            profile.name(),
+        ]);
+        // Only this unstable option shows the settings without a build.
+        cargo
+            .args(["--unit-graph", "-Zunstable-options"])
+            .env("RUSTC_BOOTSTRAP", "1");
+
+        let graph: serde_json::Value =
+            serde_json::from_str(&sh::read(METADATA_LIMIT, &mut cargo).unwrap()).unwrap();
+        let root = graph["roots"][0].as_u64().unwrap() as usize;
+        graph["units"][root]["profile"]["strip"].to_string()
+    }
+
+    #[test]
+    fn only_the_installed_binary_loses_its_symbols() {
+        assert!(strip_of_weft(Profile::Release).contains("symbols"));
+        assert!(strip_of_weft(Profile::Dist).contains("None"));
+    }
+}

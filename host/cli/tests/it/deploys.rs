@@ -13,15 +13,9 @@ mod rollouts_across_hosts;
 mod schema;
 pub(crate) mod shop;
 
-use std::cell::Cell;
-use std::sync::Arc;
-
-use futures::future::join_all;
-use weft_servers::eventually;
-
-use crate::support::apps::{Load, again, component, kv_app};
-use crate::support::guests::{CONFIG, KV};
-use crate::support::{AppFile, Weft, guest};
+use crate::support::apps::component;
+use crate::support::guests::CONFIG;
+use crate::support::{AppFile, Weft};
 
 #[tokio::test]
 async fn actor_reads_its_configuration_and_link_targets_in_each_interface_version() {

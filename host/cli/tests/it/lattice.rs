@@ -14,8 +14,7 @@ mod recovery;
 mod regions;
 mod start_and_stop;
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::Read as _;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -23,13 +22,11 @@ use weft_lattice::envelope::FailureKind;
 use weft_lattice::rpc::{Call, Client, Locality, MonotonicClock};
 use weft_lattice::subject::{Address, Subjects};
 use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
-use weft_servers::{Nats, Postgres, eventually, when};
+use weft_servers::{Nats, Postgres};
 
-use crate::support::guests::{CALLEE, CALLER, ECHO, HELLO, KV, POSTGRES, SQL};
-use crate::support::lattice::{
-    Lattice, ORDER, calls, calls_with, component, conditions, hosts_of, monitor, monitored, one, post,
-};
-use crate::support::{AppFile, REAL_TIMERS, WAIT_MAX, Weft, guest, over_unix, weft};
+use crate::support::guests::{ECHO, HELLO, KV, POSTGRES, SQL};
+use crate::support::lattice::{Lattice, calls, component, conditions, hosts_of, one};
+use crate::support::{AppFile, WAIT_MAX, Weft, weft};
 
 #[tokio::test]
 async fn app_deployed_over_nats_is_served_by_every_host() {

@@ -1,7 +1,7 @@
 //! End-to-end tests of the `weft` binary with real components and real connections.
 //!
-//! Each test starts its own host on a free port with its own data folder. The guests are built by `cargo xtask actors`,
-//! which `cargo xtask test` runs first.
+//! Each module tests one feature, and its submodules `slow`, `services`, `languages`, `browser` and `kernel` belong to those suites. Each
+//! test starts its own hosts, on free ports and with their own data folders. `cargo xtask test` builds the guests first.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use weft_servers::eventually;
 
-use crate::support::guests::{CONFIG, KV};
+use crate::support::guests::KV;
 use crate::support::{AppFile, Weft, guest};
 
 /// The path by which a manifest names a guest.

@@ -5,14 +5,10 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use serde_json::Value;
-use weft_lattice::envelope::FailureKind;
-use weft_lattice::rpc::{Call, Client, Locality, MonotonicClock};
-use weft_lattice::subject::{Address, Subjects};
-use weft_lattice::transport::nats::{NatsSettings, NatsTransport, Role};
-use weft_servers::{Nats, Postgres, eventually, when};
+use weft_servers::{Nats, eventually, when};
 
-use crate::support::guests::{CALLEE, CALLER, ECHO, HELLO, KV, POSTGRES, SQL};
-use crate::support::{AppFile, REAL_TIMERS, WAIT_MAX, Weft, guest, over_unix, weft};
+use crate::support::guests::{CALLEE, CALLER};
+use crate::support::{AppFile, REAL_TIMERS, Weft, guest, over_unix, weft};
 
 /// The body of an order in the shop.
 pub(crate) const ORDER: &str = r#"{"customer": "Ada", "lines": [{"product": "rug", "quantity": 3}]}"#;
