@@ -170,68 +170,6 @@ async fn calls_are_refused_while_the_server_is_down_and_succeed_after_its_restar
 }
 
 #[tokio::test]
-async fn a_suspended_host_is_skipped_and_runs_no_expired_call_afterwards() {
-    let server = Server::start("");
-    let proxy = Proxy::to(server.port);
-    let begin = Instant::now();
-    let echo = || Echo {
-        begin: Some(begin),
-        ..Echo::default()
-    };
-    let a = Host::start(server.join("h1").await, "one", "h1").await;
-    let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
-    let far = NatsTransport::connect(&far).await.unwrap();
-    let b = Host::start_with(far, "one", "h2", echo()).await;
-    let c = Host::start_with(server.join("h3").await, "one", "h3", echo()).await;
-    let targets = Arc::new(a.targets(&[&b, &c]));
-    let stamped = |ttl: Duration| (begin.elapsed() + ttl).as_millis().to_string();
-    for _ in 0..20 {
-        a.call(&targets, "stamped", stamped(LONG), LONG).await.unwrap();
-    }
-    proxy.cut();
-    let ttl = Duration::from_millis(1_500);
-    let mut unanswered = 0;
-    let held = Instant::now();
-    let mut calls = JoinSet::new();
-    while held.elapsed() < Duration::from_secs(4) {
-        let (client, targets, body) = (a.client.clone(), targets.clone(), stamped(ttl));
-        calls.spawn(async move {
-            client
-                .call(&targets, call("stamped", body.into(), ttl, None))
-                .await
-        });
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        // Long before the first of these calls has ended: the host was probed, and did not reply.
-        if a.client.is_ejected(&b.address) && unanswered == 0 {
-            unanswered = calls.len();
-        }
-    }
-    assert!(unanswered > 0, "it was not passed over");
-    let failed = calls
-        .join_all()
-        .await
-        .iter()
-        .filter(|outcome| outcome.is_err())
-        .count();
-    assert!(
-        failed <= unanswered,
-        "{failed} calls went to it, though it was passed over after {unanswered}"
-    );
-    proxy.heal();
-    let ran = |host: &Host| host.server.stats().late + host.server.stats().started;
-    let before = ran(&b);
-    for _ in 0..200 {
-        if ran(&b) > before {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    assert_eq!(a.call(&targets, "echo", "y", LONG).await.unwrap().body, "y");
-    assert_eq!(b.echo.late.load(Ordering::Relaxed), 0, "it ran what had expired");
-    assert!(b.server.stats().late > 0, "nothing expired came");
-}
-
-#[tokio::test]
 async fn a_host_that_drains_under_load_loses_no_call() {
     let server = Server::start("");
     let a = Host::start(server.join("h1").await, "one", "h1").await;
@@ -288,11 +226,15 @@ async fn a_dropped_call_is_cancelled_at_the_callee() {
     let b = Host::start(server.join("h2").await, "one", "h2").await;
     let targets = a.targets(&[&b]);
     a.call(&targets, "echo", "x", LONG).await.unwrap();
-    let gives_up = tokio::time::timeout(
-        Duration::from_millis(300),
-        a.call(&targets, "sleep", "60000", LONG * 4),
-    );
+    let mut sleeps = Box::pin(a.call(&targets, "sleep", "60000", LONG * 4));
+    let gives_up = tokio::time::timeout(Duration::from_millis(300), &mut sleeps);
     assert!(gives_up.await.is_err());
+    let has_begun = async || b.echo.executed.load(Ordering::Relaxed) >= 2;
+    tokio::select! {
+        ended = &mut sleeps => panic!("{ended:?}"),
+        () = weft_servers::eventually("the callee runs the call", has_begun) => {}
+    }
+    drop(sleeps);
     while b.server.stats().running > 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -433,5 +375,67 @@ mod slow {
         let fourth = holder(server.join("h4").await, "h4").await;
         host.artifacts.replicate(digest, &fourth.address).await.unwrap();
         assert_eq!(fourth.store.get(digest).unwrap(), whole);
+    }
+
+    #[tokio::test]
+    async fn a_suspended_host_is_skipped_and_runs_no_expired_call_afterwards() {
+        let server = Server::start("");
+        let proxy = Proxy::to(server.port);
+        let begin = Instant::now();
+        let echo = || Echo {
+            begin: Some(begin),
+            ..Echo::default()
+        };
+        let a = Host::start(server.join("h1").await, "one", "h1").await;
+        let far = NatsSettings::new(vec![format!("nats://{}", proxy.address())], "h2", Role::Calls);
+        let far = NatsTransport::connect(&far).await.unwrap();
+        let b = Host::start_with(far, "one", "h2", echo()).await;
+        let c = Host::start_with(server.join("h3").await, "one", "h3", echo()).await;
+        let targets = Arc::new(a.targets(&[&b, &c]));
+        let stamped = |ttl: Duration| (begin.elapsed() + ttl).as_millis().to_string();
+        for _ in 0..20 {
+            a.call(&targets, "stamped", stamped(LONG), LONG).await.unwrap();
+        }
+        proxy.cut();
+        let ttl = Duration::from_millis(1_500);
+        let mut unanswered = 0;
+        let held = Instant::now();
+        let mut calls = JoinSet::new();
+        while held.elapsed() < Duration::from_secs(4) {
+            let (client, targets, body) = (a.client.clone(), targets.clone(), stamped(ttl));
+            calls.spawn(async move {
+                client
+                    .call(&targets, call("stamped", body.into(), ttl, None))
+                    .await
+            });
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            // Long before the first of these calls has ended: the host was probed, and did not reply.
+            if a.client.is_ejected(&b.address) && unanswered == 0 {
+                unanswered = calls.len();
+            }
+        }
+        assert!(unanswered > 0, "it was not passed over");
+        let failed = calls
+            .join_all()
+            .await
+            .iter()
+            .filter(|outcome| outcome.is_err())
+            .count();
+        assert!(
+            failed <= unanswered,
+            "{failed} calls went to it, though it was passed over after {unanswered}"
+        );
+        proxy.heal();
+        let ran = |host: &Host| host.server.stats().late + host.server.stats().started;
+        let before = ran(&b);
+        for _ in 0..200 {
+            if ran(&b) > before {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(a.call(&targets, "echo", "y", LONG).await.unwrap().body, "y");
+        assert_eq!(b.echo.late.load(Ordering::Relaxed), 0, "it ran what had expired");
+        assert!(b.server.stats().late > 0, "nothing expired came");
     }
 }

@@ -1,7 +1,7 @@
 //! Measures weft and its baselines in the same run.
 //!
 //! Because machines are noisy, each server runs alone with its load generator, the servers alternate, and the result is
-//! the median of the ratios of adjacent runs. `xtask/bench/README.md` explains each figure. The table is printed to
+//! the median of the ratios of adjacent runs. `xtask/bench/README.md` has the method. The table is printed to
 //! stdout, and is also written as JSON to `target/bench/result.json`.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]

@@ -3,7 +3,7 @@
 //!
 //! Most parts start a host and put load on it from a separate process (`xtask/load`). Each part returns findings, which
 //! are figures with their targets. To add a part, add a variant of [`Part`], a module with `run`, and a line in
-//! [`run`]. `xtask/bench/README.md` explains each figure.
+//! [`run`]. `xtask/bench/README.md` has the method.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 

@@ -454,7 +454,11 @@ async fn every_wait_for_a_server_has_a_timeout() {
     assert!(matches!(error, HttpError::ConnectionTimeout), "{error}");
 
     let silent = Server::start(|mut stream| async move { while head(&mut stream).await {} }).await;
-    let error = get(&client(), &anywhere(), &silent.uri("a.test"), short())
+    let options = Options {
+        first_byte_timeout: short().first_byte_timeout,
+        ..Options::default()
+    };
+    let error = get(&client(), &anywhere(), &silent.uri("a.test"), options)
         .await
         .err()
         .unwrap();
@@ -469,32 +473,15 @@ async fn every_wait_for_a_server_has_a_timeout() {
         futures::future::pending().await
     })
     .await;
-    let response = get(&client(), &anywhere(), &stalls.uri("a.test"), short())
+    let options = Options {
+        between_bytes_timeout: short().between_bytes_timeout,
+        ..Options::default()
+    };
+    let response = get(&client(), &anywhere(), &stalls.uri("a.test"), options)
         .await
         .unwrap();
     let error = response.into_body().collect().await.err().unwrap();
     assert!(matches!(error, HttpError::ConnectionReadTimeout), "{error}");
-}
-
-#[tokio::test]
-async fn slow_response_body_without_long_pauses_is_complete() {
-    let dribbles = Server::start(|mut stream| async move {
-        head(&mut stream).await;
-        stream
-            .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 20\r\n\r\n")
-            .await
-            .unwrap();
-        for _ in 0..20 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-            stream.write_all(b"x").await.unwrap();
-        }
-    })
-    .await;
-    // In total longer than the timeout, but with shorter pauses.
-    let response = get(&client(), &anywhere(), &dribbles.uri("a.test"), short())
-        .await
-        .unwrap();
-    assert_eq!(text(response).await.len(), 20);
 }
 
 #[tokio::test]
@@ -764,4 +751,29 @@ async fn server_without_a_valid_certificate_for_its_name_is_refused() {
         ),
         "{error}"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_response_body_without_long_pauses_is_complete() {
+        let dribbles = Server::start(|mut stream| async move {
+            head(&mut stream).await;
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 20\r\n\r\n")
+                .await
+                .unwrap();
+            for _ in 0..20 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                stream.write_all(b"x").await.unwrap();
+            }
+        })
+        .await;
+        // In total longer than the timeout, but with shorter pauses.
+        let response = get(&client(), &anywhere(), &dribbles.uri("a.test"), short())
+            .await
+            .unwrap();
+        assert_eq!(text(response).await.len(), 20);
+    }
 }

@@ -200,32 +200,6 @@ async fn message_refused_too_often_becomes_a_dead_letter_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unacknowledged_message_is_redelivered_but_not_while_it_is_handled() {
-    let server = Nats::start_with_jetstream("");
-    let stream = StreamOptions {
-        ack_wait: Duration::from_secs(2),
-        ..StreamOptions::default()
-    };
-    let messaging = kept_with(&server, stream);
-    let mut heard = messaging.subscribe(&scope(), in_group("a")).await.unwrap();
-    for body in ["dropped", "handled"] {
-        messaging
-            .publish(&scope(), Message::new("a", body))
-            .await
-            .unwrap();
-    }
-    let (dropped, handled) = (next(&mut heard).await, next(&mut heard).await);
-    drop(dropped);
-    let again = next(&mut heard).await;
-    assert_eq!((&again.message.body[..], again.attempt), (&b"dropped"[..], 2));
-    // Meanwhile, the timeout of the other one would pass several times.
-    let nothing = timeout(Duration::from_secs(5), next(&mut heard)).await;
-    assert!(nothing.is_err(), "what is being handled came again: {nothing:?}");
-    again.ack().await.unwrap();
-    handled.ack().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn pending_request_fails_when_messaging_is_closed() {
     let server = Nats::start("");
     let messaging = core(&server);
@@ -405,6 +379,32 @@ mod slow {
         proxy.reset();
         let again = timeout(Duration::from_secs(10), next(&mut others)).await;
         assert!(again.is_err(), "what is being handled came again: {again:?}");
+        handled.ack().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn unacknowledged_message_is_redelivered_but_not_while_it_is_handled() {
+        let server = Nats::start_with_jetstream("");
+        let stream = StreamOptions {
+            ack_wait: Duration::from_secs(2),
+            ..StreamOptions::default()
+        };
+        let messaging = kept_with(&server, stream);
+        let mut heard = messaging.subscribe(&scope(), in_group("a")).await.unwrap();
+        for body in ["dropped", "handled"] {
+            messaging
+                .publish(&scope(), Message::new("a", body))
+                .await
+                .unwrap();
+        }
+        let (dropped, handled) = (next(&mut heard).await, next(&mut heard).await);
+        drop(dropped);
+        let again = next(&mut heard).await;
+        assert_eq!((&again.message.body[..], again.attempt), (&b"dropped"[..], 2));
+        // Meanwhile, the timeout of the other one would pass several times.
+        let nothing = timeout(Duration::from_secs(5), next(&mut heard)).await;
+        assert!(nothing.is_err(), "what is being handled came again: {nothing:?}");
+        again.ack().await.unwrap();
         handled.ack().await.unwrap();
     }
 }

@@ -117,31 +117,6 @@ async fn increment_fails_like_other_writes_if_the_server_refuses_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expires_values_after_their_ttl() {
-    let server = Redis::start();
-    let count = AtomicU32::new(0);
-    let open = |ttl| {
-        let database = count.fetch_add(1, Ordering::Relaxed);
-        let mut options = RedisOptions::new(format!("{}/{database}", server.url()));
-        options.ttl = Some(ttl);
-        RedisKeyValue::open(&options).unwrap()
-    };
-    let (long, short) = (Duration::from_secs(3_600), Duration::from_secs(1));
-    conformance::key_value(|| Arc::new(open(long))).await;
-    let store = open(short);
-    conformance::key_value_expiry(&store, short).await;
-    let bucket = Bucket::shared("b");
-    store.set(&bucket, "number", "1".into()).await.unwrap();
-    store.increment(&bucket, "number", i64::MAX).await.unwrap_err();
-    tokio::time::sleep(short * 2).await;
-    assert_eq!(
-        store.get(&bucket, "number").await.unwrap(),
-        None,
-        "a failed increment extended the expiry"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn key_watches() {
     let server = Redis::start();
     let count = AtomicU32::new(0);
@@ -329,7 +304,7 @@ async fn redis_calls_end_at_their_timeout_during_a_network_outage_and_recover() 
         ..RedisOptions::new(format!("redis://127.0.0.1:{}", proxy.port()))
     };
     let store = RedisKeyValue::open(&options).unwrap();
-    store.set(&bucket(), "k", "v".into()).await.unwrap();
+    retry_while_unavailable(async || store.set(&bucket(), "k", "v".into()).await).await;
     proxy.cut();
     for _ in 0..5 {
         let cut = tokio::time::timeout(LONG, store.get(&bucket(), "k"))
@@ -350,7 +325,7 @@ async fn redis_operations_over_the_limit_are_refused_while_the_server_is_suspend
         ..RedisOptions::new(server.url())
     };
     let store = Arc::new(RedisKeyValue::open(&options).unwrap());
-    store.set(&bucket(), "k", "v".into()).await.unwrap();
+    retry_while_unavailable(async || store.set(&bucket(), "k", "v".into()).await).await;
     server.freeze();
     let mut tasks = JoinSet::new();
     for _ in 0..3_000 {
@@ -611,5 +586,30 @@ mod slow {
         store.set(&bucket(), "k", "v".into()).await.unwrap();
         let error = RedisKeyValue::open(&options(&["rediss://x"])).err().unwrap();
         assert!(matches!(error, OpenError::Tls(_)), "{error:?}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn expires_values_after_their_ttl() {
+        let server = Redis::start();
+        let count = AtomicU32::new(0);
+        let open = |ttl| {
+            let database = count.fetch_add(1, Ordering::Relaxed);
+            let mut options = RedisOptions::new(format!("{}/{database}", server.url()));
+            options.ttl = Some(ttl);
+            RedisKeyValue::open(&options).unwrap()
+        };
+        let (long, short) = (Duration::from_secs(3_600), Duration::from_secs(1));
+        conformance::key_value(|| Arc::new(open(long))).await;
+        let store = open(short);
+        conformance::key_value_expiry(&store, short).await;
+        let bucket = Bucket::shared("b");
+        store.set(&bucket, "number", "1".into()).await.unwrap();
+        store.increment(&bucket, "number", i64::MAX).await.unwrap_err();
+        tokio::time::sleep(short * 2).await;
+        assert_eq!(
+            store.get(&bucket, "number").await.unwrap(),
+            None,
+            "a failed increment extended the expiry"
+        );
     }
 }

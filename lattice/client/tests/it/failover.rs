@@ -35,46 +35,6 @@ async fn leave(server: &Nats, moving: &Client, peer: &Client) {
     until_reached(peer, moving).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
-    let [mut leaving, second, _third] = Nats::start_cluster("lame_duck_grace_period: \"3s\"");
-    let ((moving, losses), (peer, _)) = (
-        connect(settings(&leaving.url())).await,
-        connect(settings(&second.url())).await,
-    );
-    let mut plain = moving.subscribe("plain", None).await.unwrap();
-    let mut group = moving.subscribe("group", Some("g")).await.unwrap();
-    let mut back = peer.subscribe("back", None).await.unwrap();
-    until_reached(&peer, &moving).await;
-    until_reached(&moving, &peer).await;
-
-    let mut count = 0;
-    while !leaving.is_over() {
-        if count == 100 {
-            leaving.enter_lame_duck_mode();
-        }
-        for (client, subject) in [(&peer, "plain"), (&peer, "group"), (&moving, "back")] {
-            publish(client, subject, count.to_string()).await.unwrap();
-        }
-        count += 1;
-        if count % 10 == 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    }
-    let mut of_group = numbers(&mut group, count).await;
-    // NATS splits the messages of a group between the two connections, so they have no order.
-    of_group.sort_unstable();
-    for (name, found) in [
-        ("plain", numbers(&mut plain, count).await),
-        ("back", numbers(&mut back, count).await),
-        ("group", of_group),
-    ] {
-        let wrong = found.iter().enumerate().find(|(at, number)| at != *number);
-        assert_eq!((found.len(), wrong), (count, None), "{name}");
-    }
-    assert_eq!(losses.load(Relaxed), 0);
-}
-
 #[tokio::test]
 async fn late_copy_on_the_new_connection_is_skipped_whenever_it_is_read() {
     let [leaving, second] = Nats::start_cluster("lame_duck_grace_period: \"25s\"");
@@ -179,5 +139,45 @@ mod slow {
             [[7; 150].as_slice(), &[8]].concat()
         );
         assert!(old.is_connected());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_message_is_lost_repeated_or_reordered_when_a_lame_duck_is_left() {
+        let [mut leaving, second, _third] = Nats::start_cluster("lame_duck_grace_period: \"3s\"");
+        let ((moving, losses), (peer, _)) = (
+            connect(settings(&leaving.url())).await,
+            connect(settings(&second.url())).await,
+        );
+        let mut plain = moving.subscribe("plain", None).await.unwrap();
+        let mut group = moving.subscribe("group", Some("g")).await.unwrap();
+        let mut back = peer.subscribe("back", None).await.unwrap();
+        until_reached(&peer, &moving).await;
+        until_reached(&moving, &peer).await;
+
+        let mut count = 0;
+        while !leaving.is_over() {
+            if count == 100 {
+                leaving.enter_lame_duck_mode();
+            }
+            for (client, subject) in [(&peer, "plain"), (&peer, "group"), (&moving, "back")] {
+                publish(client, subject, count.to_string()).await.unwrap();
+            }
+            count += 1;
+            if count % 10 == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+        let mut of_group = numbers(&mut group, count).await;
+        // NATS splits the messages of a group between the two connections, so they have no order.
+        of_group.sort_unstable();
+        for (name, found) in [
+            ("plain", numbers(&mut plain, count).await),
+            ("back", numbers(&mut back, count).await),
+            ("group", of_group),
+        ] {
+            let wrong = found.iter().enumerate().find(|(at, number)| at != *number);
+            assert_eq!((found.len(), wrong), (count, None), "{name}");
+        }
+        assert_eq!(losses.load(Relaxed), 0);
     }
 }

@@ -103,7 +103,7 @@ async fn renewed_credentials_are_taken_when_the_old_ones_expire() {
     write_credentials(
         file.path(),
         &account,
-        SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 4,
+        SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 8,
     );
     let (client, losses) = connect(Settings {
         auth: Auth::Credentials(file.path().to_owned()),

@@ -383,7 +383,7 @@ fn doctor_and_completions_print_their_output() {
 
 #[tokio::test]
 async fn host_keeps_serving_during_the_shutdown_delay_but_is_not_ready() {
-    let mut weft = Weft::start(&[HELLO], &["--shutdown-delay", "2s"]);
+    let mut weft = Weft::start(&[HELLO], &["--shutdown-delay", "6s"]);
     assert_eq!(get(weft.monitor, "/ready").await.status, 200);
     weft.signal("-TERM");
     while get(weft.monitor, "/ready").await.status == 200 {

@@ -42,21 +42,6 @@ async fn client_that_reads_late_gets_the_whole_response_to_an_unread_body() {
 }
 
 #[tokio::test]
-async fn upload_after_the_response_may_take_longer_than_a_head() {
-    let weft = serve("", &["--head-timeout", "200ms"]);
-    let mut client = begin(&weft, "head:202:0,finish,read", 4).await;
-    for byte in 0..4 {
-        sleep(Duration::from_millis(200)).await;
-        client.write_u8(byte).await.unwrap();
-    }
-    client
-        .write_all(b"GET /?steps=answer HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
-        .await
-        .unwrap();
-    assert_has(&rest(client).await, "200 OK");
-}
-
-#[tokio::test]
 async fn body_that_has_arrived_can_be_read_after_its_connection_has_closed() {
     let (mut weft, observer) = (serve("", &[]), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let steps = format!(
@@ -98,5 +83,24 @@ async fn actor_that_ignores_aborts_runs_for_a_client_that_leaves_at_once() {
     for number in 0..10 {
         drop(begin(&weft, &format!("step-{number}"), 0).await);
         weft.wait_for_log(&format!("step-{number}")).await;
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn upload_after_the_response_may_take_longer_than_a_head() {
+        let weft = serve("", &["--head-timeout", "200ms"]);
+        let mut client = begin(&weft, "head:202:0,finish,read", 4).await;
+        for byte in 0..4 {
+            sleep(Duration::from_millis(200)).await;
+            client.write_u8(byte).await.unwrap();
+        }
+        client
+            .write_all(b"GET /?steps=answer HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
+            .await
+            .unwrap();
+        assert_has(&rest(client).await, "200 OK");
     }
 }

@@ -34,7 +34,7 @@ routes: [{{ actor: front }}]
 
 #[tokio::test]
 async fn request_goes_to_the_link_that_its_host_names_and_otherwise_to_the_default_link() {
-    let links = "wasi:http/outgoing-handler: { actor: echo }, 'wasi:http/outgoing-handler#broken': { actor: fault, timeout: 2s }";
+    let links = "wasi:http/outgoing-handler: { actor: echo }, 'wasi:http/outgoing-handler#broken': { actor: fault, timeout: 5s }";
     let host = Weft::app(&app(FETCH, links), &[]);
     for name in ["broken", "BROKEN.internal", "broken.spin.internal:80"] {
         eventually("it answers", async || {

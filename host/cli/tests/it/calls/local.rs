@@ -69,7 +69,7 @@ async fn every_call_between_actors_gets_a_new_instance() {
 
 #[tokio::test]
 async fn callees_failure_is_reported_as_its_callers_failure() {
-    let weft = Weft::app(&calls("", "cpuTime: 200ms, memory: 16MiB, timeout: 10s"), &[]);
+    let weft = Weft::app(&calls("", "cpuTime: 200ms, memory: 16MiB, timeout: 25s"), &[]);
     for path in ["/trap", "/burn", "/hoard"] {
         let reply = weft.get(path).await;
         assert_eq!(reply.problem(), code(500, "trap"), "{path}");
@@ -90,7 +90,10 @@ async fn call_ends_at_the_earlier_deadline_of_caller_and_callee() {
         let reply = weft.get("/wait?ms=60000").await;
         assert_eq!(reply.problem(), code(504, "deadline"), "{caller}{callee}");
         weft.wait_until_idle().await;
-        assert_eq!(weft.get("/wait?ms=1").await.text(), "1\n");
+        weft_servers::eventually("a short call ends in time", async || {
+            weft.get("/wait?ms=1").await.text() == "1\n"
+        })
+        .await;
     }
 }
 

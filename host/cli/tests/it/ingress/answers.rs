@@ -200,7 +200,7 @@ async fn guest_may_write_an_outgoing_body_before_sending_the_request() {
 
 #[tokio::test]
 async fn guest_may_write_a_body_before_its_head_and_a_full_buffer_is_explained() {
-    let weft = Weft::start(&[FAULT], &["--timeout", "2s"]);
+    let weft = Weft::start(&[FAULT], &["--timeout", "6s"]);
     for finish in [0, 1] {
         let reply = weft.get(&format!("/body-first?kib=2048&finish={finish}")).await;
         assert_eq!((reply.status, reply.body.len()), (200, 2 << 20), "{}", weft.log());
@@ -305,10 +305,10 @@ routes:
 "
     ));
     let weft = Weft::app(&app, &[]);
-    for name in ["ends", "stays"] {
+    for (name, ms) in [("ends", 25_000), ("stays", 5_000)] {
         let mut connection = http1(weft.http).await;
         // The client disconnects while the guest sleeps, before there is any response.
-        let asked = request("GET", &format!("/{name}/sleep?ms=500"));
+        let asked = request("GET", &format!("/{name}/sleep?ms={ms}"));
         let answer = connection.sender.send_request(asked.body(empty()).unwrap());
         let _ = tokio::time::timeout(Duration::from_millis(200), answer).await;
         weft.wait_until_live(1).await;

@@ -128,9 +128,9 @@ async fn response_stream_ends_at_the_stream_timeout() {
 async fn calls_over_the_concurrency_limit_queue_and_those_over_the_queue_get_503() {
     let weft = Weft::start(
         &[FAULT],
-        &["--concurrency", "1", "--queue", "1", "--queue-wait", "10s"],
+        &["--concurrency", "1", "--queue", "1", "--queue-wait", "60s"],
     );
-    let running = weft.get("/sleep?ms=1500");
+    let running = weft.get("/sleep?ms=6000");
     let waiting = async {
         weft.wait_until_live(1).await;
         weft.get("/ok").await

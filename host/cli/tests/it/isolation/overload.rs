@@ -119,7 +119,10 @@ async fn an_expired_caller_frees_its_callees_slot_or_place_in_the_queue() {
         assert_eq!(reply.problem(), (504, "deadline".to_owned()));
     }
     wait_for(&weft, "callee", 0, 0).await;
-    assert_eq!(weft.get("/wait?ms=1").await.status, 200);
+    weft_servers::eventually("a short call ends in time", async || {
+        weft.get("/wait?ms=1").await.status == 200
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -78,34 +78,6 @@ async fn instance_that_keeps_handles_of_its_invocation_is_not_reused() {
 }
 
 #[tokio::test]
-async fn instance_that_cannot_be_reused_is_restored_and_the_reason_is_reported_once() {
-    let weft = Weft::start(&[MEMO], &["--reuse", "1000"]);
-    for _ in 0..3 {
-        assert_eq!(count(&weft, "/count").await, 1);
-        assert_eq!(count(&weft, "/count").await, 2);
-        assert_eq!(count(&weft, "/forget").await, 3);
-    }
-    let metrics = metrics(&weft).await;
-    let value = |name: &str| {
-        let line = metrics.lines().find(|line| line.starts_with(name));
-        line.and_then(|line| line.split_once('{'))
-            .map(|(_, rest)| rest.to_owned())
-    };
-    let refused = value("weft_instance_reuse_refused_total").unwrap();
-    assert!(
-        refused.contains("\"handles\"") && refused.ends_with("} 3"),
-        "{refused}"
-    );
-    assert!(value("weft_instance_restored_total").unwrap().ends_with("} 2"));
-    assert!(value("weft_instance_reused_total").unwrap().ends_with("} 6"));
-    eventually("the reason is logged", async || {
-        weft.log().contains("`limits.reuse` had no effect")
-    })
-    .await;
-    assert_eq!(weft.log().matches("`limits.reuse` had no effect").count(), 1);
-}
-
-#[tokio::test]
 async fn idle_instance_is_dropped_after_its_reuse_idle_time() {
     let weft = Weft::start(&[MEMO], &["--reuse", "1000", "--reuse-idle", "1ms"]);
     assert_eq!(count(&weft, "/count").await, 1);
@@ -185,4 +157,36 @@ routes:
             .await
             .contains("weft_instance_reused_total{weft_actor=\"default/calls/callee\"} 9")
     );
+}
+
+mod kernel {
+    use super::*;
+
+    #[tokio::test]
+    async fn instance_that_cannot_be_reused_is_restored_and_the_reason_is_reported_once() {
+        let weft = Weft::start(&[MEMO], &["--reuse", "1000"]);
+        for _ in 0..3 {
+            assert_eq!(count(&weft, "/count").await, 1);
+            assert_eq!(count(&weft, "/count").await, 2);
+            assert_eq!(count(&weft, "/forget").await, 3);
+        }
+        let metrics = metrics(&weft).await;
+        let value = |name: &str| {
+            let line = metrics.lines().find(|line| line.starts_with(name));
+            line.and_then(|line| line.split_once('{'))
+                .map(|(_, rest)| rest.to_owned())
+        };
+        let refused = value("weft_instance_reuse_refused_total").unwrap();
+        assert!(
+            refused.contains("\"handles\"") && refused.ends_with("} 3"),
+            "{refused}"
+        );
+        assert!(value("weft_instance_restored_total").unwrap().ends_with("} 2"));
+        assert!(value("weft_instance_reused_total").unwrap().ends_with("} 6"));
+        eventually("the reason is logged", async || {
+            weft.log().contains("`limits.reuse` had no effect")
+        })
+        .await;
+        assert_eq!(weft.log().matches("`limits.reuse` had no effect").count(), 1);
+    }
 }

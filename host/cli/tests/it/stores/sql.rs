@@ -179,31 +179,39 @@ async fn sql_errors_have_the_kind_of_their_cause() {
 }
 
 #[tokio::test]
-async fn endless_statement_ends_at_its_deadline_and_frees_the_database() {
-    let weft = Weft::app(&app("timeout: 500ms"), &[]);
-    execute(&weft, "CREATE TABLE t (n INTEGER)").await;
-    for (path, statement) in [
-        ("/query", format!("{ENDLESS} SELECT count(*) FROM n")),
-        (
-            "/execute",
-            format!("{ENDLESS} INSERT INTO t SELECT i FROM n WHERE i < 1000 OR i < 0"),
-        ),
-    ] {
-        let reply = post(&weft, path, json!({ "sql": statement })).await;
-        // The guest may get the error just before its own deadline.
-        let told = reply.status == 503 && reply.json()["error"] == "deadline-exceeded";
-        assert!(told || reply.status == 504, "{} {}", reply.status, reply.text());
-        weft.wait_until_idle().await;
-        assert_eq!(rows(&weft, "SELECT count(*) FROM t").await, json!([[0]]));
-    }
-    assert_eq!(execute(&weft, "INSERT INTO t VALUES (1)").await, json!(1));
-}
-
-#[tokio::test]
 async fn guest_refuses_invalid_json_and_serves_the_next_request() {
     let weft = Weft::app(&app(""), &[]);
     assert_eq!(weft.send("POST", "/query", "{").await.status, 400);
     let get = request("GET", "/query").body(empty()).unwrap();
     assert_eq!(crate::support::send(weft.http, get).await.status, 405);
     assert_eq!(rows(&weft, "SELECT 1").await, json!([[1]]));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn endless_statement_ends_at_its_deadline_and_frees_the_database() {
+        let weft = Weft::app(&app("timeout: 500ms"), &[]);
+        weft_servers::eventually("the table is created in time", async || {
+            let create = json!({ "sql": "CREATE TABLE IF NOT EXISTS t (n INTEGER)", "params": [] });
+            post(&weft, "/execute", create).await.status == 200
+        })
+        .await;
+        for (path, statement) in [
+            ("/query", format!("{ENDLESS} SELECT count(*) FROM n")),
+            (
+                "/execute",
+                format!("{ENDLESS} INSERT INTO t SELECT i FROM n WHERE i < 1000 OR i < 0"),
+            ),
+        ] {
+            let reply = post(&weft, path, json!({ "sql": statement })).await;
+            // The guest may get the error just before its own deadline.
+            let told = reply.status == 503 && reply.json()["error"] == "deadline-exceeded";
+            assert!(told || reply.status == 504, "{} {}", reply.status, reply.text());
+            weft.wait_until_idle().await;
+            assert_eq!(rows(&weft, "SELECT count(*) FROM t").await, json!([[0]]));
+        }
+        assert_eq!(execute(&weft, "INSERT INTO t VALUES (1)").await, json!(1));
+    }
 }

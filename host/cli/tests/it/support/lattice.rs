@@ -79,6 +79,31 @@ impl Lattice {
         serde_json::from_str(&self.cli(&[args, &["--output", "json"]].concat())).unwrap()
     }
 
+    /// Like [`Lattice::cli`], for a command that asks all hosts. It is repeated while a host answers too late.
+    pub(crate) async fn cli_of_all(&self, args: &[&str]) -> String {
+        let url = self.nats.url();
+        let args: Vec<&str> = args.iter().copied().chain(["--nats", &url]).collect();
+        eventually("all hosts answer", async || {
+            let output = weft(&args);
+            let error = String::from_utf8_lossy(&output.stderr).into_owned();
+            if error.contains("does not answer, so its") {
+                return Err(error);
+            }
+            assert!(output.status.success(), "`weft {}`: {error}", args.join(" "));
+            when(String::from_utf8(output.stdout).unwrap(), |printed| {
+                let answer: Value = serde_json::from_str(printed).unwrap_or_default();
+                answer["unanswered"].as_array().is_none_or(Vec::is_empty)
+            })
+        })
+        .await
+    }
+
+    /// The JSON output of such a command.
+    pub(crate) async fn json_of_all(&self, args: &[&str]) -> Value {
+        let args = [args, &["--output", "json"]].concat();
+        serde_json::from_str(&self.cli_of_all(&args).await).unwrap()
+    }
+
     /// Deploys the shop with its storefront on h1, its catalog and pricing on h2 and its orders on h3, and stocks it.
     pub(crate) async fn open_shop(&self) {
         self.deploy(&AppFile::new(&crate::deploys::shop::manifest("pricing")))

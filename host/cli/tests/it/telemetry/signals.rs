@@ -81,7 +81,7 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
             "{other}"
         );
     }
-    let shown = lattice.cli(&["trace", TRACE]);
+    let shown = lattice.cli_of_all(&["trace", TRACE]).await;
     // The last line names the slowest step again, without indentation.
     assert_eq!(shown.matches("  load actor blog/web").count(), 3, "{shown}");
     // Steps may name the objects of any namespace, so a client of one namespace does not see them.
@@ -90,9 +90,12 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         let shown = String::from_utf8(output.stdout).unwrap();
         assert!(!shown.contains("deploy") && !shown.contains("blog"), "{shown}");
     }
-    assert_has(&lattice.cli(&["get", "traces", "--control"]), "POST /v1/deploy");
+    assert_has(
+        &lattice.cli_of_all(&["get", "traces", "--control"]).await,
+        "POST /v1/deploy",
+    );
     assert_eq!(
-        lattice.json(&["get", "traces"])["traces"],
+        lattice.json_of_all(&["get", "traces"]).await["traces"],
         Value::Array(Vec::new())
     );
 }
@@ -156,8 +159,7 @@ mod slow {
         lattice.place("storefront", "h1").await;
         lattice.place("catalog", "h2").await;
         let edge = &lattice.hosts[0];
-        let errors = |list: &str, name: &str| -> u64 {
-            let top = lattice.json(&["top"]);
+        let errors = |top: &Value, list: &str, name: &str| -> u64 {
             let rows = top[list]
                 .as_array()
                 .unwrap()
@@ -165,26 +167,28 @@ mod slow {
                 .filter(|row| row["name"] == name);
             rows.map(|row| row["errors"].as_u64().unwrap()).sum()
         };
-        let all_errors = || {
+        let all_errors = async || {
+            let top = lattice.json_of_all(&["top"]).await;
             [
                 ("actors", "default/shop/storefront"),
                 ("actors", "default/shop/catalog"),
                 ("calls", "default/shop/storefront"),
             ]
-            .map(|(list, name)| errors(list, name))
+            .map(|(list, name)| errors(&top, list, name))
         };
         assert_eq!(edge.get("/api/products/no-such-thing").await.status, 404);
-        assert_eq!(all_errors(), [0; 3]);
+        assert_eq!(all_errors().await, [0; 3]);
         assert_has(&lattice.cli(&["get", "routes"]), "default/shop/storefront");
-        assert_has(&edge.cli(&["doctor"]).await, "current problems     0");
+        edge.cli_until(&["doctor"], "current problems     0").await;
 
         drop(redis);
         for _ in 0..5 {
             assert_eq!(edge.get("/api/products").await.status, 503);
         }
-        assert_eq!(all_errors(), [5; 3]);
-        let failed = lattice.json(&["get", "traces", "--failed"]);
-        let trace = lattice.cli(&["trace", failed["traces"][0]["root_id"].as_str().unwrap()]);
+        assert_eq!(all_errors().await, [5; 3]);
+        let failed = lattice.json_of_all(&["get", "traces", "--failed"]).await;
+        let id = failed["traces"][0]["root_id"].as_str().unwrap();
+        let trace = lattice.cli_of_all(&["trace", id]).await;
         let causes: Vec<_> = trace.lines().filter(|line| line.starts_with("cause:")).collect();
         assert_eq!(causes.len(), 1, "{trace}");
         assert_has(

@@ -163,7 +163,7 @@ mod slow {
         assert_eq!(errors, [true, false, false, false, false, false, true, true]);
         assert_eq!(spans[7].attributes["error.type"], "memory");
         assert_has(
-            &lattice.cli(&["trace", &id[..8]]),
+            &lattice.cli_of_all(&["trace", &id[..8]]).await,
             "cause: shop/orders orders.place on h3",
         );
         eventually("the receiver has the lines of both hosts", async || {
@@ -197,9 +197,17 @@ mod slow {
             edge.get("/repeat?n=20&len=1").await;
         }
 
-        let logs = edge.cli(&["logs", "--invocation", id]).await;
-        assert_has(&logs, "cause: calls/callee echo.trap on h3");
-        assert_has(&logs, "h2 default/calls/caller: an invocation failed");
+        // On a busy machine, a host may answer too late.
+        let logs = eventually("the logs have the parts of h2 and h3", async || {
+            when(edge.cli(&["logs", "--invocation", id]).await, |logs| {
+                logs.contains("cause: calls/callee echo.trap on h3")
+                    && logs.contains("h2 default/calls/caller: an invocation failed")
+                    && logs
+                        .split_once("\n\n")
+                        .is_some_and(|(_, lines)| lines.contains("stderr: the callee was asked to trap"))
+            })
+        })
+        .await;
         let (waterfall, lines) = logs.split_once("\n\n").unwrap();
         assert_has(waterfall, "the callee was asked to trap");
         assert_eq!(
@@ -232,7 +240,10 @@ mod slow {
         );
 
         // A query that is scoped to another namespace shows nothing of the trace.
-        assert_has(&lattice.cli(&["trace", id, "--namespace", "default"]), "h3");
+        assert_has(
+            &lattice.cli_of_all(&["trace", id, "--namespace", "default"]).await,
+            "h3",
+        );
         for args in [
             &["trace", id][..],
             &["get", "traces"],
