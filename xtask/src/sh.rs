@@ -148,6 +148,15 @@ pub fn which(name: &str) -> Option<PathBuf> {
         .find(|file| is_executable(file))
 }
 
+/// The absolute path of a program that a user has named by its path or by its name in PATH.
+pub fn named_program(named: &std::ffi::OsStr) -> anyhow::Result<PathBuf> {
+    let path = Some(PathBuf::from(named)).filter(|path| is_executable(path));
+    let path = path.or_else(|| which(named.to_str()?));
+    Ok(std::path::absolute(path.with_context(|| {
+        format!("{} is not a program", named.display())
+    })?)?)
+}
+
 fn is_executable(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
 }
@@ -302,6 +311,14 @@ mod tests {
             error.to_string().contains("why") && error.to_string().contains('3'),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_program_is_named_by_its_path_or_its_name_and_must_exist() {
+        let path = named_program("sh".as_ref()).unwrap();
+
+        assert_eq!(named_program(path.as_os_str()).unwrap(), path);
+        assert!(path.is_absolute() && named_program("/absent/sh".as_ref()).is_err());
     }
 
     #[test]

@@ -16,6 +16,7 @@ use self::list::Test;
 use self::runner::Runner;
 use crate::actors::{self, Guests};
 use crate::project::Project;
+use crate::setup::Tool;
 use crate::suite::Suite;
 use crate::{setup, sh};
 
@@ -116,7 +117,11 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
 
 /// Ignored tests belong to no suite, because most of them combine the tools of several suites.
 fn run_ignored(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
-    set_up(project, Suite::all())?;
+    // Few of them need the kernel's features, and those fail by themselves without them.
+    let mut tools: Vec<_> = Suite::all().iter().flat_map(|suite| suite.tools()).collect();
+    tools.retain(|tool| !matches!(tool, Tool::Namespaces | Tool::PageScan));
+    setup::run(project, &tools)?;
+
     let tests = select(list::compile(project)?, args)?;
     actors::build(project, Guests::All)?;
 

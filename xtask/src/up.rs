@@ -42,7 +42,7 @@ pub fn run(project: &Project, release: bool, args: &[String]) -> anyhow::Result<
         // xtask/examples/features.rs explains this.
         cargo.args(["--example", "features"]);
         eprintln!(
-            "Building weft for development, which takes 10 to 25 minutes on two cores the first time. `cargo xtask up --release` builds it for \
+            "Building weft for development, which takes 10 to 30 minutes on two cores the first time. `cargo xtask up --release` builds it for \
              production: slower to build, several times as fast"
         );
     }

@@ -27,6 +27,7 @@ runs:
         path: |
           ~/.cache/weft
           ~/.cargo/registry
+          /usr/local/cargo/registry
         key: ${{ inputs.cache }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
     - shell: bash
       run: rustup toolchain install

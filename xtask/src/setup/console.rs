@@ -18,8 +18,10 @@ pub fn packages(project: &Project) -> anyhow::Result<PathBuf> {
 }
 
 pub(super) fn chromium(cache: &Cache) -> anyhow::Result<PathBuf> {
-    let named = std::env::var_os("WEFT_CHROMIUM").map(PathBuf::from);
-    if let Some(program) = named.or_else(|| sh::which("chromium")) {
+    if let Some(named) = std::env::var_os("WEFT_CHROMIUM").filter(|named| !named.is_empty()) {
+        return sh::named_program(&named).context("WEFT_CHROMIUM names no browser");
+    }
+    if let Some(program) = sh::which("chromium") {
         return Ok(program);
     }
     let folder = cache.entry("chromium", |folder| {

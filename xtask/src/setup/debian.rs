@@ -63,7 +63,7 @@ pub(crate) fn write_starter(script: &Path, root: &str, program: &str) -> anyhow:
     let text = format!(
         "#!/bin/sh\n\
          root=\"${{0%/*}}/{root}\"\n\
-         exec \"$root/{loader}\" --library-path \"$root/usr/lib/{libraries}\" \"$root/{program}\" \"$@\"\n"
+         exec \"$root/{loader}\" --library-path \"$root/usr/lib/{libraries}:$root/lib/{libraries}\" \"$root/{program}\" \"$@\"\n"
     );
     sh::write_script(script, &text)
 }
@@ -92,6 +92,8 @@ fn loader(root: &Path) -> anyhow::Result<String> {
     let libraries = library_folder()?;
     let folders = [
         format!("usr/lib/{libraries}"),
+        // The packages of Debian 12 and Ubuntu 22.04 have some libraries outside of /usr.
+        format!("lib/{libraries}"),
         "usr/lib64".to_owned(),
         "usr/lib".to_owned(),
     ];

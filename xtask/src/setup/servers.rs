@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use rustix::fs::Mode;
 
 use super::debian::{self, Packages};
 use super::wheel::Wheel;
@@ -153,10 +154,8 @@ impl Server {
         if let Some(variable) = self.variable
             && let Some(named) = std::env::var_os(variable).filter(|named| !named.is_empty())
         {
-            let server = named.to_str().and_then(sh::which).unwrap_or_else(|| named.into());
-            return self
-                .checked(&std::path::absolute(server)?)
-                .with_context(|| format!("{variable} names no usable server"));
+            let links = sh::named_program(&named).and_then(|server| self.checked(&server));
+            return links.with_context(|| format!("{variable} names no usable server"));
         }
 
         let mut reasons = Vec::new();
@@ -167,9 +166,7 @@ impl Server {
             }
         }
 
-        let public = (self.needs_other_user() && !is_public(&cache.path("")))
-            .then(|| Cache::open_at(PUBLIC_CACHE.into()))
-            .transpose()?;
+        let public = self.public_cache(cache)?;
         let cache = public.as_ref().unwrap_or(cache);
 
         // A copy in the cache needs no network, so it comes before any source that failed earlier.
@@ -196,10 +193,27 @@ impl Server {
         self.refuses_root && rustix::process::geteuid().is_root()
     }
 
+    /// Lets other users run what is fetched from now on, and returns another cache if they cannot reach `cache`.
+    fn public_cache(&self, cache: &Cache) -> anyhow::Result<Option<Cache>> {
+        if !self.needs_other_user() {
+            return Ok(None);
+        }
+        rustix::process::umask(Mode::WGRP | Mode::WOTH);
+
+        let is_reachable = is_public(&cache.path(""));
+        (!is_reachable)
+            .then(|| Cache::open_at(PUBLIC_CACHE.into()))
+            .transpose()
+    }
+
     fn remedy(&self) -> String {
         let mut ways = Vec::new();
+        // If the distribution's server is installed, it has just been rejected.
+        let to_install = self
+            .to_install
+            .filter(|_| self.installed_below(Path::new("/")).is_empty());
         ways.extend(
-            self.to_install.map(|[debian, fedora]| {
+            to_install.map(|[debian, fedora]| {
                 format!("install it with {}", machine::install_command(debian, fedora))
             }),
         );
