@@ -14,7 +14,6 @@ mod recovery;
 mod regions;
 mod start_and_stop;
 
-use std::io::Read as _;
 use std::sync::Arc;
 
 use serde_json::Value;

@@ -58,7 +58,7 @@ async fn until_stores_survive(host: &Weft, failure: &str) {
 /// Three machines in `eu`, and one in `us`. The proxies delay the gateways.
 async fn four_machines() -> (Secured, Vec<Proxy>) {
     let ports = [(); 4].map(|()| weft_servers::free_port());
-    let lines = futures::future::join_all(ports.map(distant)).await;
+    let lines = Vec::from(ports.map(distant));
     let lattice = Secured::start_with(
         &["eu", "eu", "eu", "us"],
         "eu=h0,eu=h1,eu=h2,us=h3",
