@@ -45,6 +45,10 @@ const NOT_IN_DEFAULT_SUITE: &[&str] = &[
     "bench-quote",
     "bench-types",
     "bench-types-next",
+    "greedy",
+    "initialized",
+    "mail",
+    "messenger-streams",
 ];
 
 /// The guests that a suite of tests uses.

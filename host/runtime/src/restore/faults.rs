@@ -81,22 +81,26 @@ pub(super) mod tests {
         watch_threads(pin!(async {})).now_or_never().unwrap().1
     }
 
-    #[test]
-    fn faults_say_nothing_of_an_invocation_that_was_on_another_thread_meanwhile() {
-        assert!(Faults::after(here()).is_some());
-        let mut polls = [Poll::Pending, Poll::Pending, Poll::Ready(())].into_iter();
-        let work = pin!(poll_fn(|_| polls.next().unwrap()));
-        let mut watched = pin!(watch_threads(work));
-        assert!(watched.as_mut().now_or_never().is_none());
-        std::thread::scope(|scope| {
-            scope.spawn(|| assert!(watched.as_mut().now_or_never().is_none()));
-        });
-        let ((), ran_on) = watched.now_or_never().unwrap();
-        assert_eq!(Faults::after(ran_on), None);
-    }
+    mod kernel {
+        use super::*;
 
-    #[test]
-    fn faults_say_nothing_of_an_invocation_that_ended_on_another_thread() {
-        assert_eq!(Faults::after(std::thread::spawn(here).join().unwrap()), None);
+        #[test]
+        fn faults_say_nothing_of_an_invocation_that_was_on_another_thread_meanwhile() {
+            assert!(Faults::after(here()).is_some());
+            let mut polls = [Poll::Pending, Poll::Pending, Poll::Ready(())].into_iter();
+            let work = pin!(poll_fn(|_| polls.next().unwrap()));
+            let mut watched = pin!(watch_threads(work));
+            assert!(watched.as_mut().now_or_never().is_none());
+            std::thread::scope(|scope| {
+                scope.spawn(|| assert!(watched.as_mut().now_or_never().is_none()));
+            });
+            let ((), ran_on) = watched.now_or_never().unwrap();
+            assert_eq!(Faults::after(ran_on), None);
+        }
+
+        #[test]
+        fn faults_say_nothing_of_an_invocation_that_ended_on_another_thread() {
+            assert_eq!(Faults::after(std::thread::spawn(here).join().unwrap()), None);
+        }
     }
 }

@@ -200,54 +200,58 @@ mod tests {
         }
     }
 
-    #[test]
-    fn page_is_restored_when_it_is_first_written_after_it_was_only_read() {
-        let mut restored = Restored::new();
-        for number in 1..PAGES {
-            for _ in 0..4 {
-                restored.memory[number * page_size()] = 1;
-                restored.assert_restored(here());
+    mod kernel {
+        use super::*;
+
+        #[test]
+        fn page_is_restored_when_it_is_first_written_after_it_was_only_read() {
+            let mut restored = Restored::new();
+            for number in 1..PAGES {
+                for _ in 0..4 {
+                    restored.memory[number * page_size()] = 1;
+                    restored.assert_restored(here());
+                }
             }
         }
-    }
 
-    #[test]
-    fn verification_finds_a_page_that_a_restore_missed() {
-        let Restored { memory, .. } = Restored::new();
-        let (image, mut dirty) = (Image::of(memory, true).unwrap(), DirtyPages::default());
-        memory[page_size()] = 1;
-        assert!(image.write_to(memory, &mut dirty, here()).is_ok());
-        // This simulates a bug in which the host believes that no page is dirty. An unrelated page fault causes a scan.
-        let is_found = (0..100).any(|_| {
+        #[test]
+        fn page_is_restored_when_a_system_call_first_writes_to_it() {
+            let mut random = File::open("/dev/urandom").unwrap();
+            random.read_exact(&mut [0; 16]).unwrap();
+            let mut restored = Restored::new();
+            random
+                .read_exact(&mut restored.memory[page_size()..][..16])
+                .unwrap();
+            restored.assert_restored(here());
+        }
+
+        #[test]
+        fn page_is_restored_when_another_thread_first_writes_to_it() {
+            let mut restored = Restored::new();
+            for number in 1..PAGES {
+                let byte = &mut restored.memory[number * page_size()];
+                std::thread::scope(|scope| {
+                    scope.spawn(|| *byte = 1);
+                });
+                restored.assert_restored(InvocationThread::default());
+            }
+        }
+
+        #[test]
+        fn verification_finds_a_page_that_a_restore_missed() {
+            let Restored { memory, .. } = Restored::new();
+            let (image, mut dirty) = (Image::of(memory, true).unwrap(), DirtyPages::default());
             memory[page_size()] = 1;
-            dirty.numbers.clear();
-            let ran_on = here();
-            dirty.faults = Faults::after(ran_on);
-            image.write_to(memory, &mut dirty, ran_on) == Err(DiscardReason::Failed)
-        });
-        assert!(is_found);
-    }
-
-    #[test]
-    fn page_is_restored_when_a_system_call_first_writes_to_it() {
-        let mut random = File::open("/dev/urandom").unwrap();
-        random.read_exact(&mut [0; 16]).unwrap();
-        let mut restored = Restored::new();
-        random
-            .read_exact(&mut restored.memory[page_size()..][..16])
-            .unwrap();
-        restored.assert_restored(here());
-    }
-
-    #[test]
-    fn page_is_restored_when_another_thread_first_writes_to_it() {
-        let mut restored = Restored::new();
-        for number in 1..PAGES {
-            let byte = &mut restored.memory[number * page_size()];
-            std::thread::scope(|scope| {
-                scope.spawn(|| *byte = 1);
+            assert!(image.write_to(memory, &mut dirty, here()).is_ok());
+            // This simulates a bug in which the host believes that no page is dirty. An unrelated page fault causes a scan.
+            let is_found = (0..100).any(|_| {
+                memory[page_size()] = 1;
+                dirty.numbers.clear();
+                let ran_on = here();
+                dirty.faults = Faults::after(ran_on);
+                image.write_to(memory, &mut dirty, ran_on) == Err(DiscardReason::Failed)
             });
-            restored.assert_restored(InvocationThread::default());
+            assert!(is_found);
         }
     }
 }

@@ -17,7 +17,7 @@ use proptest::test_runner::TestRunner;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
 
-use self::conversation::{check, converse};
+use self::conversation::{ask, check, converse, exchange};
 use crate::support::guests::{CALLEE, CALLER, ECHO};
 use crate::support::{AppFile, Weft, guest};
 
@@ -62,6 +62,11 @@ impl FuzzedHost {
         answer
     }
 
+    /// Sends bytes that the host must answer to its HTTP listener, and returns the answer.
+    async fn ask(&self, bytes: &[u8]) -> Vec<u8> {
+        ask(TcpStream::connect(self.weft.http).await.unwrap(), bytes).await
+    }
+
     /// Sends bytes to the admin socket and returns the response.
     async fn socket(&self, bytes: &[u8]) -> Vec<u8> {
         let stream = UnixStream::connect(self.weft.data.path().join("admin.sock"))
@@ -74,9 +79,9 @@ impl FuzzedHost {
 
     /// Asserts that the host still responds, is the same process, and has logged no panic.
     async fn assert_healthy(&self) {
-        let status = self
-            .socket(b"GET /v1/host HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
-            .await;
+        let socket = UnixStream::connect(self.weft.data.path().join("admin.sock")).await;
+        let request = b"GET /v1/host HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+        let status = exchange(socket.unwrap(), request).await;
         let status = String::from_utf8_lossy(&status).into_owned();
         let pid = format!("\"pid\":{}", self.weft.ready["pid"]);
         assert!(

@@ -151,6 +151,11 @@ fn the_import_follows_the_files_around_the_configuration_and_copies_no_secret() 
     assert_has(&manifest, "weft secret put shop/api-key");
     assert!(!manifest.contains("sesame"), "{manifest}");
 
+    assert_has(&import_built_worker(&project), "dist/client:/assets");
+}
+
+/// Writes the configuration that a framework's build leaves behind, and imports it into `app.yaml`.
+fn import_built_worker(project: &Folder) -> String {
     project.write(
         ".wrangler/deploy/config.json",
         r#"{ "configPath": "../../dist/server/wrangler.json" }"#,
@@ -159,12 +164,22 @@ fn the_import_follows_the_files_around_the_configuration_and_copies_no_secret() 
         "dist/server/wrangler.json",
         r#"{ "main": "it's $here.js", "assets": { "directory": "../client" } }"#,
     );
-    assert_has(
-        &project.run("weft import wrangler.toml | tee app.yaml"),
-        "dist/client:/assets",
-    );
-    assert_has(
-        &project.fails("weft build"),
-        "dist/server/it's $here.js is missing",
-    );
+    project.run("weft import wrangler.toml | tee app.yaml")
+}
+
+mod languages {
+    use super::*;
+
+    #[test]
+    fn the_build_of_an_imported_worker_names_its_missing_entry_as_text() {
+        let project = Folder::empty();
+        project.write("wrangler.toml", "name = 'shop'");
+        project.write("package.json", "{}");
+        import_built_worker(&project);
+
+        assert_has(
+            &project.fails("weft build"),
+            "dist/server/it's $here.js is missing",
+        );
+    }
 }

@@ -34,7 +34,12 @@ async fn released_jobs_run_and_released_keys_keep_their_expiry() {
 async fn released_scheduled_backup_is_restored_without_a_flag() {
     for release in releases_with("work") {
         let host = Weft::up(&[], &[], &[], folder(&release, "work"));
-        let listed = host.api("/v1/backups?provider=values");
+        let listed = eventually("the host knows the id of its lattice", async || {
+            when(host.api("/v1/backups?provider=values"), |listed| {
+                listed["backups"].is_array()
+            })
+        })
+        .await;
         let oldest = listed["backups"][0]["name"].as_str().unwrap();
         text(&host, "/kv/set?key=later&value=lost&ttl=3600000").await;
         host.cli(&["provider", "restore", "values", "--backup", oldest])

@@ -19,13 +19,20 @@ const ANSWER_LEN_MAX: usize = 4 << 20;
 /// # Panics
 /// If the server does not close the connection.
 pub(super) async fn converse(stream: impl AsyncRead + AsyncWrite, bytes: &[u8]) -> Vec<u8> {
-    converse_until_silent(stream, bytes, QUIET).await
+    converse_until_silent(stream, bytes, QUIET, QUIET).await
+}
+
+/// Like [`converse`], for bytes that the server must answer. A busy server is waited for until its answer begins, and longer afterwards.
+pub(super) async fn ask(stream: impl AsyncRead + AsyncWrite, bytes: &[u8]) -> Vec<u8> {
+    let answer = converse_until_silent(stream, bytes, END_MAX, QUIET * 30).await;
+    check(bytes, &answer);
+    answer
 }
 
 /// Like [`converse`], for a whole request after which the server closes the connection. A busy server is waited for: it
 /// would drop the request of a client that has closed its half.
 pub(super) async fn exchange(stream: impl AsyncRead + AsyncWrite, request: &[u8]) -> Vec<u8> {
-    let answer = converse_until_silent(stream, request, END_MAX).await;
+    let answer = converse_until_silent(stream, request, END_MAX, END_MAX).await;
     check(request, &answer);
     answer
 }
@@ -33,7 +40,8 @@ pub(super) async fn exchange(stream: impl AsyncRead + AsyncWrite, request: &[u8]
 async fn converse_until_silent(
     stream: impl AsyncRead + AsyncWrite,
     bytes: &[u8],
-    quiet: Duration,
+    quiet_before_answer: Duration,
+    quiet_afterwards: Duration,
 ) -> Vec<u8> {
     let (mut from, mut to) = tokio::io::split(stream);
     let mut answer = Vec::new();
@@ -46,6 +54,11 @@ async fn converse_until_silent(
     let mut sent = false;
     let mut buffer = vec![0; 16 << 10];
     let ended = loop {
+        let quiet = if answer.is_empty() {
+            quiet_before_answer
+        } else {
+            quiet_afterwards
+        };
         tokio::select! {
             () = &mut send, if !sent => sent = true,
             read = tokio::time::timeout(quiet, from.read(&mut buffer)) => match read {

@@ -135,7 +135,7 @@ fn ambiguous_http1_requests_are_refused() {
     ];
     host.runtime.block_on(async {
         for request in &refused {
-            let answer = host.tcp("http", request.as_bytes()).await;
+            let answer = host.ask(request.as_bytes()).await;
             assert_eq!(
                 status(&answer),
                 Some(400),
@@ -155,15 +155,15 @@ fn ambiguous_http1_requests_are_refused() {
             "content-length: 3\r\ntransfer-encoding: chunked",
             "3\r\nabc\r\n0\r\n\r\n",
         ) + &target("/headers");
-        let answer = String::from_utf8(host.tcp("http", both.as_bytes()).await).unwrap();
+        let answer = String::from_utf8(host.ask(both.as_bytes()).await).unwrap();
         assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{answer}");
         // An invalid second request ends the connection, and the third one is not answered.
         let row = target("/headers") + "BAD\0\r\n\r\n" + &target("/headers");
-        let answer = String::from_utf8(host.tcp("http", row.as_bytes()).await).unwrap();
+        let answer = String::from_utf8(host.ask(row.as_bytes()).await).unwrap();
         let statuses: Vec<_> = answer.matches("HTTP/1.1 ").collect();
         assert!(statuses.len() == 2 && answer.contains("HTTP/1.1 400"), "{answer}");
         let long = host
-            .tcp("http", target(&format!("/{}", "a".repeat(70_000))).as_bytes())
+            .ask(target(&format!("/{}", "a".repeat(70_000))).as_bytes())
             .await;
         assert!(
             matches!(status(&long), Some(431 | 414)),
@@ -172,7 +172,7 @@ fn ambiguous_http1_requests_are_refused() {
         );
         // An absolute target overrides the `host` header (RFC 9112, 3.2.2).
         for form in ["http://a/headers", "http://b/headers"] {
-            let answer = host.tcp("http", target(form).as_bytes()).await;
+            let answer = host.ask(target(form).as_bytes()).await;
             assert_eq!(status(&answer), Some(200), "{form}");
         }
         host.assert_healthy().await;
