@@ -117,7 +117,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
 
 /// Ignored tests belong to no suite, because most of them combine the tools of several suites.
 fn run_ignored(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
-    // Few of them need the kernel's features, and those fail by themselves without them.
+    // Few of them need the kernel's features, and those tests fail if a feature is missing.
     let mut tools: Vec<_> = Suite::all().iter().flat_map(|suite| suite.tools()).collect();
     tools.retain(|tool| !matches!(tool, Tool::Namespaces | Tool::PageScan));
     setup::run(project, &tools)?;

@@ -28,16 +28,6 @@ fn first_seeds_of_each_scenario_hold() {
 }
 
 #[test]
-fn calls_of_fifty_hosts_run_at_most_once_under_faults() {
-    // Each run takes as long as some ten of the others.
-    let all = seeds(2);
-    let each = if all.end - all.start > 2 { 20 } else { 1 };
-    for seed in all.step_by(each) {
-        replay("fifty_hosts", seed, |seed| calls::run(seed, Some(50)));
-    }
-}
-
-#[test]
 fn a_simulation_is_reproducible_from_its_seed() {
     let run = || replay("a_simulation_is_reproducible", 7, |seed| calls::run(seed, None));
     assert_eq!(run(), run());
@@ -126,6 +116,16 @@ mod slow {
                 "{size} hosts: {messages} messages, {bytes} bytes a second"
             );
             eprintln!("{size} hosts: {messages:.2} messages and {bytes:.0} bytes a second each");
+        }
+    }
+
+    #[test]
+    fn calls_of_fifty_hosts_run_at_most_once_under_faults() {
+        // Each run takes as long as some ten of the others.
+        let all = seeds(2);
+        let each = if all.end - all.start > 2 { 20 } else { 1 };
+        for seed in all.step_by(each) {
+            replay("fifty_hosts", seed, |seed| calls::run(seed, Some(50)));
         }
     }
 }

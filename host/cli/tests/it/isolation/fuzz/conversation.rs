@@ -24,7 +24,7 @@ pub(super) async fn converse(stream: impl AsyncRead + AsyncWrite, bytes: &[u8]) 
 
 /// Like [`converse`], for bytes that the server must answer. A busy server is waited for until its answer begins, and longer afterwards.
 pub(super) async fn ask(stream: impl AsyncRead + AsyncWrite, bytes: &[u8]) -> Vec<u8> {
-    let answer = converse_until_silent(stream, bytes, END_MAX, QUIET * 30).await;
+    let answer = converse_until_silent(stream, bytes, END_MAX, QUIET * 5).await;
     check(bytes, &answer);
     answer
 }
