@@ -73,7 +73,13 @@ impl Suite {
                 Tool::Compilers,
                 Tool::Provider,
             ],
-            Self::Browser => &[Tool::Node, Tool::Console, Tool::Websockets, Tool::Namespaces],
+            Self::Browser => &[
+                Tool::Node,
+                Tool::Console,
+                Tool::Prometheus,
+                Tool::Websockets,
+                Tool::Namespaces,
+            ],
             Self::Kernel => &[
                 Tool::Namespaces,
                 Tool::PageScan,

@@ -106,28 +106,6 @@ proptest! {
     }
 }
 
-/// If a report quoted each invalid value in full, a hundred aliases of one long string would produce hundreds of
-/// megabytes to send and log.
-#[test]
-fn fault_report_truncates_long_texts() {
-    let long = "x".repeat(1 << 20);
-    let aliases = "*long, ".repeat(200);
-    for text in [
-        format!("long: &long {long}\nroutes: [{{ methods: [{aliases}] }}]"),
-        format!("actors: {{ a: {{ component: {long}, idempotent: [{long}], links: {{ {long}: }} }} }}"),
-        format!("actors: {{ a: {{ limits: {{ queue: {long}, timeout: 1{long}, memory: 9{long} }} }} }}"),
-        format!(
-            "namespace: {long}\nname: !<{long}> x\nroutes: [{{ path: {long}, host: {long}, actor: {long} }}]"
-        ),
-        format!("timeout: {}s", "9".repeat(1 << 20)),
-        "!".repeat(1 << 20),
-        format!("a: *{long}"),
-    ] {
-        checks::manifest(&text);
-    }
-    checks::texts(&long);
-}
-
 /// Each alias is copied into the configuration. If an alias of a long string counted as one value, four megabytes of
 /// input could expand to about twenty gigabytes.
 #[test]
@@ -139,4 +117,30 @@ fn aliases_count_with_the_length_of_their_text_towards_the_size_limit() {
     text.extend((0..100_000).map(|n| format!("      k{n}: *v\n")));
     let faults = weft_compose::parse("app.yaml", &text).unwrap_err();
     assert!(faults.to_string().contains("split the app"), "{faults}");
+}
+
+mod slow {
+    use super::*;
+
+    /// If a report quoted each invalid value in full, a hundred aliases of one long string would produce hundreds of
+    /// megabytes to send and log.
+    #[test]
+    fn fault_report_truncates_long_texts() {
+        let long = "x".repeat(1 << 20);
+        let aliases = "*long, ".repeat(200);
+        for text in [
+            format!("long: &long {long}\nroutes: [{{ methods: [{aliases}] }}]"),
+            format!("actors: {{ a: {{ component: {long}, idempotent: [{long}], links: {{ {long}: }} }} }}"),
+            format!("actors: {{ a: {{ limits: {{ queue: {long}, timeout: 1{long}, memory: 9{long} }} }} }}"),
+            format!(
+                "namespace: {long}\nname: !<{long}> x\nroutes: [{{ path: {long}, host: {long}, actor: {long} }}]"
+            ),
+            format!("timeout: {}s", "9".repeat(1 << 20)),
+            "!".repeat(1 << 20),
+            format!("a: *{long}"),
+        ] {
+            checks::manifest(&text);
+        }
+        checks::texts(&long);
+    }
 }

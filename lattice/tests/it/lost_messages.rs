@@ -62,19 +62,23 @@ async fn a_slow_call_is_not_taken_for_a_lost_call() {
     }
 }
 
-/// A callee renews its knowledge of a caller's clock by adding a timestamp to a reply. Callers took a refusal with such a
-/// timestamp for a request to send the call again. The callee dropped that duplicate, and the caller waited until its deadline.
-#[tokio::test(start_paused = true)]
-async fn a_refusal_arrives_after_any_time_without_calls() {
-    let sim = Sim::new(1, Faults::default());
-    let caller = Host::start(sim.join(), "one", "caller").await;
-    let callee = Host::start(sim.join(), "one", "callee").await;
-    let targets = caller.targets(&[&callee]);
-    for idle_seconds in 0..90 {
-        for kind in ["0", "1"] {
-            sleep(Duration::from_secs(idle_seconds)).await;
-            let failure = caller.call(&targets, "refuse", kind, DEADLINE).await.unwrap_err();
-            assert_eq!(failure.detail, "refused", "after {idle_seconds} s");
+mod slow {
+    use super::*;
+
+    /// A callee renews its knowledge of a caller's clock by adding a timestamp to a reply. Callers took a refusal with such a
+    /// timestamp for a request to send the call again. The callee dropped that duplicate, and the caller waited until its deadline.
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_arrives_after_any_time_without_calls() {
+        let sim = Sim::new(1, Faults::default());
+        let caller = Host::start(sim.join(), "one", "caller").await;
+        let callee = Host::start(sim.join(), "one", "callee").await;
+        let targets = caller.targets(&[&callee]);
+        for idle_seconds in 0..90 {
+            for kind in ["0", "1"] {
+                sleep(Duration::from_secs(idle_seconds)).await;
+                let failure = caller.call(&targets, "refuse", kind, DEADLINE).await.unwrap_err();
+                assert_eq!(failure.detail, "refused", "after {idle_seconds} s");
+            }
         }
     }
 }

@@ -338,36 +338,6 @@ async fn reading_a_large_object_continues_after_it_is_replaced_or_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reading_a_replaced_and_purged_object_fails_without_wrong_bytes() {
-    let server = Nats::start_with_jetstream("");
-    let store = open_graceless(&server);
-    let object = with_container(&store).await.object("o").unwrap();
-    put(&store, &object, &pattern(20 * CHUNK, 1)).await.unwrap();
-    let mut read = store.read(&object, 0..u64::MAX).await.unwrap();
-    put(&store, &object, &pattern(20 * CHUNK, 2)).await.unwrap();
-    let client = bare(&server).await;
-    eventually("the store reaches the expected state", async || {
-        nuids(&client).await.len() == 1
-    })
-    .await;
-    let mut len = 0;
-    let error = loop {
-        match read.chunks.try_next().await {
-            Ok(Some(chunk)) => {
-                assert!(chunk[..] == pattern(20 * CHUNK, 1)[len..len + chunk.len()]);
-                len += chunk.len();
-            }
-            Ok(None) => panic!("the read ended without an error"),
-            Err(error) => break error,
-        }
-    };
-    assert!(
-        matches!(&error, BlobError::Unavailable(why) if why.contains("replaced or deleted")),
-        "{error:?}"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn concurrent_writes_of_one_object_leave_only_the_winners_bytes() {
     let server = Nats::start_with_jetstream("");
     let mut tasks = JoinSet::new();
@@ -793,5 +763,35 @@ mod slow {
                 assert!(part == bytes[start..end], "{n} from {start}");
             }
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn reading_a_replaced_and_purged_object_fails_without_wrong_bytes() {
+        let server = Nats::start_with_jetstream("");
+        let store = open_graceless(&server);
+        let object = with_container(&store).await.object("o").unwrap();
+        put(&store, &object, &pattern(20 * CHUNK, 1)).await.unwrap();
+        let mut read = store.read(&object, 0..u64::MAX).await.unwrap();
+        put(&store, &object, &pattern(20 * CHUNK, 2)).await.unwrap();
+        let client = bare(&server).await;
+        eventually("the store reaches the expected state", async || {
+            nuids(&client).await.len() == 1
+        })
+        .await;
+        let mut len = 0;
+        let error = loop {
+            match read.chunks.try_next().await {
+                Ok(Some(chunk)) => {
+                    assert!(chunk[..] == pattern(20 * CHUNK, 1)[len..len + chunk.len()]);
+                    len += chunk.len();
+                }
+                Ok(None) => panic!("the read ended without an error"),
+                Err(error) => break error,
+            }
+        };
+        assert!(
+            matches!(&error, BlobError::Unavailable(why) if why.contains("replaced or deleted")),
+            "{error:?}"
+        );
     }
 }

@@ -216,7 +216,7 @@ mod slow {
         };
         let database = PostgresSql::open(&options).unwrap();
         let ask = || database.query("SELECT 2", Vec::new(), None);
-        let (_, waiting) = tokio::join!(biased; run(&database, "SELECT pg_sleep(10)"), ask());
+        let (_, waiting) = tokio::join!(biased; run(&database, "SELECT pg_sleep(7)"), ask());
         assert!(matches!(waiting, Err(SqlError::Busy)), "{waiting:?}");
 
         line.cut();

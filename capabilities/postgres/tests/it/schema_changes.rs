@@ -53,66 +53,6 @@ async fn disconnect_at_commits(relay: TcpListener, port: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn insert_is_not_rounded_to_the_former_type_of_its_column() {
-    let server = Postgres::start();
-    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let interrupted = open(&server.url_at(relay.local_addr().unwrap().port()));
-    let _relay = AbortOnDropHandle::new(
-        tokio::runtime::Handle::current().spawn(disconnect_at_commits(relay, server.port())),
-    );
-    let (changing, other) = (open(&server.url()), of_one_connection(&server));
-    let prepared_at = "SELECT prepare_time::text FROM pg_prepared_statements WHERE statement LIKE 'INSERT%'";
-    let listeners = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' \
-                     AND pid <> pg_backend_pid()";
-    for way in ["statement", "transaction", "script", "lost connection"] {
-        run(&changing, "CREATE TABLE readings (value real)").await;
-        assert!(!stores_exactly(&changing).await && !stores_exactly(&other).await);
-        eventually("both hosts listen", async || {
-            matches!(ask(&changing, listeners).await, SqlValue::Integer(3..))
-        })
-        .await;
-        // A listener that has just connected drops the statements too.
-        eventually("the statement stays prepared", async || {
-            stores_exactly(&other).await;
-            let before = other.query(prepared_at, Vec::new(), None).await.unwrap();
-            stores_exactly(&other).await;
-            !before.rows.is_empty() && before == other.query(prepared_at, Vec::new(), None).await.unwrap()
-        })
-        .await;
-        match way {
-            "statement" => drop(run(&changing, WIDEN).await),
-            "lost connection" => {
-                let changed = interrupted.execute(WIDEN, Vec::new(), None).await;
-                assert!(matches!(changed, Err(SqlError::MayHaveCommitted)), "{changed:?}");
-                let follows = eventually("the host follows", async || stores_exactly(&changing).await);
-                tokio::time::timeout(FOLLOW_WAIT, follows).await.expect(way);
-            }
-            "transaction" => {
-                let mut transaction = changing.begin(None).await.unwrap();
-                transaction.query(INSERT, reading()).await.unwrap();
-                transaction.execute(WIDEN, Vec::new()).await.unwrap();
-                let stored = transaction.query(INSERT, reading()).await.unwrap();
-                assert_eq!(stored.rows, [[SqlValue::Text(EXACT.to_owned())]]);
-                transaction.commit().await.unwrap();
-            }
-            _ => {
-                let script = Script {
-                    before: "SELECT 1".to_owned(),
-                    body: WIDEN.to_owned(),
-                    after: "SELECT 1".to_owned(),
-                    is_atomic: true,
-                };
-                changing.run_script(script, deadline_of(None)).await.unwrap();
-            }
-        }
-        assert!(stores_exactly(&changing).await, "{way}");
-        let follows = eventually("the other host follows", async || stores_exactly(&other).await);
-        tokio::time::timeout(FOLLOW_WAIT, follows).await.expect(way);
-        run(&changing, "DROP TABLE readings").await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn statement_for_a_temporary_table_is_not_kept_for_the_next_user() {
     let server = Postgres::start();
     let database = of_one_connection(&server);
@@ -124,5 +64,70 @@ async fn statement_for_a_temporary_table_is_not_kept_for_the_next_user() {
         transaction.query(INSERT, reading()).await.unwrap();
         transaction.commit().await.unwrap();
         assert!(stores_exactly(&database).await);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn insert_is_not_rounded_to_the_former_type_of_its_column() {
+        let server = Postgres::start();
+        let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let interrupted = open(&server.url_at(relay.local_addr().unwrap().port()));
+        let _relay = AbortOnDropHandle::new(
+            tokio::runtime::Handle::current().spawn(disconnect_at_commits(relay, server.port())),
+        );
+        let (changing, other) = (open(&server.url()), of_one_connection(&server));
+        let prepared_at =
+            "SELECT prepare_time::text FROM pg_prepared_statements WHERE statement LIKE 'INSERT%'";
+        let listeners = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' \
+                     AND pid <> pg_backend_pid()";
+        for way in ["statement", "transaction", "script", "lost connection"] {
+            run(&changing, "CREATE TABLE readings (value real)").await;
+            assert!(!stores_exactly(&changing).await && !stores_exactly(&other).await);
+            eventually("both hosts listen", async || {
+                matches!(ask(&changing, listeners).await, SqlValue::Integer(3..))
+            })
+            .await;
+            // A listener that has just connected drops the statements too.
+            eventually("the statement stays prepared", async || {
+                stores_exactly(&other).await;
+                let before = other.query(prepared_at, Vec::new(), None).await.unwrap();
+                stores_exactly(&other).await;
+                !before.rows.is_empty() && before == other.query(prepared_at, Vec::new(), None).await.unwrap()
+            })
+            .await;
+            match way {
+                "statement" => drop(run(&changing, WIDEN).await),
+                "lost connection" => {
+                    let changed = interrupted.execute(WIDEN, Vec::new(), None).await;
+                    assert!(matches!(changed, Err(SqlError::MayHaveCommitted)), "{changed:?}");
+                    let follows = eventually("the host follows", async || stores_exactly(&changing).await);
+                    tokio::time::timeout(FOLLOW_WAIT, follows).await.expect(way);
+                }
+                "transaction" => {
+                    let mut transaction = changing.begin(None).await.unwrap();
+                    transaction.query(INSERT, reading()).await.unwrap();
+                    transaction.execute(WIDEN, Vec::new()).await.unwrap();
+                    let stored = transaction.query(INSERT, reading()).await.unwrap();
+                    assert_eq!(stored.rows, [[SqlValue::Text(EXACT.to_owned())]]);
+                    transaction.commit().await.unwrap();
+                }
+                _ => {
+                    let script = Script {
+                        before: "SELECT 1".to_owned(),
+                        body: WIDEN.to_owned(),
+                        after: "SELECT 1".to_owned(),
+                        is_atomic: true,
+                    };
+                    changing.run_script(script, deadline_of(None)).await.unwrap();
+                }
+            }
+            assert!(stores_exactly(&changing).await, "{way}");
+            let follows = eventually("the other host follows", async || stores_exactly(&other).await);
+            tokio::time::timeout(FOLLOW_WAIT, follows).await.expect(way);
+            run(&changing, "DROP TABLE readings").await;
+        }
     }
 }

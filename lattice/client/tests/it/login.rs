@@ -97,29 +97,6 @@ async fn message_over_the_accounts_limit_is_refused_before_it_is_sent() {
     }
 }
 
-#[tokio::test]
-async fn renewed_credentials_are_taken_when_the_old_ones_expire() {
-    let ((server, account), file) = (start(""), tempfile::NamedTempFile::new().unwrap());
-    write_credentials(
-        file.path(),
-        &account,
-        SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 8,
-    );
-    let (client, losses) = connect(Settings {
-        auth: Auth::Credentials(file.path().to_owned()),
-        ..settings(&server.url())
-    })
-    .await;
-    write_credentials(file.path(), &account, 0);
-    let expired = async {
-        while losses.load(Relaxed) == 0 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(LONG, expired).await.unwrap();
-    until_reached(&client, &client).await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_limit_is_learned_again_after_a_reconnection() {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -150,4 +127,31 @@ async fn accounts_limit_is_learned_again_after_a_reconnection() {
         }
     };
     tokio::time::timeout(LONG, learned).await.unwrap();
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn renewed_credentials_are_taken_when_the_old_ones_expire() {
+        let ((server, account), file) = (start(""), tempfile::NamedTempFile::new().unwrap());
+        write_credentials(
+            file.path(),
+            &account,
+            SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 8,
+        );
+        let (client, losses) = connect(Settings {
+            auth: Auth::Credentials(file.path().to_owned()),
+            ..settings(&server.url())
+        })
+        .await;
+        write_credentials(file.path(), &account, 0);
+        let expired = async {
+            while losses.load(Relaxed) == 0 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(LONG, expired).await.unwrap();
+        until_reached(&client, &client).await;
+    }
 }

@@ -70,49 +70,6 @@ impl Handler for Blocked {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_blocked_handler_loses_messages_and_keeps_the_connection() {
-    let server = Server::start("");
-    let own = server.join("h2").await;
-    let a = Host::start(server.join("h1").await, "one", "h1").await;
-    let b = Host::start(own.clone(), "one", "h2").await;
-    let stranger = server.join("stranger").await;
-    let (let_go, still) = mpsc::channel();
-    let subject = Subjects::new("one").unwrap().call("still", "default").unwrap();
-    let serving = Serving { concurrency: 1 };
-    let handler = Arc::new(Blocked(Mutex::new(still)));
-    let _served = own.serve(subject.clone(), serving, handler).await.unwrap();
-    let first = stranger.request(&subject, Bytes::from_static(b"first"), LONG * 2);
-    let flood = async {
-        // The client holds a bounded number of messages for each subscription.
-        for _ in 0..100 {
-            for _ in 0..10_000 {
-                stranger
-                    .publish(&subject, Bytes::from_static(b"x"))
-                    .await
-                    .unwrap();
-            }
-            stranger.round_trip().await.unwrap();
-            if own.stats().slow_consumers > 0 {
-                break;
-            }
-        }
-        assert!(own.stats().slow_consumers > 0, "it is not counted");
-        echoes(&a, &b).await;
-        copies(&a, &b).await;
-        drop(let_go);
-    };
-    let (first, ()) = future::join(first, flood).await;
-    assert_eq!(first.unwrap(), "first");
-    // A request is lost too while the flood still fills the subscription.
-    weft_servers::eventually("the handler answers again", async || {
-        let again = stranger.request(&subject, Bytes::from_static(b"again"), LONG / 10);
-        again.await.is_ok_and(|answer| answer == "again")
-    })
-    .await;
-    assert_eq!((own.stats().disconnects, own.stats().connects), (0, 1));
-}
-
 #[tokio::test]
 async fn a_slow_subscriber_loses_only_its_own_messages() {
     let server = Server::start("");
@@ -220,4 +177,51 @@ async fn a_host_disconnected_as_a_slow_consumer_reconnects_without_effect_on_oth
     copies(&a, &b).await;
     assert!(slow.stats().disconnects >= 1 && slow.stats().connects >= 2);
     assert_eq!(stranger.stats().disconnects, 0);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn a_blocked_handler_loses_messages_and_keeps_the_connection() {
+        let server = Server::start("");
+        let own = server.join("h2").await;
+        let a = Host::start(server.join("h1").await, "one", "h1").await;
+        let b = Host::start(own.clone(), "one", "h2").await;
+        let stranger = server.join("stranger").await;
+        let (let_go, still) = mpsc::channel();
+        let subject = Subjects::new("one").unwrap().call("still", "default").unwrap();
+        let serving = Serving { concurrency: 1 };
+        let handler = Arc::new(Blocked(Mutex::new(still)));
+        let _served = own.serve(subject.clone(), serving, handler).await.unwrap();
+        let first = stranger.request(&subject, Bytes::from_static(b"first"), LONG * 2);
+        let flood = async {
+            // The client holds a bounded number of messages for each subscription.
+            for _ in 0..100 {
+                for _ in 0..10_000 {
+                    stranger
+                        .publish(&subject, Bytes::from_static(b"x"))
+                        .await
+                        .unwrap();
+                }
+                stranger.round_trip().await.unwrap();
+                if own.stats().slow_consumers > 0 {
+                    break;
+                }
+            }
+            assert!(own.stats().slow_consumers > 0, "it is not counted");
+            echoes(&a, &b).await;
+            copies(&a, &b).await;
+            drop(let_go);
+        };
+        let (first, ()) = future::join(first, flood).await;
+        assert_eq!(first.unwrap(), "first");
+        // A request is lost too while the flood still fills the subscription.
+        weft_servers::eventually("the handler answers again", async || {
+            let again = stranger.request(&subject, Bytes::from_static(b"again"), LONG / 10);
+            again.await.is_ok_and(|answer| answer == "again")
+        })
+        .await;
+        assert_eq!((own.stats().disconnects, own.stats().connects), (0, 1));
+    }
 }

@@ -29,33 +29,6 @@ fn import(text: &str) -> Result<String, String> {
     }
 }
 
-#[tokio::test]
-async fn a_database_whose_settings_were_elsewhere_works_once_its_secret_is_stored() {
-    let (server, host, text) = (
-        Postgres::start(),
-        Weft::start(&[], &[]),
-        import(&source("postgres-external")).unwrap(),
-    );
-    assert_has(&text, "`weft secret put postgres-external/books-url`");
-    let app = AppFile::new(&text);
-    let url = app.beside("url", server.url());
-    host.cli(&[
-        "secret",
-        "put",
-        "postgres-external/books-url",
-        "--from-file",
-        url.to_str().unwrap(),
-    ])
-    .await;
-    app.beside("1.sql", "CREATE TABLE t AS SELECT 7 AS n");
-    host.cli(&["deploy", &app.arg(), "--set", "providers.books.migrations=."])
-        .await;
-    assert_eq!(
-        host.cli(&["sql", "postgres-external", "select n from t"]).await,
-        "n\n7\n"
-    );
-}
-
 #[test]
 fn settings_of_wadm_are_converted_or_named() {
     for (name, (from, to), expected) in [
@@ -188,5 +161,36 @@ mod services {
             }
             host.cli(&["delete", "app", name]).await;
         }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_database_whose_settings_were_elsewhere_works_once_its_secret_is_stored() {
+        let (server, host, text) = (
+            Postgres::start(),
+            Weft::start(&[], &[]),
+            import(&source("postgres-external")).unwrap(),
+        );
+        assert_has(&text, "`weft secret put postgres-external/books-url`");
+        let app = AppFile::new(&text);
+        let url = app.beside("url", server.url());
+        host.cli(&[
+            "secret",
+            "put",
+            "postgres-external/books-url",
+            "--from-file",
+            url.to_str().unwrap(),
+        ])
+        .await;
+        app.beside("1.sql", "CREATE TABLE t AS SELECT 7 AS n");
+        host.cli(&["deploy", &app.arg(), "--set", "providers.books.migrations=."])
+            .await;
+        assert_eq!(
+            host.cli(&["sql", "postgres-external", "select n from t"]).await,
+            "n\n7\n"
+        );
     }
 }

@@ -199,18 +199,6 @@ async fn guest_may_write_an_outgoing_body_before_sending_the_request() {
 }
 
 #[tokio::test]
-async fn guest_may_write_a_body_before_its_head_and_a_full_buffer_is_explained() {
-    let weft = Weft::start(&[FAULT], &["--timeout", "6s"]);
-    for finish in [0, 1] {
-        let reply = weft.get(&format!("/body-first?kib=2048&finish={finish}")).await;
-        assert_eq!((reply.status, reply.body.len()), (200, 2 << 20), "{}", weft.log());
-    }
-    let late = weft.get("/body-first?kib=8192").await;
-    assert_eq!(late.problem(), (504, "deadline".to_owned()));
-    assert!(weft.log().contains("response-outparam.set"), "{}", weft.log());
-}
-
-#[tokio::test]
 async fn finished_response_is_delivered_however_its_guest_ends() {
     let weft = Weft::start(&[FAULT], &[]);
     for path in ["/then-end", "/then-end?code=0", "/then-end?code=1"] {
@@ -287,48 +275,6 @@ async fn errors_for_guests_reveal_no_backtrace_or_source_file_of_the_host() {
             "{text}"
         );
     }
-}
-
-#[tokio::test]
-async fn guest_finishes_after_its_client_disconnects_if_ignore_client_abort_is_set() {
-    let component = guest(FAULT).display().to_string();
-    let app = AppFile::new(&format!(
-        "
-apiVersion: weft/v1
-name: leave
-actors:
-  ends: {{ component: {component} }}
-  stays: {{ component: {component}, limits: {{ ignoreClientAbort: true }} }}
-routes:
-  - {{ actor: ends, path: /ends, stripPrefix: true }}
-  - {{ actor: stays, path: /stays, stripPrefix: true }}
-"
-    ));
-    let weft = Weft::app(&app, &[]);
-    for (name, ms) in [("ends", 25_000), ("stays", 5_000)] {
-        let mut connection = http1(weft.http).await;
-        // The client disconnects while the guest sleeps, before there is any response.
-        let asked = request("GET", &format!("/{name}/sleep?ms={ms}"));
-        let answer = connection.sender.send_request(asked.body(empty()).unwrap());
-        let _ = tokio::time::timeout(Duration::from_millis(200), answer).await;
-        weft.wait_until_live(1).await;
-        drop(connection);
-        weft.wait_until_idle().await;
-    }
-    let metrics = get(weft.monitor, "/metrics").await;
-    let ended = |actor: &str, outcome: &str| {
-        metrics.text().lines().any(|line| {
-            line.starts_with("weft_invocation_duration")
-                && line.contains(&format!("leave/{actor}\""))
-                && line.contains(&format!("weft_outcome=\"{outcome}\""))
-        })
-    };
-    assert!(ended("ends", "cancelled"), "{}", metrics.text());
-    assert!(
-        ended("stays", "ok") && !ended("stays", "cancelled"),
-        "{}",
-        metrics.text()
-    );
 }
 
 #[tokio::test]
@@ -430,5 +376,59 @@ mod slow {
             assert_eq!(answer.contains("later"), served, "{answer}");
             assert_eq!(weft.log().contains("--body-pause"), !served, "{}", weft.log());
         }
+    }
+
+    #[tokio::test]
+    async fn guest_may_write_a_body_before_its_head_and_a_full_buffer_is_explained() {
+        let weft = Weft::start(&[FAULT], &["--timeout", "6s"]);
+        for finish in [0, 1] {
+            let reply = weft.get(&format!("/body-first?kib=2048&finish={finish}")).await;
+            assert_eq!((reply.status, reply.body.len()), (200, 2 << 20), "{}", weft.log());
+        }
+        let late = weft.get("/body-first?kib=8192").await;
+        assert_eq!(late.problem(), (504, "deadline".to_owned()));
+        assert!(weft.log().contains("response-outparam.set"), "{}", weft.log());
+    }
+
+    #[tokio::test]
+    async fn guest_finishes_after_its_client_disconnects_if_ignore_client_abort_is_set() {
+        let component = guest(FAULT).display().to_string();
+        let app = AppFile::new(&format!(
+            "
+apiVersion: weft/v1
+name: leave
+actors:
+  ends: {{ component: {component} }}
+  stays: {{ component: {component}, limits: {{ ignoreClientAbort: true }} }}
+routes:
+  - {{ actor: ends, path: /ends, stripPrefix: true }}
+  - {{ actor: stays, path: /stays, stripPrefix: true }}
+"
+        ));
+        let weft = Weft::app(&app, &[]);
+        for (name, ms) in [("ends", 25_000), ("stays", 5_000)] {
+            let mut connection = http1(weft.http).await;
+            // The client disconnects while the guest sleeps, before there is any response.
+            let asked = request("GET", &format!("/{name}/sleep?ms={ms}"));
+            let answer = connection.sender.send_request(asked.body(empty()).unwrap());
+            let _ = tokio::time::timeout(Duration::from_millis(200), answer).await;
+            weft.wait_until_live(1).await;
+            drop(connection);
+            weft.wait_until_idle().await;
+        }
+        let metrics = get(weft.monitor, "/metrics").await;
+        let ended = |actor: &str, outcome: &str| {
+            metrics.text().lines().any(|line| {
+                line.starts_with("weft_invocation_duration")
+                    && line.contains(&format!("leave/{actor}\""))
+                    && line.contains(&format!("weft_outcome=\"{outcome}\""))
+            })
+        };
+        assert!(ended("ends", "cancelled"), "{}", metrics.text());
+        assert!(
+            ended("stays", "ok") && !ended("stays", "cancelled"),
+            "{}",
+            metrics.text()
+        );
     }
 }

@@ -295,51 +295,6 @@ async fn messages_wait_while_their_actor_is_at_its_concurrency_limit() {
 }
 
 #[tokio::test]
-async fn changing_a_subscription_under_load_loses_and_repeats_no_message() {
-    let actors = [("reader", "{}")];
-    let app = with(&actors, &["subject: orders.*, actor: reader"]);
-    let weft = Weft::app(&app, &[]);
-    let texts = [
-        post(&actors, &["subject: orders.>, actor: reader"]),
-        post(
-            &[("reader", "{ timeout: 9s }")],
-            &["subject: orders.>, actor: reader"],
-        ),
-        post(&actors, &["subject: '*.created', actor: reader"]),
-        post(
-            &actors,
-            &[
-                "subject: '*.created', actor: reader",
-                "subject: orders.created, actor: reader",
-            ],
-        ),
-        post(&actors, &["subject: orders.*, actor: reader"]),
-    ];
-    let asked = std::cell::RefCell::new(Vec::new());
-    // Each request is answered by the actor that handles it, so that a lost or late message is noticed.
-    let ask = |client: usize, turn: usize| {
-        let (weft, asked) = (&weft, &asked);
-        async move {
-            let body = format!("n{client}-{turn}");
-            let answer = request(weft, "orders.created", &body).await;
-            assert_eq!(answer, (200, body.to_uppercase()), "{}", weft.log());
-            asked.borrow_mut().push(body);
-        }
-    };
-    Load::during(4, ask, async |load| {
-        for text in &texts {
-            app.write(text);
-            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
-            load.more(20).await;
-        }
-    })
-    .await;
-    for body in asked.take() {
-        assert_eq!(heard(&weft, &format!("/heard/{body}")).await, "1 orders.created");
-    }
-}
-
-#[tokio::test]
 async fn host_handles_accepted_messages_before_it_stops() {
     let app = with(
         &[("reader", "{ concurrency: 2 }")],
@@ -394,4 +349,53 @@ async fn message_handler_continues_the_publishers_trace() {
     send(weft.http, request.body(full("trap")).unwrap()).await;
     weft.wait_for_log("a message that traps").await;
     weft.wait_for_log(trace).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn changing_a_subscription_under_load_loses_and_repeats_no_message() {
+        let actors = [("reader", "{}")];
+        let app = with(&actors, &["subject: orders.*, actor: reader"]);
+        let weft = Weft::app(&app, &[]);
+        let texts = [
+            post(&actors, &["subject: orders.>, actor: reader"]),
+            post(
+                &[("reader", "{ timeout: 9s }")],
+                &["subject: orders.>, actor: reader"],
+            ),
+            post(&actors, &["subject: '*.created', actor: reader"]),
+            post(
+                &actors,
+                &[
+                    "subject: '*.created', actor: reader",
+                    "subject: orders.created, actor: reader",
+                ],
+            ),
+            post(&actors, &["subject: orders.*, actor: reader"]),
+        ];
+        let asked = std::cell::RefCell::new(Vec::new());
+        // Each request is answered by the actor that handles it, so that a lost or late message is noticed.
+        let ask = |client: usize, turn: usize| {
+            let (weft, asked) = (&weft, &asked);
+            async move {
+                let body = format!("n{client}-{turn}");
+                let answer = request(weft, "orders.created", &body).await;
+                assert_eq!(answer, (200, body.to_uppercase()), "{}", weft.log());
+                asked.borrow_mut().push(body);
+            }
+        };
+        Load::during(4, ask, async |load| {
+            for text in &texts {
+                app.write(text);
+                weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+                load.more(20).await;
+            }
+        })
+        .await;
+        for body in asked.take() {
+            assert_eq!(heard(&weft, &format!("/heard/{body}")).await, "1 orders.created");
+        }
+    }
 }

@@ -218,38 +218,6 @@ async fn nats_redelivers_a_change_until_it_or_a_later_one_is_handled() {
 }
 
 #[tokio::test]
-async fn changing_a_watch_under_load_loses_and_repeats_no_change() {
-    let app = AppFile::new(&watched("memory", "{}", ITEMS));
-    let weft = Weft::app(&app, &[]);
-    let texts = [
-        watched("memory", "{ timeout: 9s }", ITEMS),
-        watched("memory", "{}", ITEMS),
-        watched("memory", "{}", &["bucket: items, shared: false"]),
-        watched("memory", "{ timeout: 8s }", ITEMS),
-    ];
-    let asked = std::cell::RefCell::new(Vec::new());
-    let ask = |client: usize, turn: usize| {
-        let (weft, asked) = (&weft, &asked);
-        async move {
-            let key = format!("k{client}-{turn}");
-            set(weft, &key, "v").await;
-            asked.borrow_mut().push(key);
-        }
-    };
-    Load::during(4, ask, async |load| {
-        for text in &texts {
-            app.write(text);
-            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
-            load.more(20).await;
-        }
-    })
-    .await;
-    for key in asked.take() {
-        wait_until_told(&weft, &format!("{key}.values"), "v").await;
-    }
-}
-
-#[tokio::test]
 async fn host_delivers_accepted_changes_before_it_stops() {
     let app = AppFile::new(&watched("redb", "{ concurrency: 2 }", ITEMS));
     let weft = Weft::app(&app, &[]);
@@ -457,4 +425,40 @@ async fn redis_watch_resumes_after_a_server_restart() {
     tokio::time::timeout(WAIT_MAX, again)
         .await
         .expect("no change is delivered any more");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn changing_a_watch_under_load_loses_and_repeats_no_change() {
+        let app = AppFile::new(&watched("memory", "{}", ITEMS));
+        let weft = Weft::app(&app, &[]);
+        let texts = [
+            watched("memory", "{ timeout: 9s }", ITEMS),
+            watched("memory", "{}", ITEMS),
+            watched("memory", "{}", &["bucket: items, shared: false"]),
+            watched("memory", "{ timeout: 8s }", ITEMS),
+        ];
+        let asked = std::cell::RefCell::new(Vec::new());
+        let ask = |client: usize, turn: usize| {
+            let (weft, asked) = (&weft, &asked);
+            async move {
+                let key = format!("k{client}-{turn}");
+                set(weft, &key, "v").await;
+                asked.borrow_mut().push(key);
+            }
+        };
+        Load::during(4, ask, async |load| {
+            for text in &texts {
+                app.write(text);
+                weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+                load.more(20).await;
+            }
+        })
+        .await;
+        for key in asked.take() {
+            wait_until_told(&weft, &format!("{key}.values"), "v").await;
+        }
+    }
 }

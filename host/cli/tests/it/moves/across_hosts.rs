@@ -145,61 +145,6 @@ routes:
     ))
 }
 
-#[tokio::test]
-async fn tables_in_one_hosts_file_migrate_while_all_hosts_have_transactions() {
-    let server = Postgres::start();
-    let lattice = Lattice::of(3).await;
-    lattice.deploy(&tables("sqlite")).await;
-    let post = async |host: usize, path: &str, body: Value| {
-        let reply = lattice.hosts[host].send("POST", path, body.to_string()).await;
-        assert_eq!(reply.status, 200, "{body}: {}", reply.text());
-    };
-    for table in ["one", "two"] {
-        let create = format!("CREATE TABLE {table} (id TEXT PRIMARY KEY, host BIGINT NOT NULL)");
-        post(0, "/execute", json!({ "sql": create })).await;
-    }
-    let (over, done) = (Cell::new(false), Cell::new(0_i64));
-    let client = async |host: usize, client: usize| {
-        let mut turn = 0;
-        while !over.get() {
-            // Each transaction writes to both tables, with a pause in between.
-            let id = format!("{host}-{client}-{turn}");
-            let into = |table: &str| json!({ "sql": format!("INSERT INTO {table} VALUES ($1, $2)"), "params": [id, host] });
-            post(
-                host,
-                "/transaction?commit=1&ms=2",
-                json!([into("one"), into("two")]),
-            )
-            .await;
-            done.set(done.get() + 1);
-            turn += 1;
-        }
-    };
-    let app = tables(&format!(
-        "postgres, config: {{ url: \"{}\", isolation: read-committed }}",
-        server.url()
-    ));
-    let more = async || {
-        let wanted = done.get() + 60;
-        eventually("more is written", async || done.get() >= wanted).await;
-    };
-    let change = async {
-        more().await;
-        succeeded(&moved(&lattice, &app, &[]).await);
-        more().await;
-        over.set(true);
-    };
-    let clients = (0..3).flat_map(|host| (0..2).map(move |one| (host, one)));
-    tokio::join!(join_all(clients.map(|(host, one)| client(host, one))), change);
-    lattice.settle().await;
-    let database = PostgresSql::open(&PostgresOptions::new(server.url())).unwrap();
-    for table in ["one", "two"] {
-        let count = format!("SELECT count(*) FROM {table}");
-        let rows = database.query(&count, Vec::new(), None).await.unwrap();
-        assert_eq!(rows.rows, [[SqlValue::Integer(done.get())]], "{table}");
-    }
-}
-
 mod slow {
     use super::*;
 
@@ -520,5 +465,60 @@ mod slow {
         let (migrated, ()) = tokio::join!(moved(&lattice, &app, &[]), record);
         succeeded(&migrated);
         assert_eq!(moving(&lattice.hosts[0])["backend"], "postgres");
+    }
+
+    #[tokio::test]
+    async fn tables_in_one_hosts_file_migrate_while_all_hosts_have_transactions() {
+        let server = Postgres::start();
+        let lattice = Lattice::of(3).await;
+        lattice.deploy(&tables("sqlite")).await;
+        let post = async |host: usize, path: &str, body: Value| {
+            let reply = lattice.hosts[host].send("POST", path, body.to_string()).await;
+            assert_eq!(reply.status, 200, "{body}: {}", reply.text());
+        };
+        for table in ["one", "two"] {
+            let create = format!("CREATE TABLE {table} (id TEXT PRIMARY KEY, host BIGINT NOT NULL)");
+            post(0, "/execute", json!({ "sql": create })).await;
+        }
+        let (over, done) = (Cell::new(false), Cell::new(0_i64));
+        let client = async |host: usize, client: usize| {
+            let mut turn = 0;
+            while !over.get() {
+                // Each transaction writes to both tables, with a pause in between.
+                let id = format!("{host}-{client}-{turn}");
+                let into = |table: &str| json!({ "sql": format!("INSERT INTO {table} VALUES ($1, $2)"), "params": [id, host] });
+                post(
+                    host,
+                    "/transaction?commit=1&ms=2",
+                    json!([into("one"), into("two")]),
+                )
+                .await;
+                done.set(done.get() + 1);
+                turn += 1;
+            }
+        };
+        let app = tables(&format!(
+            "postgres, config: {{ url: \"{}\", isolation: read-committed }}",
+            server.url()
+        ));
+        let more = async || {
+            let wanted = done.get() + 60;
+            eventually("more is written", async || done.get() >= wanted).await;
+        };
+        let change = async {
+            more().await;
+            succeeded(&moved(&lattice, &app, &[]).await);
+            more().await;
+            over.set(true);
+        };
+        let clients = (0..3).flat_map(|host| (0..2).map(move |one| (host, one)));
+        tokio::join!(join_all(clients.map(|(host, one)| client(host, one))), change);
+        lattice.settle().await;
+        let database = PostgresSql::open(&PostgresOptions::new(server.url())).unwrap();
+        for table in ["one", "two"] {
+            let count = format!("SELECT count(*) FROM {table}");
+            let rows = database.query(&count, Vec::new(), None).await.unwrap();
+            assert_eq!(rows.rows, [[SqlValue::Integer(done.get())]], "{table}");
+        }
     }
 }

@@ -114,84 +114,6 @@ async fn keys_pass_through_every_backend_and_replace_what_it_had() {
     assert_eq!(host.get("/tokens/revoked").await.status, 404);
 }
 
-#[tokio::test]
-async fn database_of_another_app_is_not_replaced() {
-    let server = Postgres::start();
-    execute(
-        &server.url(),
-        &["CREATE TABLE t (n BIGINT)", "INSERT INTO t VALUES (1)"],
-    )
-    .await;
-    let host = Weft::app(&tables("sqlite"), &[]);
-    host.cli(&["sql", "tables", "CREATE TABLE t (n INTEGER)"]).await;
-    host.cli(&[
-        "deploy",
-        &AppFile::new(&books(&at("postgres", &server.url()), "")).arg(),
-    ])
-    .await;
-    let same = tables(&at("postgres", &format!("{}?sslmode=disable", server.url())));
-    let refused = host
-        .cli_fails(3, &["deploy", &same.arg(), "--copy", "--replace"])
-        .await;
-    assert_has(&refused, "default/books/db would use the same database");
-    assert_eq!(host.cli(&["sql", "books", "SELECT n FROM t"]).await, "n\n1\n");
-}
-
-#[tokio::test]
-async fn copy_that_would_leave_parts_of_postgres_behind_is_refused_with_their_names() {
-    let server = Postgres::start();
-    let parts = [
-        ("CREATE TABLE t (n BIGINT PRIMARY KEY)", ""),
-        ("INSERT INTO t VALUES (1)", ""),
-        ("CREATE SCHEMA audit", ""),
-        ("CREATE TABLE audit.log (line TEXT)", "the table audit.log"),
-        ("CREATE SEQUENCE invoices", "the sequence invoices"),
-        (
-            "CREATE TABLE audit.parts (n BIGINT) PARTITION BY RANGE (n)",
-            "the partitioned table audit.parts",
-        ),
-        ("CREATE TYPE mood AS ENUM ('good')", "the type mood"),
-        (
-            "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
-            "the function one",
-        ),
-        (
-            "CREATE PUBLICATION changes FOR ALL TABLES",
-            "the publication changes",
-        ),
-        ("CREATE PUBLICATION nothing", "the publication nothing"),
-        (
-            "CREATE CAST (uuid AS bytea) WITH INOUT AS IMPLICIT",
-            "the cast from uuid to bytea",
-        ),
-        ("CREATE COLLATION bytes FROM \"C\"", "the collation bytes"),
-        (
-            "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
-            "the text search configuration words",
-        ),
-        (
-            "CREATE FUNCTION notice() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
-            "the function notice",
-        ),
-        (
-            "CREATE EVENT TRIGGER dropped ON sql_drop EXECUTE FUNCTION notice()",
-            "the event trigger dropped",
-        ),
-    ];
-    execute(&server.url(), &parts.map(|(statement, _)| statement)).await;
-    let (host, in_file) = (
-        Weft::app(&tables(&at("postgres", &server.url())), &[]),
-        tables("sqlite"),
-    );
-    let refused = host.cli_fails(3, &["deploy", &in_file.arg(), "--copy"]).await;
-    parts.iter().for_each(|(_, name)| assert_has(&refused, name));
-    assert_eq!(backend(&host), "postgres");
-    host.cli(&["deploy", &in_file.arg(), "--copy", "--leave-behind"])
-        .await;
-    assert_eq!(backend(&host), "sqlite");
-    assert_eq!(host.cli(&["sql", "tables", "SELECT n FROM t"]).await, "n\n1\n");
-}
-
 fn books(backend: &str, more: &str) -> String {
     format!(
         "
@@ -538,6 +460,84 @@ mod slow {
         }
         host.cli(&["rollout", "abort", "store"]).await;
         host.cli(&["provider", "move", "values", "--to", "h1"]).await;
+    }
+
+    #[tokio::test]
+    async fn copy_that_would_leave_parts_of_postgres_behind_is_refused_with_their_names() {
+        let server = Postgres::start();
+        let parts = [
+            ("CREATE TABLE t (n BIGINT PRIMARY KEY)", ""),
+            ("INSERT INTO t VALUES (1)", ""),
+            ("CREATE SCHEMA audit", ""),
+            ("CREATE TABLE audit.log (line TEXT)", "the table audit.log"),
+            ("CREATE SEQUENCE invoices", "the sequence invoices"),
+            (
+                "CREATE TABLE audit.parts (n BIGINT) PARTITION BY RANGE (n)",
+                "the partitioned table audit.parts",
+            ),
+            ("CREATE TYPE mood AS ENUM ('good')", "the type mood"),
+            (
+                "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+                "the function one",
+            ),
+            (
+                "CREATE PUBLICATION changes FOR ALL TABLES",
+                "the publication changes",
+            ),
+            ("CREATE PUBLICATION nothing", "the publication nothing"),
+            (
+                "CREATE CAST (uuid AS bytea) WITH INOUT AS IMPLICIT",
+                "the cast from uuid to bytea",
+            ),
+            ("CREATE COLLATION bytes FROM \"C\"", "the collation bytes"),
+            (
+                "CREATE TEXT SEARCH CONFIGURATION words (COPY = english)",
+                "the text search configuration words",
+            ),
+            (
+                "CREATE FUNCTION notice() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
+                "the function notice",
+            ),
+            (
+                "CREATE EVENT TRIGGER dropped ON sql_drop EXECUTE FUNCTION notice()",
+                "the event trigger dropped",
+            ),
+        ];
+        execute(&server.url(), &parts.map(|(statement, _)| statement)).await;
+        let (host, in_file) = (
+            Weft::app(&tables(&at("postgres", &server.url())), &[]),
+            tables("sqlite"),
+        );
+        let refused = host.cli_fails(3, &["deploy", &in_file.arg(), "--copy"]).await;
+        parts.iter().for_each(|(_, name)| assert_has(&refused, name));
+        assert_eq!(backend(&host), "postgres");
+        host.cli(&["deploy", &in_file.arg(), "--copy", "--leave-behind"])
+            .await;
+        assert_eq!(backend(&host), "sqlite");
+        assert_eq!(host.cli(&["sql", "tables", "SELECT n FROM t"]).await, "n\n1\n");
+    }
+
+    #[tokio::test]
+    async fn database_of_another_app_is_not_replaced() {
+        let server = Postgres::start();
+        execute(
+            &server.url(),
+            &["CREATE TABLE t (n BIGINT)", "INSERT INTO t VALUES (1)"],
+        )
+        .await;
+        let host = Weft::app(&tables("sqlite"), &[]);
+        host.cli(&["sql", "tables", "CREATE TABLE t (n INTEGER)"]).await;
+        host.cli(&[
+            "deploy",
+            &AppFile::new(&books(&at("postgres", &server.url()), "")).arg(),
+        ])
+        .await;
+        let same = tables(&at("postgres", &format!("{}?sslmode=disable", server.url())));
+        let refused = host
+            .cli_fails(3, &["deploy", &same.arg(), "--copy", "--replace"])
+            .await;
+        assert_has(&refused, "default/books/db would use the same database");
+        assert_eq!(host.cli(&["sql", "books", "SELECT n FROM t"]).await, "n\n1\n");
     }
 }
 

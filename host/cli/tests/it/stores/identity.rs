@@ -135,81 +135,6 @@ async fn file_that_is_missing_or_older_than_a_restore_is_not_served() {
     assert_eq!(count(&host, 2).await, 3);
 }
 
-#[tokio::test]
-async fn snapshot_from_before_the_last_start_is_not_served() {
-    let (data, snapshot) = (single_host().await.stop(), tempfile::tempdir().unwrap());
-    let stores = folder_of_stores(&data);
-    copy(&stores, snapshot.path());
-    let host = again(data);
-    write(&host, 2).await;
-    eventually("the new epochs are recorded", async || {
-        let listed = host.api("/v1/controller/records");
-        let records = listed["records"].as_array().unwrap().iter();
-        let stores = records.filter(|record| record["key"].as_str().unwrap().starts_with("store/"));
-        let stores =
-            stores.map(|record| serde_json::from_str::<Value>(record["value"].as_str().unwrap()).unwrap());
-        let epochs: Vec<_> = stores.map(|store| store["identity"]["epoch"].as_u64()).collect();
-        when(epochs, |epochs| {
-            epochs.len() == PROVIDERS.len() && epochs.iter().all(|epoch| *epoch > Some(1_000))
-        })
-    })
-    .await;
-
-    let data = host.stop();
-    std::fs::remove_dir_all(&stores).unwrap();
-    copy(snapshot.path(), &stores);
-    let host = again(data);
-    until_each_has(&host, "is not the provider's current data").await;
-    assert_eq!(acknowledged(&host, 3).await, 0);
-}
-
-#[tokio::test]
-async fn file_that_is_deleted_while_open_accepts_no_write_and_can_still_be_saved() {
-    let host = single_host().await;
-    let (stores, aside) = (folder_of_stores(&host.data), host.data.path().join("aside"));
-    std::fs::rename(&stores, &aside).unwrap();
-    assert_eq!(acknowledged(&host, 2).await, 0);
-    until_each_has(&host, "was deleted or replaced while it was open").await;
-    std::fs::rename(&aside, &stores).unwrap();
-    let n = until_writable(&host, 2).await;
-
-    // The advice for a deleted file is to back up the open store, and to restore that backup.
-    let saved = Saved(tempfile::tempdir().unwrap());
-    for (provider, file) in PROVIDERS.into_iter().zip(FILES).take(2) {
-        std::fs::remove_file(stores.join(file)).unwrap();
-        let backup = saved.file(provider);
-        host.cli(&["provider", "backup", provider, "--to", &backup]).await;
-        host.cli(&["provider", "restore", provider, "--from", &backup])
-            .await;
-    }
-    let host = again(host.stop());
-    assert_eq!((count(&host, 1).await, count(&host, n).await), (3, 3));
-}
-
-#[tokio::test]
-async fn file_that_was_replaced_while_open_is_still_a_condition_after_a_crash() {
-    let (data, older) = (single_host().await.stop(), tempfile::tempdir().unwrap());
-    let stores = folder_of_stores(&data);
-    // A copy from after the start has the current epoch.
-    let host = again(data);
-    until_writable(&host, 4).await;
-    copy(&stores, older.path());
-    write(&host, 2).await;
-    for file in FILES {
-        std::fs::rename(stores.join(file), stores.join(file).with_extension("gone")).unwrap();
-        copy(&older.path().join(file), &stores.join(file));
-    }
-    until_each_has(&host, "was deleted or replaced while it was open").await;
-
-    let host = again(host.kill());
-    until_each_has(&host, "may lack acknowledged writes").await;
-    assert_eq!(acknowledged(&host, 3).await, 0);
-    for file in FILES {
-        std::fs::remove_file(stores.join(file).with_added_extension("incomplete")).unwrap();
-    }
-    until_writable(&host, 3).await;
-}
-
 /// Exports the records of `host` once they have the identities of all stores.
 async fn export_with_identities(host: &Weft, archive: &str) {
     eventually("the identities are recorded", async || {
@@ -441,6 +366,81 @@ mod slow {
         until_writable(&host, 1).await;
         host.cli(&["controller", "import", &archive, "--replace"]).await;
         until_each_has(&host, "is not the provider's current data").await;
+    }
+
+    #[tokio::test]
+    async fn file_that_was_replaced_while_open_is_still_a_condition_after_a_crash() {
+        let (data, older) = (single_host().await.stop(), tempfile::tempdir().unwrap());
+        let stores = folder_of_stores(&data);
+        // A copy from after the start has the current epoch.
+        let host = again(data);
+        until_writable(&host, 4).await;
+        copy(&stores, older.path());
+        write(&host, 2).await;
+        for file in FILES {
+            std::fs::rename(stores.join(file), stores.join(file).with_extension("gone")).unwrap();
+            copy(&older.path().join(file), &stores.join(file));
+        }
+        until_each_has(&host, "was deleted or replaced while it was open").await;
+
+        let host = again(host.kill());
+        until_each_has(&host, "may lack acknowledged writes").await;
+        assert_eq!(acknowledged(&host, 3).await, 0);
+        for file in FILES {
+            std::fs::remove_file(stores.join(file).with_added_extension("incomplete")).unwrap();
+        }
+        until_writable(&host, 3).await;
+    }
+
+    #[tokio::test]
+    async fn snapshot_from_before_the_last_start_is_not_served() {
+        let (data, snapshot) = (single_host().await.stop(), tempfile::tempdir().unwrap());
+        let stores = folder_of_stores(&data);
+        copy(&stores, snapshot.path());
+        let host = again(data);
+        write(&host, 2).await;
+        eventually("the new epochs are recorded", async || {
+            let listed = host.api("/v1/controller/records");
+            let records = listed["records"].as_array().unwrap().iter();
+            let stores = records.filter(|record| record["key"].as_str().unwrap().starts_with("store/"));
+            let stores = stores
+                .map(|record| serde_json::from_str::<Value>(record["value"].as_str().unwrap()).unwrap());
+            let epochs: Vec<_> = stores.map(|store| store["identity"]["epoch"].as_u64()).collect();
+            when(epochs, |epochs| {
+                epochs.len() == PROVIDERS.len() && epochs.iter().all(|epoch| *epoch > Some(1_000))
+            })
+        })
+        .await;
+
+        let data = host.stop();
+        std::fs::remove_dir_all(&stores).unwrap();
+        copy(snapshot.path(), &stores);
+        let host = again(data);
+        until_each_has(&host, "is not the provider's current data").await;
+        assert_eq!(acknowledged(&host, 3).await, 0);
+    }
+
+    #[tokio::test]
+    async fn file_that_is_deleted_while_open_accepts_no_write_and_can_still_be_saved() {
+        let host = single_host().await;
+        let (stores, aside) = (folder_of_stores(&host.data), host.data.path().join("aside"));
+        std::fs::rename(&stores, &aside).unwrap();
+        assert_eq!(acknowledged(&host, 2).await, 0);
+        until_each_has(&host, "was deleted or replaced while it was open").await;
+        std::fs::rename(&aside, &stores).unwrap();
+        let n = until_writable(&host, 2).await;
+
+        // The advice for a deleted file is to back up the open store, and to restore that backup.
+        let saved = Saved(tempfile::tempdir().unwrap());
+        for (provider, file) in PROVIDERS.into_iter().zip(FILES).take(2) {
+            std::fs::remove_file(stores.join(file)).unwrap();
+            let backup = saved.file(provider);
+            host.cli(&["provider", "backup", provider, "--to", &backup]).await;
+            host.cli(&["provider", "restore", provider, "--from", &backup])
+                .await;
+        }
+        let host = again(host.stop());
+        assert_eq!((count(&host, 1).await, count(&host, n).await), (3, 3));
     }
 }
 

@@ -146,32 +146,6 @@ async fn both_drafts_of_key_value_work_in_memory_and_in_redb() {
     }
 }
 
-#[tokio::test]
-async fn app_deleted_and_redeployed_under_load_finds_its_data() {
-    let app = kv_app("redb");
-    let weft = Weft::app(&app, &[]);
-    assert_eq!(weft.send("PUT", "/bucket/key", "kept").await.status, 200);
-    let visit = async |client: usize, turn: usize| {
-        let reply = weft.send("PUT", &format!("/bucket/{client}-{turn}"), "v").await;
-        assert!(
-            matches!(reply.status, 200 | 404),
-            "{} {}",
-            reply.status,
-            reply.text()
-        );
-    };
-    Load::during(4, visit, async |load| {
-        for _ in 0..5 {
-            weft.cli(&["delete", "app", "store"]).await;
-            assert_eq!(weft.get("/bucket/key").await.status, 404);
-            weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
-            assert_eq!(weft.get("/bucket/key").await.text(), "kept");
-            load.more(10).await;
-        }
-    })
-    .await;
-}
-
 /// An app whose actor `own` has private keys on a provider, and whose actor `shared` uses keys that all apps share.
 fn tenant(name: &str, provider: &str, providers: &str) -> AppFile {
     let kv = component(KV);
@@ -276,4 +250,34 @@ async fn deploy_warns_when_a_changed_backend_starts_without_the_old_data() {
     let deployed = weft.try_cli(&["deploy", app.path().to_str().unwrap()]).await;
     let told = String::from_utf8(deployed.stderr).unwrap();
     assert!(deployed.status.success() && told.contains("--copy"), "{told}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn app_deleted_and_redeployed_under_load_finds_its_data() {
+        let app = kv_app("redb");
+        let weft = Weft::app(&app, &[]);
+        assert_eq!(weft.send("PUT", "/bucket/key", "kept").await.status, 200);
+        let visit = async |client: usize, turn: usize| {
+            let reply = weft.send("PUT", &format!("/bucket/{client}-{turn}"), "v").await;
+            assert!(
+                matches!(reply.status, 200 | 404),
+                "{} {}",
+                reply.status,
+                reply.text()
+            );
+        };
+        Load::during(4, visit, async |load| {
+            for _ in 0..5 {
+                weft.cli(&["delete", "app", "store"]).await;
+                assert_eq!(weft.get("/bucket/key").await.status, 404);
+                weft.cli(&["deploy", app.path().to_str().unwrap()]).await;
+                assert_eq!(weft.get("/bucket/key").await.text(), "kept");
+                load.more(10).await;
+            }
+        })
+        .await;
+    }
 }

@@ -109,23 +109,6 @@ async fn statements_of_sqlite_are_shown_without_their_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_of_postgres_are_shown_without_their_values_and_with_their_state() {
-    let (server, collector) = (Postgres::start(), TestCollector::start().await.unwrap());
-    let spans = values_stay_out(
-        &format!("postgres, config: {{ url: '{}' }}", server.url()),
-        &collector,
-    )
-    .await;
-    let states = spans
-        .iter()
-        .filter_map(|span| span.attributes.get("db.response.status_code"));
-    assert_eq!(
-        Vec::from_iter(states),
-        ["23505", "42601", "42601", "42703", "42703"]
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn endpoint_shows_its_parts_and_a_statement_in_a_loop_is_marked() {
     let collector = TestCollector::start().await.unwrap();
     let lattice = bank("sqlite", &collector).await;
@@ -201,33 +184,6 @@ async fn endpoint_shows_its_parts_and_a_statement_in_a_loop_is_marked() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn statements_beyond_the_limit_are_counted_in_one_row() {
-    let collector = TestCollector::start().await.unwrap();
-    let lattice = bank("sqlite", &collector).await;
-    let statements =
-        (0..250).map(|number| json!({ "sql": format!("SELECT id AS name_{number} FROM cards") }));
-    lattice.hosts[1]
-        .send("POST", "/transaction", Value::from_iter(statements).to_string())
-        .await;
-    let stats = lattice.json(&["top", "statements"]);
-    let rows = stats["statements"].as_array().unwrap();
-    let queries = rows
-        .iter()
-        .filter(|row| !row["target"].as_str().unwrap().starts_with("CREATE"));
-    assert_eq!(
-        (rows.len(), queries.filter_map(|row| row["calls"].as_u64()).sum()),
-        (201, 250_u64)
-    );
-    assert_has(&stats.to_string(), "the list is full");
-    assert_eq!(
-        lattice.hosts[1]
-            .metric(r#"weft_actor_unlisted_total{weft_kind="statement""#)
-            .await,
-        Some(51.0)
-    );
-}
-
 mod slow {
     use super::*;
 
@@ -260,5 +216,49 @@ mod slow {
             assert!(!weft.log().contains("deleted or replaced"), "{}", weft.log());
             data = weft.data.clone();
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn statements_of_postgres_are_shown_without_their_values_and_with_their_state() {
+        let (server, collector) = (Postgres::start(), TestCollector::start().await.unwrap());
+        let spans = values_stay_out(
+            &format!("postgres, config: {{ url: '{}' }}", server.url()),
+            &collector,
+        )
+        .await;
+        let states = spans
+            .iter()
+            .filter_map(|span| span.attributes.get("db.response.status_code"));
+        assert_eq!(
+            Vec::from_iter(states),
+            ["23505", "42601", "42601", "42703", "42703"]
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn statements_beyond_the_limit_are_counted_in_one_row() {
+        let collector = TestCollector::start().await.unwrap();
+        let lattice = bank("sqlite", &collector).await;
+        let statements =
+            (0..250).map(|number| json!({ "sql": format!("SELECT id AS name_{number} FROM cards") }));
+        lattice.hosts[1]
+            .send("POST", "/transaction", Value::from_iter(statements).to_string())
+            .await;
+        let stats = lattice.json(&["top", "statements"]);
+        let rows = stats["statements"].as_array().unwrap();
+        let queries = rows
+            .iter()
+            .filter(|row| !row["target"].as_str().unwrap().starts_with("CREATE"));
+        assert_eq!(
+            (rows.len(), queries.filter_map(|row| row["calls"].as_u64()).sum()),
+            (201, 250_u64)
+        );
+        assert_has(&stats.to_string(), "the list is full");
+        assert_eq!(
+            lattice.hosts[1]
+                .metric(r#"weft_actor_unlisted_total{weft_kind="statement""#)
+                .await,
+            Some(51.0)
+        );
     }
 }

@@ -53,22 +53,6 @@ async fn requests_for_more_than_64_kib_of_random_bytes_trap() {
 }
 
 #[tokio::test]
-async fn long_and_excessive_log_lines_are_cut_and_the_log_stays_readable() {
-    let arena = Arena::open().await;
-    let reply = arena.attack("/log-line").await;
-    assert!(
-        reply.status == 200 || reply.problem() == ended(500, "cpu"),
-        "{}",
-        reply.text()
-    );
-    arena.weft.wait_for_log("log cut: this invocation").await;
-    assert_eq!(arena.problem("/log-flood").await, ended(500, "cpu"));
-    let longest = arena.weft.log().lines().map(str::len).max().unwrap_or(0);
-    assert!(longest < 64 << 10, "a line of {longest} bytes");
-    arena.assert_peak_is_bounded();
-}
-
-#[tokio::test]
 async fn too_many_or_malformed_headers_and_trailers_are_refused() {
     let arena = Arena::open().await;
     for path in ["/headers?n=10000", "/headers?n=1000&len=4000"] {
@@ -109,26 +93,6 @@ async fn informational_and_invalid_response_statuses_are_refused() {
         let reply = arena.attack(&format!("/status?code={code}")).await;
         assert_eq!((reply.status, reply.text()), (code, "twelve bytes"));
     }
-}
-
-#[tokio::test]
-async fn response_body_matches_its_content_length_or_is_cut() {
-    let arena = Arena::open().await;
-    for length in ["abc", "-1", "12,12", "99999999999999999999"] {
-        let reply = arena.attack(&format!("/status?code=200&length={length}")).await;
-        assert_eq!(reply.text(), "the length was refused\n", "{length}");
-    }
-    let whole = arena.attack("/status?code=200&length=12").await;
-    assert_eq!(whole.text(), "twelve bytes");
-    let empty = arena.attack("/status?code=204&length=12").await;
-    assert_eq!(
-        (empty.status, empty.header("content-length"), empty.text()),
-        (204, "", "")
-    );
-    // A longer body is cut at the announced length. A shorter one must not look complete.
-    let path = "/hostile/status?code=200&length=20";
-    let short = arena.beside(arena.weft.try_send("GET", path, "")).await;
-    assert!(short.is_none(), "{short:?}");
 }
 
 #[tokio::test]
@@ -194,5 +158,41 @@ mod slow {
             assert!(cut.is_none(), "{path}: a body that was cut looked whole");
         }
         arena.assert_peak_is_bounded();
+    }
+
+    #[tokio::test]
+    async fn long_and_excessive_log_lines_are_cut_and_the_log_stays_readable() {
+        let arena = Arena::open().await;
+        let reply = arena.attack("/log-line").await;
+        assert!(
+            reply.status == 200 || reply.problem() == ended(500, "cpu"),
+            "{}",
+            reply.text()
+        );
+        arena.weft.wait_for_log("log cut: this invocation").await;
+        assert_eq!(arena.problem("/log-flood").await, ended(500, "cpu"));
+        let longest = arena.weft.log().lines().map(str::len).max().unwrap_or(0);
+        assert!(longest < 64 << 10, "a line of {longest} bytes");
+        arena.assert_peak_is_bounded();
+    }
+
+    #[tokio::test]
+    async fn response_body_matches_its_content_length_or_is_cut() {
+        let arena = Arena::open().await;
+        for length in ["abc", "-1", "12,12", "99999999999999999999"] {
+            let reply = arena.attack(&format!("/status?code=200&length={length}")).await;
+            assert_eq!(reply.text(), "the length was refused\n", "{length}");
+        }
+        let whole = arena.attack("/status?code=200&length=12").await;
+        assert_eq!(whole.text(), "twelve bytes");
+        let empty = arena.attack("/status?code=204&length=12").await;
+        assert_eq!(
+            (empty.status, empty.header("content-length"), empty.text()),
+            (204, "", "")
+        );
+        // A longer body is cut at the announced length. A shorter one must not look complete.
+        let path = "/hostile/status?code=200&length=20";
+        let short = arena.beside(arena.weft.try_send("GET", path, "")).await;
+        assert!(short.is_none(), "{short:?}");
     }
 }

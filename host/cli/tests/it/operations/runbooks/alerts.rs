@@ -19,23 +19,6 @@ fn deploy_web(lattice: &Secured, settings: &str) {
     lattice.admin(&["deploy", &app.arg(), "--immediate"]);
 }
 
-#[tokio::test]
-async fn the_keys_of_a_route_are_unavailable() {
-    let lattice = Secured::start(&["eu"], "eu=eu-1");
-    let app = AppFile::new(&format!(
-        "apiVersion: weft/v1\nname: site\nactors: {{ web: {{ component: {} }} }}
-routes: [{{ actor: web, jwt: {{ jwks: 'http://{}/missing', issuer: i, audience: a }} }}]",
-        component(CONFIG),
-        lattice.hosts[0].monitor
-    ));
-    lattice.admin(&["deploy", &app.arg(), "--immediate"]);
-    Runbook::of("WeftRouteImpaired")
-        .until(&lattice, "weft get conditions", |list| {
-            list.contains("keys of route")
-        })
-        .await;
-}
-
 mod slow {
     use super::*;
 
@@ -144,5 +127,22 @@ providers: {{ events: {{ capability: messaging, backend: nats, config: {{ url: '
         book.until(&lattice, "weft get providers", |list| !list.contains("down"))
             .await;
         eventually("a connection is held", async || follow().await == 200).await;
+    }
+
+    #[tokio::test]
+    async fn the_keys_of_a_route_are_unavailable() {
+        let lattice = Secured::start(&["eu"], "eu=eu-1");
+        let app = AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: site\nactors: {{ web: {{ component: {} }} }}
+routes: [{{ actor: web, jwt: {{ jwks: 'http://{}/missing', issuer: i, audience: a }} }}]",
+            component(CONFIG),
+            lattice.hosts[0].monitor
+        ));
+        lattice.admin(&["deploy", &app.arg(), "--immediate"]);
+        Runbook::of("WeftRouteImpaired")
+            .until(&lattice, "weft get conditions", |list| {
+                list.contains("keys of route")
+            })
+            .await;
     }
 }
