@@ -14,6 +14,7 @@ mod recovery;
 mod regions;
 mod start_and_stop;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -25,7 +26,7 @@ use weft_servers::{Nats, Postgres};
 
 use crate::support::guests::{ECHO, HELLO, KV, POSTGRES, SQL};
 use crate::support::lattice::{Lattice, calls, component, conditions, hosts_of, one};
-use crate::support::{AppFile, WAIT_MAX, Weft, weft};
+use crate::support::{AppFile, WAIT_MAX, Weft, empty, request, send, weft};
 
 #[tokio::test]
 async fn app_deployed_over_nats_is_served_by_every_host() {
@@ -215,6 +216,32 @@ routes:
         panic!("it was denied to the end");
     };
     tokio::join!(change, early);
+}
+
+#[tokio::test]
+async fn actor_sees_the_same_request_through_another_host() {
+    let lattice = Lattice::of_with(2, "", &["--trusted-proxy", "127.0.0.0/8"]).await;
+    lattice.deploy(&one("echo", ECHO)).await;
+    lattice.place("echo", "h2").await;
+
+    for scheme in ["http", "https"] {
+        let seen = async |host: &Weft| {
+            let asked = request("GET", "/headers?a=%20b")
+                .header("x-forwarded-proto", scheme)
+                .header("x-forwarded-for", "192.0.2.7");
+            let reply = send(host.http, asked.body(empty()).unwrap()).await;
+            // Each request has its own trace.
+            let lines = reply
+                .text()
+                .lines()
+                .filter(|line| !line.starts_with("traceparent"));
+            lines.map(str::to_owned).collect::<BTreeSet<_>>()
+        };
+
+        let forwarded = seen(&lattice.hosts[0]).await;
+        assert!(forwarded.contains(&format!("scheme: {scheme}")), "{forwarded:?}");
+        assert_eq!(forwarded, seen(&lattice.hosts[1]).await);
+    }
 }
 
 #[tokio::test]

@@ -112,6 +112,8 @@ async fn jobs_follow_their_transactions_and_options(db: &str) {
         column(&host, "SELECT name FROM committed ORDER BY 1").await,
         ["committed", "second"]
     );
+    let delay_minutes = "SELECT (run_at - created_at + 30000) / 60000 FROM weft_jobs WHERE state = 'waiting'";
+    assert_eq!(column(&host, delay_minutes).await, ["60"]);
     // Finished jobs are gone, except for a key, which a starting worker removes after a day.
     assert_eq!(
         column(&host, "SELECT state FROM weft_jobs ORDER BY 1").await,

@@ -1,6 +1,6 @@
 //! Keys that expire, as a guest sees them. The conformance suite checks each backend in detail.
 
-use weft_servers::{Redis, eventually};
+use weft_servers::{Nats, Redis, eventually};
 
 use crate::calls::link_options::{Work, text};
 use crate::support::apps::again;
@@ -34,6 +34,32 @@ async fn guest_takes_renews_and_releases_a_lock_and_its_keys_expire() {
         &text(&host, "/kv/set?key=k&ttl=18446744073709551615").await,
         "the TTL in seconds is too large",
     );
+}
+
+#[tokio::test]
+async fn ttl_of_a_provider_reaches_each_backend_that_has_one() {
+    let (redis, nats) = (Redis::start(), Nats::start_with_jetstream(""));
+    for keys in [
+        "memory, config: { ttlSeconds: 1 }".to_owned(),
+        format!("redis, config: {{ url: '{}', ttlSeconds: 1 }}", redis.url()),
+        format!("nats, config: {{ url: '{}', ttlSeconds: 1 }}", nats.url()),
+    ] {
+        let app = Work {
+            keys: &keys,
+            ..Work::with("")
+        };
+        let host = Weft::app(&app.file(), &[]);
+
+        assert_eq!(
+            text(&host, "/kv/set-if-absent?key=k&value=v").await,
+            "true",
+            "{keys}"
+        );
+        eventually(&format!("the key expires in {keys}"), async || {
+            text(&host, "/kv/get?key=k").await == "None"
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
