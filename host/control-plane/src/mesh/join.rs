@@ -227,8 +227,9 @@ impl Mesh {
     pub async fn join(self: &Arc<Self>, links: &JoinContext) -> Result<(), JoinError> {
         let (name, settings) = (self.name.as_str(), &self.settings);
         let connect = |role| async move { NatsTransport::connect(&settings.nats(name, role)).await };
-        let (control, calls, bulk) =
-            tokio::try_join!(connect(Role::Control), connect(Role::Calls), connect(Role::Bulk))?;
+        // nats-server loads an account at its first login, and can reject a second login that arrives meanwhile.
+        let control = connect(Role::Control).await?;
+        let (calls, bulk) = tokio::try_join!(connect(Role::Calls), connect(Role::Bulk))?;
         let shared = |transport: &NatsTransport| -> Arc<dyn Transport> { Arc::new(transport.clone()) };
         let subjects = settings.subjects.clone();
         let address = Address::new(name, rand_u64())?;
