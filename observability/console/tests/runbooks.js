@@ -8,6 +8,7 @@ import { Marked } from "marked";
 
 const PAGE = "../../alerts/runbooks.html";
 // The pages with runbooks, and the ids of their titles.
+/** @type {Record<string, string>} */
 const SOURCES = {
   "docs/operate/operations.md": "operations",
   "docs/operate/recovery.md": "recovery",
@@ -20,7 +21,7 @@ pre, table { display: block; overflow-x: auto; border-collapse: collapse; }
 pre, :target { padding: 0.5rem; background: #8882; }
 td, th { padding: 0.25rem 0.5rem; border: 1px solid #8886; text-align: left; }`;
 
-let folder;
+let folder = "";
 const markdown = new Marked({
   renderer: {
     heading({ depth, text, tokens }) {
