@@ -327,7 +327,8 @@ impl Server {
                 let folder = cache.entry(&self.entry_name(source), |folder| {
                     self.unpack(packages, cache, folder)
                 })?;
-                Ok(folder.join("bin").join(self.name()))
+                // Postgres resolves `..` in its own path without following links.
+                Ok(fs::canonicalize(folder.join("bin"))?.join(self.name()))
             }
             Source::Wheel(wheel) => wheel.ensure(cache),
         }

@@ -7,7 +7,7 @@ set -eu
 weft=$1 server=$2 count=$3 app=$4 folder=$5
 first=${WEFT_HTTP_PORT:-8080}
 mkdir -p "$folder"
-rm -f "$folder"/nats-server_*.ports
+rm -f "$folder"/*.ports
 
 pids=
 nats=
@@ -45,8 +45,9 @@ TEXT
     "$server" -c "$folder/nats$n.conf" --ports_file_dir "$folder" >"$folder/nats$n.log" 2>&1 &
     last_server=$!
     nats="$nats $last_server"
+    # The file is named after the executable, which is the dynamic loader if setup has unpacked the server.
     for _ in $(seq 100); do
-        own=$(sed -n 's/.*"nats":\["\([^"]*\)".*/\1/p' "$folder/nats-server_$last_server.ports" 2>/dev/null || true)
+        own=$(sed -n 's/.*"nats":\["\([^"]*\)".*/\1/p' "$folder"/*_"$last_server".ports 2>/dev/null || true)
         [ -z "$own" ] || break
         sleep 0.1
     done
