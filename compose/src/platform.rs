@@ -5,7 +5,7 @@
 
 use crate::capability::Capability;
 use crate::interface::InterfacePattern;
-use crate::release::Release::{self, V0_1, V0_2, V0_3, V0_4};
+use crate::release::Release::{self, V0_1, V0_2, V0_3, V0_4, V0_5};
 use crate::release::Requirement;
 
 /// An interface that the platform serves.
@@ -228,6 +228,7 @@ pub const INTERFACES: &[Interface] = &[
     exact("wasmcloud:postgres/types", V0_1, &["0.1.1-draft"], POSTGRES),
     exact("wasmcloud:secrets/store", V0_1, SECRETS, Service::BuiltIn),
     exact("wasmcloud:secrets/reveal", V0_1, SECRETS, Service::BuiltIn),
+    exact("weft:awaited/awaited-calls", V0_5, &["0.1.0"], Service::BuiltIn),
     exact("weft:calls/failures", V0_3, &["0.1.0"], Service::BuiltIn),
     exact("weft:calls/jobs", V0_3, &["0.1.0"], Service::BuiltIn),
     // Its functions take a bucket of `wasi:keyvalue`, and use the link of that interface.

@@ -184,10 +184,15 @@ impl LinkOptions {
     /// How long before its own deadline a caller that has `left` ends a call, so that it can still handle a failure.
     pub fn handling_time(&self, left: Duration) -> Duration {
         if self.returns_failures {
-            (left / 10).min(HANDLING_TIME_MAX)
+            Self::time_to_handle_failure(left)
         } else {
             Duration::ZERO
         }
+    }
+
+    /// The time that a caller which has `left` keeps for handling a failure.
+    pub fn time_to_handle_failure(left: Duration) -> Duration {
+        (left / 10).min(HANDLING_TIME_MAX)
     }
 
     /// Describes the options that can never take effect. The arguments are the `limits.timeout` of the calling actor, and of

@@ -3,6 +3,7 @@
 //! This module builds the linker, and a component can reach only the functions in the linker. Each submodule adapts one
 //! guest interface to the platform. No submodule may make decisions about permissions.
 
+mod awaited;
 pub mod blob_store;
 pub mod config;
 pub mod context;
@@ -107,6 +108,7 @@ pub(crate) fn add_imported(
                 key_value::add_batch_of_spin(linker.to_mut(), name, ty)?
             }
             "wasi:otel" => otel::add(&mut linker.to_mut().instance(name)?, interface)?,
+            "weft:awaited" => awaited::add(&mut linker.to_mut().instance(name)?)?,
             "weft:calls" if interface == "jobs" => jobs::add(&mut linker.to_mut().instance(name)?)?,
             "weft:keyvalue" => key_value::expiry::add(&mut linker.to_mut().instance(name)?)?,
             "weft:passwords" => passwords::add(&mut linker.to_mut().instance(name)?)?,

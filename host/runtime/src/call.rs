@@ -4,8 +4,9 @@
 //! an instance on this host, or forwards the call to another host ([`remote`]). On this host, values are passed without
 //! serialization, and the link's plan converts them if the two sides have different types. This module must not
 //! know where a link comes from (see [`crate::link`]). A call through a link with options takes the path in `handled`.
-//! An import can also be linked to a provider, which `custom` calls.
+//! An import can also be linked to a provider, which `custom` calls. `awaited` lets the caller continue during a call.
 
+mod awaited;
 pub mod command;
 mod custom;
 pub mod failure;
@@ -40,9 +41,10 @@ use crate::callee::Callee;
 use crate::entry::{CallEnding, CallSource};
 use crate::error::{CallError, ErrorKind};
 use crate::instance::{LiveInstance, watch_threads};
+use crate::invocation::awaited::Next;
 use crate::invocation::{Invocation, Metered};
-use crate::link::Import;
 use crate::link::hosts::HostChoice;
+use crate::link::{Import, Links, NameIndex};
 use crate::record::{Record, classify};
 use crate::spy::Capture;
 use crate::step::Step;
@@ -51,11 +53,32 @@ use crate::tape::json::With;
 use crate::value::abi::{self, HostFunction, Returned};
 use crate::value::wire::{LazySignature, Signature};
 
-/// A function among a component's imports, by position.
+/// A function among a component's imports, by position, as one call uses it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ImportedFunction {
     import: usize,
     function: usize,
+    /// The name of the link that was selected when the guest made the call.
+    link: NameIndex,
+    awaited: Option<awaited::Start>,
+}
+
+impl ImportedFunction {
+    fn links(self, caller: &Invocation) -> &Links {
+        caller.target().links.by(self.link)
+    }
+
+    /// The time at which the call ends at the latest.
+    fn due(self, caller: &Invocation) -> Instant {
+        self.awaited.map_or_else(|| caller.deadline(), |start| start.due)
+    }
+
+    /// The function's name without a version, such as `app:shop/prices.quote`.
+    fn name(self, caller: &Invocation) -> String {
+        let import = &caller.target().actor.component.description.actor_imports[self.import];
+        let interface = import.interface.split('@').next().unwrap_or_default();
+        format!("{interface}.{}", import.functions[self.function].name)
+    }
 }
 
 /// Adds the functions of `import`, the component's import number `number`, to `linker`.
@@ -69,12 +92,9 @@ pub(crate) fn add_to_linker(
 ) -> wasmtime::Result<()> {
     let mut instance = linker.instance(&import.interface)?;
     for (position, function) in import.functions.iter().enumerate() {
-        let at = ImportedFunction {
+        let imported = Imported {
             import: number,
             function: position,
-        };
-        let imported = Imported {
-            at,
             signature: LazySignature::new(function.ty.clone()),
             fallback: is_replaceable(&import.interface)
                 .then(|| spin::Fallback::of(&import.interface, &function.ty)),
@@ -86,10 +106,22 @@ pub(crate) fn add_to_linker(
 
 /// The host function behind an import.
 struct Imported {
-    at: ImportedFunction,
+    import: usize,
+    function: usize,
     signature: LazySignature,
     /// Answers the call if the import is not linked.
     fallback: Option<spin::Fallback>,
+}
+
+impl Imported {
+    fn at(&self, caller: &Invocation) -> ImportedFunction {
+        ImportedFunction {
+            import: self.import,
+            function: self.function,
+            link: caller.selected.of(Import::actor(self.import)),
+            awaited: None,
+        }
+    }
 }
 
 impl HostFunction<InstanceState> for Imported {
@@ -98,7 +130,11 @@ impl HostFunction<InstanceState> for Imported {
         mut store: StoreContextMut<'_, InstanceState>,
         args: Vec<Value>,
     ) -> Returned<'_> {
-        Box::pin(call(current_call(&mut store), self, args))
+        let caller = current_call(&mut store);
+        match Next::take(&caller) {
+            None => Box::pin(call(caller, self, args)),
+            Some(next) => awaited::answer(next, store.data_mut(), caller, self, args),
+        }
     }
 
     fn call_concurrently(
@@ -119,8 +155,8 @@ async fn call(
     imported: Arc<Imported>,
     args: Vec<Value>,
 ) -> wasmtime::Result<Vec<Value>> {
-    let at = imported.at;
-    let links = caller.links(Import::actor(at.import));
+    let at = imported.at(&caller);
+    let links = at.links(&caller);
     if let Some(fallback) = &imported.fallback
         && links.actor(at.import).is_none()
         && links.custom(at.import).is_none()
@@ -131,18 +167,26 @@ async fn call(
     let exchange = caller
         .active_tape()
         .map(|tape| taped::begin(tape, (&caller, at), types, &args));
-    let real = pin!(async {
-        match links.handling(at.import) {
-            None => attempt(&caller, at, types, args.into(), caller.deadline(), None).await,
-            // Boxing keeps the future of a plain call small.
-            Some(handling) => Box::pin(handled::call(&caller, handling, at, types, args)).await,
-        }
-    });
+    let real = pin!(through_link(&caller, at, types, args));
     let result = match exchange {
         None => real.await,
         Some(exchange) => taped::finish(exchange, (&caller, at), types, real).await,
     };
     result.map_err(wasmtime::Error::new)
+}
+
+/// Makes a call with the options of its link.
+async fn through_link(
+    caller: &Invocation,
+    at: ImportedFunction,
+    types: &Signature,
+    args: Vec<Value>,
+) -> Result<Vec<Value>, CallError> {
+    match at.links(caller).handling(at.import) {
+        None => attempt(caller, at, types, args.into(), at.due(caller), None).await,
+        // Boxing keeps the future of a plain call small.
+        Some(handling) => Box::pin(handled::call(caller, handling, at, types, args)).await,
+    }
 }
 
 /// Calls the linked actor once. The call ends at `due` at the latest.
@@ -157,7 +201,10 @@ async fn attempt(
     let mut observed = Observed::start(caller, at);
     let result = resolve_and_run(caller, at, types, args, due, hosts, &mut observed).await;
     observed.end(result.as_ref().err());
-    result
+    match at.awaited {
+        None => result,
+        Some(_) => awaited::without_exception(result?, observed.reports_failure),
+    }
 }
 
 async fn resolve_and_run<'a>(
@@ -169,7 +216,7 @@ async fn resolve_and_run<'a>(
     mut hosts: Option<&mut HostChoice<'_>>,
     observed: &mut Observed<'a>,
 ) -> Result<Vec<Value>, CallError> {
-    let links = caller.links(Import::actor(at.import));
+    let links = at.links(caller);
     let import = &caller.target().actor.component.description.actor_imports[at.import];
     let Some(link) = links.actor(at.import) else {
         if let Some(link) = links.custom(at.import) {
@@ -232,7 +279,6 @@ async fn resolve_and_run<'a>(
             }
         }
     }
-    let mut reports_failure = false;
     let ran = match (other_hosts, callee) {
         (Some(remote), _) => {
             let function = &import.functions[at.function].name;
@@ -251,8 +297,7 @@ async fn resolve_and_run<'a>(
             let called = called.inspect_err(|error| remote.record_if_unreached(error, &observed.span));
             called.map(|(output, answer)| {
                 observed.path = remote::path(answer.ring);
-                reports_failure = answer.reports_failure;
-                if reports_failure {
+                if answer.reports_failure {
                     observed.answer_failed(None);
                 }
                 output
@@ -264,8 +309,7 @@ async fn resolve_and_run<'a>(
             let call = caller.child(target, &observed.span, observed.name, Some(due))?;
             let step = ValueStep::new(plan.export(types), args);
             let ran = within_deadline(caller, &call, plan.position, step, permit).await;
-            reports_failure = call.causes.reports_failure();
-            if reports_failure {
+            if call.causes.reports_failure() {
                 observed.answer_failed(call.causes.dependency());
             }
             ran.map_err(|error| error.shown_to(caller.actor.name.app_prefix(), &info.name))
@@ -273,7 +317,7 @@ async fn resolve_and_run<'a>(
         }
         (None, Callee::Remote(_)) => Err(CallError::refused(ErrorKind::Unavailable, None)),
     };
-    entry.finish(CallEnding::of_call(&ran).or_reported(reports_failure));
+    entry.finish(CallEnding::of_call(&ran).or_reported(observed.reports_failure));
     ran
 }
 
@@ -307,8 +351,10 @@ async fn within_deadline<S: Step>(
         run_admitted(call.clone(), function, step, permit)
     ));
     let mut timer = None;
-    // The imports of a WASI 0.3 component run on the stack that polls the component, so a chain of them shares one stack.
-    let is_async = caller.target().actor.component.description.abi == weft_engine::engine::Abi::Async;
+    // Awaited calls and the imports of a WASI 0.3 component run on the stack that polls their caller, so a chain of them
+    // shares one stack.
+    let is_async = caller.awaited.get().is_some()
+        || caller.target().actor.component.description.abi == weft_engine::engine::Abi::Async;
     let needs_stack = call.hops.is_multiple_of(HOPS_PER_STACK) && is_async;
     let ended = poll_fn(|cx| {
         // The callee's time is charged to its own account.
@@ -323,7 +369,7 @@ async fn within_deadline<S: Step>(
             return Poll::Ready(Some(ended));
         }
         let is_shared = call.deadline() >= caller.deadline();
-        // A WASI 0.3 caller can send the head of its response while it waits, which moves its own deadline.
+        // Such a caller can send the head of its response while it waits, which moves its own deadline.
         if is_shared && !is_async {
             return Poll::Pending;
         }

@@ -1,5 +1,7 @@
 //! The ways in which an invocation can fail.
 
+pub(crate) mod failure;
+
 use std::fmt;
 use std::time::Instant;
 
@@ -28,6 +30,9 @@ pub(crate) enum TypeMismatch {
     BeforeCall(String),
     #[error("the callee ran, but its result does not fit the caller's interface: {0}")]
     InResult(CodecError),
+    /// The text of either mismatch, from a recording.
+    #[error("{0}")]
+    Recorded(String),
 }
 
 /// The arguments or the result of a call do not fit into a message between hosts.

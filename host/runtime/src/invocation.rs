@@ -5,6 +5,7 @@
 //! invocation, and [`crate::call`] for calls between actors.
 
 mod activity;
+pub(crate) mod awaited;
 mod causes;
 mod guest_spans;
 mod jobs;
@@ -32,6 +33,7 @@ use weft_secrets::Secret;
 
 pub(crate) use self::activity::Ending as ActivityEnding;
 pub use self::activity::{Activity, FrameworkRoute, ManifestRoute};
+use self::awaited::AwaitedCalls;
 pub use self::causes::Causes;
 pub(crate) use self::guest_spans::GuestSpans;
 pub use self::jobs::{CurrentJob, JobContext};
@@ -128,6 +130,8 @@ pub struct Invocation {
     pub(crate) next_sql_deadline: parking_lot::Mutex<Option<Instant>>,
     /// The invocation that runs the instance, if this request shares its instance with other requests.
     instance: OnceLock<Arc<Invocation>>,
+    /// The calls of other actors that its guest awaits.
+    pub(crate) awaited: OnceLock<Box<AwaitedCalls>>,
     new_calls: NewCalls,
     expired: AtomicBool,
     failed: AtomicBool,
@@ -370,6 +374,7 @@ impl Invocation {
             last_row: OnceLock::new(),
             next_sql_deadline: parking_lot::Mutex::new(None),
             instance: OnceLock::new(),
+            awaited: OnceLock::new(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
             failed: AtomicBool::new(false),

@@ -25,6 +25,7 @@
 //! [`serve!`] and [`bindings!`] also send panics, and the records of `log` and `tracing`, to the host.
 
 pub mod blobs;
+pub mod calls;
 pub mod config;
 mod error;
 mod host;
@@ -42,6 +43,7 @@ pub mod sql;
 pub use wstd::runtime::block_on;
 pub use wstd::time;
 
+pub use self::calls::CallError;
 pub use self::error::{Constraint, Error, ErrorKind, Result, StoreError};
 
 pub mod task {
@@ -60,6 +62,7 @@ pub mod task {
 pub mod internal {
     pub use {wasip2, wit_bindgen};
 
+    pub use crate::calls::start;
     pub use crate::http::server::respond;
     pub use crate::logs::install;
 }

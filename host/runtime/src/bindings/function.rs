@@ -186,6 +186,22 @@ impl HostBytes {
 /// Bytes that count until this is dropped.
 pub(crate) struct Held(Arc<AtomicUsize>, usize);
 
+impl Held {
+    /// Charges `len` bytes instead of the earlier number. Fails like [`hold`].
+    pub(crate) fn resize(&mut self, call: &Invocation, len: usize) -> wasmtime::Result<()> {
+        let earlier = std::mem::replace(&mut self.1, len + OPERATION_BYTES);
+        self.0.fetch_sub(earlier, Relaxed);
+
+        let max = call.actor.limits.memory_bytes.max(HOST_BYTES_MIN);
+        wasmtime::ensure!(
+            (self.0.fetch_add(self.1, Relaxed) + self.1) as u64 <= max,
+            "the actor's pending operations and unread results use more than {max} bytes: start fewer at once, or \
+             raise `limits.memory`"
+        );
+        Ok(())
+    }
+}
+
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Relaxed);
@@ -195,19 +211,10 @@ impl Drop for Held {
 /// Charges `len` bytes to the instance. Traps if the total would exceed the guest's memory limit, or [`HOST_BYTES_MIN`]
 /// if that is higher.
 pub(crate) fn hold(state: &mut InstanceState, len: usize) -> wasmtime::Result<Held> {
-    let held = Held(
-        state.host_bytes.0.get_or_insert_default().clone(),
-        len + OPERATION_BYTES,
-    );
-    let max = state.call().actor.limits.memory_bytes.max(HOST_BYTES_MIN);
-    if (held.0.fetch_add(held.1, Relaxed) + held.1) as u64 > max {
-        state.memory.refused = true;
-        wasmtime::bail!(
-            "the actor's pending operations and unread results use more than {max} bytes: start fewer at once, or \
-             raise `limits.memory`"
-        );
-    }
-    Ok(held)
+    let mut held = Held(state.host_bytes.0.get_or_insert_default().clone(), 0);
+    let charged = held.resize(state.call(), len);
+    state.memory.refused |= charged.is_err();
+    charged.map(|()| held)
 }
 
 /// Charges a name that a handle keeps, unless it is short enough for the limit on handles to bound all such names.

@@ -5,7 +5,8 @@
 
 use weft_lattice::codec::{Type, Value};
 
-use crate::error::{CallError, ErrorKind};
+use crate::error::CallError;
+use crate::error::failure::Failure;
 
 const KINDS: [&str; 4] = ["trap", "timeout", "overloaded", "unavailable"];
 /// The record `failure` as the signature of a function shows it.
@@ -45,32 +46,22 @@ fn split(list: &str) -> Vec<&str> {
     list.split(is_separator).map(str::trim).collect()
 }
 
-/// The result that reports `error` of the actor `callee`; `None` if the type `result` cannot report it. The message does
-/// not contain the cause, which may quote the callee's data.
+/// The result that reports `error` of the actor `callee`; `None` if the type `result` cannot report it.
 pub(super) fn result_of(result: &Type, callee: &str, error: &CallError) -> Option<Value> {
     let Type::Result { err: Some(err), .. } = result else {
         return None;
     };
-    let (kind, what) = match error.kind {
-        ErrorKind::Deadline => ("timeout", "did not answer in time"),
-        ErrorKind::Overloaded(_) => ("overloaded", "is overloaded"),
-        ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Denied => {
-            ("unavailable", "is not available")
-        }
-        ErrorKind::Trap
-        | ErrorKind::CpuExhausted
-        | ErrorKind::MemoryExhausted
-        | ErrorKind::RefusedByGuest => ("trap", "failed"),
-    };
-    let message = match error.type_mismatch() {
-        Some(mismatch) => format!("the call of {callee} failed: {mismatch}"),
-        None => format!("{callee} {what}"),
-    };
+    let Failure {
+        kind,
+        message,
+        may_have_run,
+    } = Failure::new(callee, error);
+    let kind = KINDS[kind as usize];
     let record = || {
         Value::Record(vec![
             ("kind".to_owned(), Value::Enum(kind.to_owned())),
             ("message".to_owned(), Value::String(message.clone())),
-            ("may-have-run".to_owned(), Value::Bool(error.may_have_started)),
+            ("may-have-run".to_owned(), Value::Bool(may_have_run)),
         ])
     };
     let value = match &**err {

@@ -11,13 +11,13 @@ use weft_observability::stats::Handover;
 use weft_observability::trace::service_name;
 use weft_remote::called_by;
 
+use super::awaited::Exception;
 use super::observed::Observed;
 use super::{ImportedFunction, attempt, failure};
 use crate::bindings::operation::Running;
 use crate::error::{CallError, ErrorKind};
 use crate::group::is_listed;
 use crate::invocation::Invocation;
-use crate::link::Import;
 use crate::link::fault::Injectable as _;
 use crate::link::handling::{Handling, Verdict, begins_late, verdict};
 use crate::link::job_types::{JobTypes, parameter_names};
@@ -32,7 +32,7 @@ pub(super) async fn call(
     types: &Signature,
     mut args: Vec<Value>,
 ) -> Result<Vec<Value>, CallError> {
-    let links = caller.links(Import::actor(at.import));
+    let links = at.links(caller);
     let callee = links.actor(at.import).map(|link| caller.state.info(link.callee));
     let import = &caller.target().actor.component.description.actor_imports[at.import];
     if handling.options.queue.is_some() && types.result().is_none() {
@@ -41,20 +41,19 @@ pub(super) async fn call(
             .map(|()| Vec::new());
     }
     let provider = links.custom(at.import).map(|link| &link.provider.name);
-    let name = match (callee, provider) {
-        (Some(callee), _) => callee.name.as_str(),
-        (None, Some(provider)) => provider.as_str(),
-        (None, None) => import.interface.as_str(),
-    };
+    let target = Target::of(caller, at);
     let is_idempotent = is_listed(
         &handling.idempotent,
         &import.interface,
         &import.functions[at.function].name,
     );
-    let mut attempts = handling.attempts(name, caller.span.fault_marks());
+    let mut attempts = handling.attempts(target.name, caller.span.fault_marks());
     // A caller could not handle the timeout of a callee that has the same deadline.
     let left = caller.deadline().saturating_duration_since(Instant::now());
-    let deadline = caller.deadline() - handling.options.handling_time(left);
+    let deadline = match at.awaited {
+        Some(start) => start.due,
+        None => caller.deadline() - handling.options.handling_time(left),
+    };
     let mut earlier: Option<CallError> = None;
     let error = loop {
         if let Some(tape) = caller.active_tape() {
@@ -105,24 +104,68 @@ pub(super) async fn call(
         earlier = Some(error);
         tokio::time::sleep(pause).await;
     };
-    let who = match (callee, provider) {
-        (Some(_), _) => format!("the actor {}", service_name(name)),
-        (None, Some(_)) => format!("the provider {}", service_name(name)),
-        (None, None) => format!("the link of {name}"),
-    };
-    let returned = types.result().filter(|_| handling.options.returns_failures);
-    let Some(output) = returned.and_then(|result| failure::result_of(result, &who, &error)) else {
+
+    let returned = types
+        .result()
+        .filter(|_| handling.options.returns_failures && at.awaited.is_none());
+    let Some(output) = returned.and_then(|result| failure::result_of(result, &target.to_string(), &error))
+    else {
         return Err(error);
     };
     if let Some(tape) = caller.active_tape() {
         tape.returns_failure(&error);
     }
-    handling.state.returned.fetch_add(1, Relaxed);
+    count_handled(caller, at, &error);
+    Ok(vec![output])
+}
+
+/// Counts a failure that the caller gets as an error.
+pub(super) fn count_handled(caller: &Invocation, at: ImportedFunction, error: &CallError) {
+    if let Some(handling) = at.links(caller).handling(at.import) {
+        handling.state.returned.fetch_add(1, Relaxed);
+    }
+
+    // The callee's answer has been counted as a failure already.
+    if error
+        .source
+        .as_ref()
+        .is_some_and(|source| source.is::<Exception>())
+    {
+        return;
+    }
+    let target = Target::of(caller, at);
     caller
         .causes
-        .dependency_failed(&format_args!("{who}: {}", error.kind));
-    caller.count_for_rollout(name);
-    Ok(vec![output])
+        .dependency_failed(&format_args!("{target}: {}", error.kind));
+    caller.count_for_rollout(target.name);
+}
+
+/// The actor or the provider to which a link leads, or else the link's interface.
+struct Target<'a> {
+    kind: Option<&'static str>,
+    name: &'a str,
+}
+
+impl<'a> Target<'a> {
+    fn of(caller: &'a Invocation, at: ImportedFunction) -> Self {
+        let links = at.links(caller);
+        let import = &caller.target().actor.component.description.actor_imports[at.import];
+        let (kind, name) = match (links.actor(at.import), links.custom(at.import)) {
+            (Some(link), _) => (Some("actor"), caller.state.info(link.callee).name.as_str()),
+            (None, Some(link)) => (Some("provider"), link.provider.name.as_str()),
+            (None, None) => (None, import.interface.as_str()),
+        };
+        Self { kind, name }
+    }
+}
+
+impl std::fmt::Display for Target<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.kind {
+            Some(kind) => write!(f, "the {kind} {}", service_name(self.name)),
+            None => write!(f, "the link of {}", self.name),
+        }
+    }
 }
 
 /// Stores a call as a job.
@@ -222,7 +265,7 @@ async fn enqueue(
 /// Whether the parameters of a link have moved already. Such a link must keep running, so its jobs must not be compared either.
 fn has_moved_parameters(caller: &Invocation, at: ImportedFunction) -> bool {
     let import = &caller.target().actor.component.description.actor_imports[at.import];
-    let link = caller.links(Import::actor(at.import)).actor(at.import);
+    let link = at.links(caller).actor(at.import);
     let severity = link.and_then(|link| {
         link.plans(import, link.callee, caller.state.description(link.callee))[at.function].severity
     });

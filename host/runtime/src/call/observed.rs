@@ -22,6 +22,8 @@ pub(super) struct Observed<'a> {
     /// The custom provider that is called instead of an actor.
     pub(super) provider: Option<&'a ProviderName>,
     pub(super) path: CallPath,
+    /// Whether the callee has returned an error that reports a failure.
+    pub(super) reports_failure: bool,
     ended: Option<(Outcome, Timing)>,
 }
 
@@ -29,6 +31,9 @@ impl<'a> Observed<'a> {
     pub(super) fn start(caller: &'a Invocation, at: ImportedFunction) -> Self {
         let name = caller.target().actor.call_name(at.import, at.function);
         let span = caller.child_span(Kind::Client, name);
+        if let Some(start) = at.awaited {
+            span.set_parent(start.parent_span);
+        }
         caller.activity.begin_wait(span.started());
         Self {
             caller,
@@ -37,13 +42,15 @@ impl<'a> Observed<'a> {
             callee: None,
             provider: None,
             path: CallPath::Local,
+            reports_failure: false,
             ended: None,
         }
     }
 
     /// Records that the callee returned an error that reports a failure. A callee on another host sends no `cause`.
     #[cold]
-    pub(super) fn answer_failed(&self, cause: Option<String>) {
+    pub(super) fn answer_failed(&mut self, cause: Option<String>) {
+        self.reports_failure = true;
         let Some(callee) = self.callee else { return };
         let cause = cause.unwrap_or_else(|| format!("the actor {} failed", service_name(&callee.caller)));
         self.span.set_failed();

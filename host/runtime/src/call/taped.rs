@@ -6,13 +6,12 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 use weft_lattice::codec::Value;
 
-use super::{ImportedFunction, failure};
-use crate::error::{CallError, ErrorKind};
+use super::{ImportedFunction, awaited, failure};
+use crate::error::{CallError, ErrorKind, TypeMismatch};
 use crate::invocation::Invocation;
-use crate::link::Import;
 use crate::step::Step;
 use crate::tape::format::FUNCTION;
-use crate::tape::json::{Out, Put as _, Take, With};
+use crate::tape::json::{Fields, Out, Put as _, Take, With};
 use crate::tape::values::{FunctionCall, take_optional};
 use crate::tape::{Effect, Exchange, Tape};
 use crate::value::wire::Signature;
@@ -49,15 +48,34 @@ pub(super) async fn finish(
     types: &Signature,
     real: Pin<&mut (dyn Future<Output = Result<Vec<Value>, CallError>> + Send + '_)>,
 ) -> Result<Vec<Value>, CallError> {
-    let put = |result: &Result<Vec<Value>, CallError>, out: &mut Out| {
-        result.as_ref().map(|values| values.first()).put(out)
+    let put = |result: &Result<Vec<Value>, CallError>, out: &mut Out| match result {
+        // The guest sees these details of an awaited call.
+        Err(error) if at.awaited.is_some() => Fields(&[
+            ("err", error),
+            ("may_have_run", &error.may_have_started),
+            ("mismatch", &error.type_mismatch().map(ToString::to_string)),
+        ])
+        .put(out),
+        _ => result.as_ref().map(|values| values.first()).put(out),
     };
     let take = |json: &Json| {
         let recorded = match json.get("ok") {
             Some(result) => Ok(Vec::from_iter(
                 take_optional(types.result(), result)?.map(|value| *value),
             )),
-            None => Err(Take::take(&json["err"])?),
+            None => Err(CallError {
+                may_have_started: json["may_have_run"] != false,
+                source: json["mismatch"]
+                    .as_str()
+                    .map(|text| TypeMismatch::Recorded(text.to_owned()).into()),
+                ..Take::take(&json["err"])?
+            }),
+        };
+        // The original may have made a call that blocks, and got its failure as the `err` of the function.
+        let recorded = match (at.awaited, exchange.returned_failure()) {
+            (Some(_), Some(failure)) => Err(failure),
+            (Some(_), None) => recorded.and_then(|result| awaited::without_exception(result, false)),
+            (None, _) => recorded,
         };
         if caller.target().links.has_new_rules {
             under_new_rules(&exchange, (caller, at), types, recorded)
@@ -81,7 +99,7 @@ fn under_new_rules(
         .as_ref()
         .or(recorded.as_ref().err())
         .map(|error| error.kind);
-    let options = match caller.links(Import::actor(at.import)).handling(at.import) {
+    let options = match at.links(caller).handling(at.import) {
         None if failure.is_none() => {
             let cause = wasmtime::format_err!("nothing is linked to {interface}");
             return Some(Err(CallError::refused(ErrorKind::NotFound, Some(cause))));
@@ -99,7 +117,9 @@ fn under_new_rules(
         (_, _, Err(error)) => error,
         (_, _, recorded) => return Some(recorded),
     };
-    let result = types.result().filter(|_| options.returns_failures);
+    let result = types
+        .result()
+        .filter(|_| options.returns_failures && at.awaited.is_none());
     let output =
         result.and_then(|result| failure::result_of(result, &format!("the link of {interface}"), &error));
     Some(output.map(|output| vec![output]).ok_or(error))

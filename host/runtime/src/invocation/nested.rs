@@ -1,4 +1,4 @@
-//! Calls to other actors through an `async func`, which run while their caller continues.
+//! Calls to other actors that run while their caller continues: awaited calls, and calls through an `async func`.
 //!
 //! wasmtime 48 panics if one store's event loop is polled inside another store's event loop. The caller's
 //! [`Metered`](super::Metered) future therefore polls these calls after it has polled the caller's store. Unlike
@@ -32,7 +32,17 @@ impl Invocation {
         &self,
         call: BoxFuture<'static, wasmtime::Result<T>>,
     ) -> wasmtime::Result<T> {
-        let (mut done, result) = oneshot::channel();
+        let (done, result) = oneshot::channel();
+        self.start_outside(call, done);
+        result.await?
+    }
+
+    /// Runs `call` from the guest's next wait on, and sends its result to `done`. Dropping the receiver cancels the call.
+    pub(crate) fn start_outside<T: Send + 'static>(
+        &self,
+        call: BoxFuture<'static, T>,
+        mut done: oneshot::Sender<T>,
+    ) {
         let run = async move {
             let result = match select(pin!(done.closed()), call).await {
                 Either::Left(_) => return,
@@ -42,7 +52,6 @@ impl Invocation {
         };
         let new = self.runner().new_calls.0.get_or_init(Mutex::default);
         new.lock().push(Box::pin(run));
-        result.await?
     }
 }
 
