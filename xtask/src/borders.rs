@@ -68,6 +68,7 @@ const BORDERS: &[(&str, &[&str])] = &[
         &["axum", "clap", "wasmparser", "wasmtime*", "weft-lattice"],
     ),
     ("host/api", &["futures*", "tokio*", "wasmtime*"]),
+    ("host/project", &["axum", "clap", "weft-host"]),
     ("host/server", &["clap", "weft"]),
     ("host/cli", &[]),
     ("xtask", &[]),

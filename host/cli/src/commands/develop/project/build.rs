@@ -13,13 +13,14 @@ use serde_json::json;
 use weft_compose::Manifest;
 use weft_compose::manifest::ComponentRef;
 use weft_engine::digest::Digest;
+use weft_project::cargo;
 
 use super::build_lock::BuildLock;
 use super::language::Language;
 use super::process::catch_signals;
 use super::provider::PROGRAMS;
 use super::sources::{Files, Scanner};
-use super::{Project, ProjectArgs, cargo, inputs, sdk};
+use super::{Project, ProjectArgs, inputs, sdk};
 use crate::app::overrides::Overrides;
 use crate::commands::develop::validate;
 use crate::failure::{Exit, Failure};

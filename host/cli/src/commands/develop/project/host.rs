@@ -17,11 +17,12 @@ use weft_compose::rollout::Percent;
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
 use weft_control_plane::config::Deployment;
+use weft_project::env_file;
 use weft_secrets::Secret;
 
 use super::lattice::{self, LocalLattice};
 use super::process::{Process, is_stopping};
-use super::{Project, env_file, log};
+use super::{Project, log};
 use crate::app::files;
 use crate::app::generate::embedded_provider;
 use crate::app::manifest_text::ManifestText;

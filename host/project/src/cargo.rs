@@ -30,7 +30,7 @@ const REPLACEMENTS: [(&str, &str); 5] = [
 ];
 
 /// Returns the advice after a successful build. Some versions of reqwest compile as if for a browser, and then panic in each request.
-pub(super) fn warnings(command: &str, folder: &Path) -> Vec<&'static str> {
+pub fn warnings(command: &str, folder: &Path) -> Vec<&'static str> {
     let locked = std::fs::read_to_string(folder.join("Cargo.lock")).unwrap_or_default();
     if command.contains("wasm32-wasip2") && locked.contains("name = \"reqwest\"") {
         advice(command, folder)
@@ -40,7 +40,7 @@ pub(super) fn warnings(command: &str, folder: &Path) -> Vec<&'static str> {
 }
 
 /// Returns advice on each dependency of the cargo `command` that cannot be compiled for an actor.
-pub(super) fn advice(command: &str, folder: &Path) -> Vec<&'static str> {
+pub fn advice(command: &str, folder: &Path) -> Vec<&'static str> {
     let mut tree = Command::new("cargo");
     tree.args(["tree", "--offline", "--target=wasm32-wasip2", "--prefix=none"])
         .args(["--edges=normal,no-proc-macro", "--format={p} |{f}|"]);

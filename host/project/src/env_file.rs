@@ -9,9 +9,9 @@ use std::str::Chars;
 
 /// A line that cannot be read.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct LineError {
-    pub(super) line: usize,
-    pub(super) expected: &'static str,
+pub struct LineError {
+    pub line: usize,
+    pub expected: &'static str,
 }
 
 const NAME: &str = "expected NAME=VALUE, where NAME uses `_` instead of `-`";
@@ -26,7 +26,7 @@ const UNDEFINED: &str = "between double quotes, `$` refers to a variable, but th
 const TOO_LONG: &str =
     "the references up to this line expand to more than 64 MiB: for a literal `$`, use single quotes";
 /// The largest file, in bytes. Parsing takes up to four times as much memory.
-pub(super) const LEN_MAX: u64 = 48 << 20;
+pub const LEN_MAX: u64 = 48 << 20;
 /// The most bytes that all references together stand for.
 const EXPANDED_LEN_MAX: usize = 64 << 20;
 
@@ -35,7 +35,7 @@ type Variables = BTreeMap<String, String>;
 type Lookup<'a> = dyn Fn(&str, &mut String) -> Result<(), &'static str> + 'a;
 
 /// Returns the variables of a file. `environment` resolves names that double-quoted values refer to.
-pub(super) fn parse(
+pub fn parse(
     text: &str,
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Variables, LineError> {
@@ -76,7 +76,7 @@ pub(super) fn parse(
 }
 
 /// Like [`parse`], for a file in which `$` has no special meaning.
-pub(super) fn parse_without_references(text: &str) -> Result<Variables, LineError> {
+pub fn parse_without_references(text: &str) -> Result<Variables, LineError> {
     // Unicode reserves this code point for the internal use of programs.
     const DOLLAR: &str = "\u{fdd0}";
     let variables = parse(&text.replace('$', DOLLAR), |_| None)?.into_iter();
