@@ -20,15 +20,16 @@ async function build(target) {
   const { bundle } = await import("./tools/bundle.js");
   const { engineFor } = await import("./tools/engine.js");
   const { initialize } = await import("./tools/top-level.js");
-  const { checkTypes, spareImports, unusedImports } = await import("./tools/world.js");
+  const { checkTypes, ownWorld, spareImports, unusedImports } = await import("./tools/world.js");
   const { withMemory, withUnusedImports } = await import("./tools/wasm.js");
 
   mkdirSync(`build/.cache/${actor}`, { recursive: true });
-  const typeCheck = checkTypes(target);
+  const world = await ownWorld(target);
+  const typeCheck = checkTypes(target, world);
   try {
     const script = await bundle(target);
-    const spare = isPortable ? [] : spareImports(script.imports);
-    const engine = await engineFor(target, script, spare);
+    const spare = isPortable ? [] : spareImports(world, script.imports);
+    const engine = await engineFor(target, world, [...script.imports, ...spare]);
     const unused = unusedImports(spare, script.imports);
     const component = withUnusedImports(withMemory(engine.component, initialize(engine, script)), unused);
     if (!(await typeCheck)) throw new BuildError(`${actor} has type errors`);

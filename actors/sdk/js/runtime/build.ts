@@ -6,6 +6,7 @@ import { define, hooks } from "./hooks.ts";
 import "./logging.ts";
 import { caller, tooEarly } from "./stack.ts";
 import { tellBuild } from "./top-level.ts";
+import "./values.ts";
 import "./web/fetch.ts";
 import "./web/messages.ts";
 import "./web/natives.ts";

@@ -179,6 +179,7 @@ export class Exchange {
   /** Call it only in a task, when no promise job is pending. */
   finishOne(): void {
     if (--this.unfinished > 0) return;
+    if (hooks.runningCalls) return this.waitUntil(hooks.runningCalls);
     hooks.sendStarted?.();
     if (this.isBroken) exit({ tag: "err", val: undefined });
     reactions.hasEnded = hooks.isReused = true;

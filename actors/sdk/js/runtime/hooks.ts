@@ -1,3 +1,5 @@
+import type { Integer, Signature } from "./values.ts";
+
 /** The settings that the manifest gives to the actor. The build learns only names. */
 interface Settings {
   variables: string[];
@@ -73,6 +75,15 @@ interface Hooks {
   reportUncaught(thrown: unknown): void;
   describe(value: unknown): string;
   errorOf(thrown: unknown, acceptsText: boolean): unknown;
+  checkInteger(kind: Integer, value: unknown): unknown;
+  /** Returns the arguments for the bindings, or throws a `TypeError`. */
+  checkArguments(signature: Signature, args: unknown[]): unknown[];
+  /** Calls a function of the app, and returns its checked result for the bindings. */
+  runExport(signature: Signature, implementation: (...args: unknown[]) => unknown, args: unknown[]): Promise<unknown>;
+  /** The event loop, for src/calls.ts and the bindings. */
+  loop: { waitFor(pollable: number, task: () => void): void; defer(task: () => void): void; reset(): void };
+  /** While awaited calls are running, it is a promise of their end. */
+  runningCalls?: Promise<void>;
   refuseImport(name: string): Error;
   report(thrown: unknown): void;
 }

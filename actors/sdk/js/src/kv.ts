@@ -114,8 +114,12 @@ export class Bucket {
   increment(key: string, by = 1, options: Expiring = {}): number {
     if (!Number.isSafeInteger(by) || by < 0) throw new RangeError(`expected a whole number from 0, but got ${by}`);
     const ttl = optionalMillis(options);
-    if (ttl !== undefined) return Number(this.#call((handle) => expiry.increment(handle, key, BigInt(by), ttl)));
-    return Number(this.#call((handle) => increment(handle, key, BigInt(by))));
+    const sum = this.#call((handle) =>
+      ttl === undefined ? increment(handle, key, BigInt(by)) : expiry.increment(handle, key, BigInt(by), ttl),
+    );
+
+    if (Number.isSafeInteger(Number(sum))) return Number(sum);
+    throw new RangeError(`the counter is now ${sum}, which a number cannot hold exactly: read the key as text`);
   }
 
   /** Lists all keys, and reads them from the store one page at a time. */

@@ -6,6 +6,18 @@
 const HEAD = `
 const { Error, TypeError, Uint8Array, $weft } = Object.assign(contentGlobal, { $weft: { isBuilding: true } });
 Object.assign($weft, { isReused: false, resume: undefined, checkVariables: undefined, sendStarted: undefined, tracing: undefined, warmers: [], finishers: [], queueJob: contentGlobal.queueMicrotask });
+const { Int8Array, Uint16Array, Int16Array, Uint32Array, Int32Array, BigUint64Array, BigInt64Array, Float32Array, Float64Array } = contentGlobal;
+Object.assign($weft, { imports: new Map(), handleOf: (resource) => resource[symbolRscHandle], runningCalls: undefined });
+function $checkedImport(unchecked, signature) {
+  const checked = (...args) => unchecked(...$weft.checkArguments(signature, args));
+  $weft.imports.set(checked, { signature, unchecked });
+  return checked;
+}
+function $checkedExport(owner, name, signature) {
+  const implementation = owner[name]?.bind?.(owner);
+  return implementation && ((...args) => $weft.runExport(signature, implementation, args));
+}
+const $signed = (value) => (typeof value === "bigint" ? BigInt.asIntN(64, value) : value);
 // componentize-js generates no class for a resource without methods.
 globalThis.import_store_0_1_0_draft$Secret ??= class Secret {};
 `;
@@ -76,15 +88,48 @@ function withErrors(code) {
 }
 
 /**
- * @param {string} bindings
+ * The engine takes a core value of 32 bits only as a signed number. It takes and gives one of 64 bits only as an unsigned
+ * number. The generated code assumes neither, and wraps integers that do not fit.
+ * @type {(code: string) => string}
+ */
+const withExactIntegers = (code) =>
+  code
+    .replace(/^function to(Int|Uint)(\d+)\(val\) \{[^]*?^\}$/gm, (_, sign, bits) => {
+      const checked = `$weft.checkInteger("${sign === "Int" ? "s" : "u"}${bits}", val)`;
+      return `function to${sign}${bits}(val) { return ${bits === "64" ? `BigInt.asUintN(64, ${checked})` : `${checked} | 0`}; }`;
+    })
+    .replace(/\b(variant\d+_\d+) = ((?:BigInt|f64ToI64)\(.*\));$/gm, "$1 = BigInt.asUintN(64, $2);")
+    // A variant's case of 32 bits may share a core value of 64 bits with other cases.
+    .replace(/\bNumber\((arg\d+)\)/g, "Number(BigInt.asIntN(32, $1))")
+    .replace(/\bret = \$import_.*;$/gm, '$& if (typeof ret === "bigint") ret = $$signed(ret);');
+
+/**
+ * Passes the arguments for other actors, and the results for them, through runtime/values.ts.
+ * @type {(code: string, signatures: import("./signatures.js").Signatures) => string}
+ */
+const withChecks = (code, { imports, exports }) =>
+  code
+    .replace(/defineBuiltinModule\('([^']+)', \{[^}]*/g, (module, id) =>
+      module.replace(/(\w+): (import_[\w$]+)/g, (all, name, generated) =>
+        imports[id]?.[name] ? `${name}: $checkedImport(${generated}, ${JSON.stringify(imports[id][name])})` : all,
+      ),
+    )
+    .replace(/getInterfaceExport\(\$source_mod, .*'([^']+)'.*;(\s*[\w$]+ = __iface\.\w+;)+/g, (block, id) =>
+      block.replace(/__iface\.(\w+)/g, (all, name) =>
+        exports[id]?.[name] ? `$checkedExport(__iface, "${name}", ${JSON.stringify(exports[id][name])})` : all,
+      ),
+    );
+
+/**
+ * @param {import("./engine.js").Engine} engine
  * @param {import("./bundle.js").Script} script
  */
-export function corrected(bindings, { map, hasOwnHandler, settings, imports: interfaces }) {
+export function corrected({ bindings, signatures }, { map, hasOwnHandler, settings, imports: interfaces }) {
   const hasSpans = interfaces.some((name) => name.startsWith("wasi:otel/"));
   const beforeImport = `$weft.sendStarted?.();${hasSpans ? " if (!$weft.tracing?.isChosen) $weft.tracing?.tell();" : ""}`;
   const natives = bindings.match(/^let \[(.*)\] = \$bindings;/m)?.[1].split(", ") ?? [];
   const exports = [...bindings.matchAll(/^async function (export_[\w$]+)\(/gm)].map(([, name]) => name);
-  const code = bindings
+  const code = withChecks(withExactIntegers(bindings), signatures)
     // These calls allocate their arguments even if nothing is logged.
     .replace(/^\s*_debugLog\('\s?\[Instruction::[^]*?\);$/gm, "")
     // No call of the host may overtake a query that was started before it.
@@ -104,10 +149,17 @@ export function corrected(bindings, { map, hasOwnHandler, settings, imports: int
       : `{
       const own = ${name};
       const call = (...args) => ($weft.resume || $weft.checkVariables ? $weft.prepare().then(() => own(...args)) : own(...args));
-      ${name} = (...args) => call(...args).catch((error) => {
-        $weft.report(error);
-        throw "the call failed";
-      });
+      ${name} = async (...args) => {
+        if ($weft.isReused) $weft.loop.reset();
+        try {
+          return await call(...args.map($signed));
+        } catch (error) {
+          $weft.report(error);
+          throw "the call failed";
+        } finally {
+          if ($weft.runningCalls) await $weft.runningCalls;
+        }
+      };
     }`,
   );
   const imports = natives.filter((name) => /^\$(resource_)?import/.test(name));

@@ -6,7 +6,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { BuildError, SDK, digest, read } from "./project.js";
 import { ADAPTERS } from "./timers.js";
 import { withMemory, withoutExports } from "./wasm.js";
-import { WORLD, worldFiles, writeWorld } from "./world.js";
+import { WORLD, additionsIn, worldFiles, writeWorld } from "./world.js";
 
 /**
  * @typedef {object} Engine
@@ -14,22 +14,23 @@ import { WORLD, worldFiles, writeWorld } from "./world.js";
  * @property {WebAssembly.Module} [compiled] That module, once a run has compiled it.
  * @property {Uint8Array} component The same module as a component, without its memory.
  * @property {string} bindings The script that implements the imports and exports of the world.
+ * @property {import("./signatures.js").Signatures} signatures
  * @property {Record<string, string>} environment The variables from which the engine learns the world.
  */
 
 /**
  * @param {import("./options.js").Target} target
- * @param {import("./bundle.js").Script} script
- * @param {string[]} spare Further interfaces to import.
+ * @param {import("./world.js").OwnWorld} world
+ * @param {string[]} imports The interfaces of the SDK to add to that world.
  * @returns {Promise<Engine>}
  */
-export async function engineFor(target, script, spare) {
+export async function engineFor(target, world, imports) {
   const { actor } = target;
   const folder = `build/.cache/${actor}`;
-  const files = worldFiles(target, [...script.imports, ...spare]);
+  const files = worldFiles(target, imports);
   const features = ["stdio", "random", "clocks", "http"];
   const own = ["package.json", "tools/engine.js", "tools/timers.js", "tools/wasm.js"].map((file) => read(SDK + file));
-  const key = digest(files, features, own);
+  const key = digest(world.text, additionsIn(files), features, own);
   if (read(`${folder}/key`) !== key) {
     console.error(`preparing the engine for the imports and exports of ${actor}; later builds reuse it`);
     rmSync(`${folder}/key`, { force: true });
@@ -40,6 +41,7 @@ export async function engineFor(target, script, spare) {
     writeFileSync(`${folder}/key`, key);
   }
   return {
+    signatures: world.signatures,
     module: readFileSync(`${folder}/module.wasm`),
     component: readFileSync(`${folder}/component.wasm`),
     ...JSON.parse(read(`${folder}/engine.json`)),
@@ -56,7 +58,7 @@ function renamed(module, from, to) {
   return copy;
 }
 
-/** @type {(wit: string, features: string[]) => Promise<Engine>} */
+/** @type {(wit: string, features: string[]) => Promise<Omit<Engine, "signatures">>} */
 async function splice(wit, features) {
   const lib = new URL("../lib/", import.meta.resolve("@bytecodealliance/componentize-js"));
   const { splicer } = await import(new URL("spidermonkey-embedding-splicer.js", lib).href);

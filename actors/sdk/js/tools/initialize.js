@@ -28,7 +28,7 @@ const MESSAGE = new RegExp(`${String.fromCharCode(1)}(\\{.*)\\n`, "g");
 export function run(engine, script) {
   const files = new Map([
     ["app.js", Buffer.from(script.code)],
-    ["bindings.js", Buffer.from(corrected(engine.bindings, script))],
+    ["bindings.js", Buffer.from(corrected(engine, script))],
   ]);
   /** @type {Buffer[]} */
   const output = [];

@@ -5,9 +5,15 @@ import { createRequire } from "node:module";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { BuildError, SDK, digest, read } from "./project.js";
+import { signaturesOf } from "./signatures.js";
 import { workerWorld } from "./worker.js";
 
 /** @typedef {import("./options.js").Target} Target */
+
+/**
+ * The world that the actor's author wrote, without the WIT that it does not use.
+ * @typedef {{ text: string, signatures: import("./signatures.js").Signatures }} OwnWorld
+ */
 
 export const WORLD = "weft-actor";
 
@@ -41,6 +47,9 @@ const OF_RUNTIME = [
 
 /** The interfaces that only an actor with `@opentelemetry/api` imports. */
 const OF_TELEMETRY = ["wasi:otel/metrics@0.2.0-rc.2", "wasi:otel/tracing@0.2.0-rc.2"];
+
+/** Only an actor that awaits calls imports this interface, so that other actors also run on hosts of Weft 0.4. */
+const AWAITED = "weft:awaited/awaited-calls@0.1.0";
 
 /**
  * The interfaces that need a link, and that a world imports because another interface uses their types.
@@ -105,6 +114,25 @@ function writeAliases(types, actor) {
 }
 
 /**
+ * Lets callers omit the last parameters of a function if they are options.
+ * @type {(types: string, world: OwnWorld) => void}
+ */
+function markOptionalParameters(types, { signatures }) {
+  for (const name of readdirSync(join(types, "interfaces"))) {
+    const file = join(types, "interfaces", name);
+    const id = read(file).match(/^declare module '([^']+)'/m)?.[1] ?? "";
+    const functions = signatures.imports[id] ?? signatures.exports[id] ?? {};
+
+    // A name that is a keyword gets an underscore.
+    const marked = read(file).replace(/function _?(\w+)\(.*/g, (line, name) => {
+      let required = (functions[name]?.params?.findLastIndex(({ type }) => type.kind !== "option") ?? Infinity) + 1;
+      return line.replace(/\w(?=: )/g, (letter) => (required-- > 0 ? letter : `${letter}?`));
+    });
+    writeFileSync(file, marked);
+  }
+}
+
+/**
  * Returns the project's WIT files, the SDK's files for packages that the project lacks, and a world that also imports
  * the SDK's interfaces among `imports`.
  * @param {Target} target
@@ -123,7 +151,7 @@ export function worldFiles(target, imports) {
     : [["actor.wit", `package app:actors; world ${actor}-actor { export wasi:http/incoming-handler@0.2.10; }`]];
   const packages = new Set(own.map(([, text]) => packageOf(text)));
   const added = witFiles(join(SDK, "wit/deps")).filter(([, text]) => !packages.has(packageOf(text)));
-  const lines = [...OF_RUNTIME, ...[...INTERFACES, ...OF_TELEMETRY].filter((name) => imports.includes(name))].map(
+  const lines = [...OF_RUNTIME, ...[...INTERFACES, ...OF_TELEMETRY, AWAITED].filter((name) => imports.includes(name))].map(
     (name) => `import ${name};`,
   );
   if (isWorker) {
@@ -139,13 +167,56 @@ export function worldFiles(target, imports) {
 }
 
 /**
+ * Returns everything that the result of `worldFiles` adds to the actor's own world.
+ * @type {(files: [string, string][]) => unknown}
+ */
+export const additionsIn = (files) => [
+  files.filter(([file]) => ["weft-sdk.wit", "deps/weft-sdk-workers.wit"].includes(file)),
+  witFiles(join(SDK, "wit/deps")),
+];
+
+/**
+ * Resolves the actor's world, unless no WIT file has changed since the last build.
+ * @type {(target: Target) => Promise<OwnWorld>}
+ */
+export async function ownWorld(target) {
+  const files = worldFiles(target, []);
+  const folder = `build/.cache/${target.actor}`;
+  const stamp = `${folder}/world.key`;
+
+  if (read(stamp) !== digest(files)) {
+    rmSync(stamp, { force: true });
+    writeFileSync(`${folder}/world.wat`, await componentType(writeWorld(`${folder}/own-wit`, files), target.actor));
+    writeFileSync(stamp, digest(files));
+  }
+
+  const text = read(`${folder}/world.wat`);
+  return { text, signatures: signaturesOf(text) };
+}
+
+/** @type {(witPath: string, actor: string) => Promise<string>} */
+async function componentType(witPath, actor) {
+  const { componentEmbed, print } = await import("@bytecodealliance/jco");
+  const binary = Buffer.from("\0asm\x01\0\0\0");
+
+  try {
+    const module = await componentEmbed({ binary, witPath, world: `${actor}-actor`, features: { tag: "all" } });
+    const [section] = WebAssembly.Module.customSections(new WebAssembly.Module(Buffer.from(module)), "component-type");
+    return await print(new Uint8Array(section));
+  } catch (error) {
+    throw new BuildError(`the WIT of ${actor} is invalid:\n${Object(error).message.replaceAll(witPath, "wit")}`);
+  }
+}
+
+/**
  * Returns the SDK's interfaces that an actor imports only so that its engine equals that of other actors. A package
- * that the project's own WIT names is left out, because the project may use another version of it.
+ * that the actor's own world uses is left out, because that world may have another version of it.
+ * @param {OwnWorld} world
  * @param {string[]} imports The interfaces that the bundle imports.
  */
-export function spareImports(imports) {
-  const own = witFiles("wit").flatMap(([file, text]) => (file.startsWith("deps") ? [] : text.replace(/\/\/.*|%/g, "")));
-  const isNamed = (/** @type {string} */ name) => own.some((text) => text.includes(`${name.split("/")[0]}/`));
+export function spareImports({ signatures }, imports) {
+  const own = Object.keys({ ...signatures.imports, ...signatures.exports });
+  const isNamed = (/** @type {string} */ name) => own.some((id) => id.startsWith(`${name.split("/")[0]}/`));
   return INTERFACES.filter((name) => !imports.includes(name) && !isNamed(name));
 }
 
@@ -176,10 +247,11 @@ export function writeWorld(folder, files) {
 /**
  * Writes the declarations of the actor's imports to types/ACTOR, for editors and tsc.
  * @param {Target} target
+ * @param {OwnWorld} world
  */
-function writeTypes(target) {
+function writeTypes(target, world) {
   const { actor } = target;
-  const [files, types] = [worldFiles(target, INTERFACES), `types/${actor}`];
+  const [files, types] = [worldFiles(target, [...INTERFACES, AWAITED]), `types/${actor}`];
   if (read(`${types}/.digest`) === digest(files) && existsSync(`${types}/aliases.d.ts`)) return;
   rmSync(types, { recursive: true, force: true });
   const wit = writeWorld(`build/.cache/${actor}/all-wit`, files);
@@ -191,18 +263,20 @@ function writeTypes(target) {
     throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.trim()}`);
   }
   writeAliases(types, actor);
+  markOptionalParameters(types, world);
   writeFileSync(`${types}/.digest`, digest(files));
 }
 
 /**
  * Starts tsc if the actor has a tsconfig.json. The result says whether the types are right.
  * @param {Target} target
+ * @param {OwnWorld} world
  * @returns {Promise<boolean>}
  */
-export function checkTypes(target) {
+export function checkTypes(target, world) {
   const { actor, conditions, isForeign } = target;
   if (isForeign && !hasOwnWorld(actor)) return Promise.resolve(true);
-  writeTypes(target);
+  writeTypes(target, world);
   if (!existsSync(`${actor}/tsconfig.json`)) return Promise.resolve(true);
   const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
   const cache = ["--incremental", "--tsBuildInfoFile", `build/.cache/${actor}/tsbuildinfo`];

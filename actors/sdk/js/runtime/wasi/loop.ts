@@ -152,3 +152,11 @@ function turn(): void {
   hasTurn = false;
   if (!reactions.hasEnded && (reactions.toIdleness || quietWaits.length > 0 || !isIdle())) requestTurn();
 }
+
+/** Forgets the last request, before a reused instance runs another export. */
+function reset(): void {
+  reactions.toIdleness = reactions.toException = undefined;
+  reactions.hasEnded = false;
+}
+
+hooks.loop = { waitFor, defer, reset };
