@@ -24,7 +24,9 @@ use weft_engine::component::compile::{CHILD_REFUSES, run_child};
 
 use self::args::ProfileArg;
 use self::commands::deploy::{artifacts, delete, link, plan, push, revision, rollout, secret};
-use self::commands::develop::{call, completions, import, inspect, preinitialize, project, replay, validate};
+use self::commands::develop::{
+    call, completions, import, inspect, preinitialize, project, replay, resolve_world, validate,
+};
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
     actor, controller, cordon, drain, fault, jobs, lattice, messages, policy, provider, quota, schedule,
@@ -210,6 +212,9 @@ enum Command {
     /// Load an app into an interpreter. Only the build script of the Python SDK runs this command.
     #[command(hide = true)]
     Preinitialize(preinitialize::Preinitialize),
+    /// Print the types of a WIT world. Only the build script of the Python SDK runs this command.
+    #[command(hide = true)]
+    ResolveWorld(resolve_world::ResolveWorld),
     /// Compile stdin to machine code. Only `weft` itself runs this command.
     #[command(hide = true)]
     CompileChild {
@@ -309,6 +314,7 @@ fn run_command() -> ExitCode {
         Command::Doctor(doctor) => doctor::run(&doctor, output),
         Command::Completions(completions) => completions::run::<Cli>(&completions),
         Command::Preinitialize(args) => preinitialize::run(&args),
+        Command::ResolveWorld(args) => resolve_world::run(&args),
         Command::Supervise { command } => return supervise(&command),
         Command::CompileChild {
             profile,

@@ -167,7 +167,7 @@ fn unlinked_list(imports: &[Unlinked]) -> String {
 }
 
 /// A component that was read, but not compiled.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ComponentBytes {
     /// Where it was read from.
     pub path: PathBuf,

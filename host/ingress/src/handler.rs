@@ -65,8 +65,15 @@ pub struct Handler {
     pub websocket_hint: Once,
     /// The connections that the host holds.
     pub push: Arc<Hub>,
+    /// Whether `weft dev` runs this host, and deploys its app after the first build.
+    pub awaits_build: bool,
 }
 
+const NOT_BUILT: Refusal = refuse(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "not-built",
+    "the app is served after its first successful build: the terminal of `weft dev` shows the progress",
+);
 const NO_ROUTE: Refusal = refuse(StatusCode::NOT_FOUND, "no-route", "no route matches this request");
 pub(super) const NO_WEBSOCKET: Refusal = refuse(
     StatusCode::NOT_IMPLEMENTED,
@@ -295,7 +302,14 @@ impl Handler {
                 check_length(request, state.info(target))?;
             }
         }
-        routed.ok_or(NO_ROUTE)
+        routed.ok_or_else(|| {
+            let has_app = !state.actors().is_empty() || state.routes.all().next().is_some();
+            if self.awaits_build && !has_app {
+                NOT_BUILT
+            } else {
+                NO_ROUTE
+            }
+        })
     }
 
     /// Chooses the revision for a request that matches `route` of the current revision. `draw` repeats an earlier choice.

@@ -35,10 +35,7 @@ type Variables = BTreeMap<String, String>;
 type Lookup<'a> = dyn Fn(&str, &mut String) -> Result<(), &'static str> + 'a;
 
 /// Returns the variables of a file. `environment` resolves names that double-quoted values refer to.
-pub fn parse(
-    text: &str,
-    environment: impl Fn(&str) -> Option<String>,
-) -> Result<Variables, LineError> {
+pub fn parse(text: &str, environment: impl Fn(&str) -> Option<String>) -> Result<Variables, LineError> {
     let text = text
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")

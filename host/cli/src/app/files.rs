@@ -1,6 +1,6 @@
 //! Reads the files that commands deploy: manifests with their components, and components without a manifest.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io::Read as _;
 use std::iter;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,8 @@ use weft_control_plane::config::Deployment;
 use weft_control_plane::deploy::check::{self, OtherActor};
 use weft_control_plane::deploy::{BY_COMPONENT, BY_MANIFEST};
 use weft_engine::component::description::Description;
+use weft_engine::component::{ComponentBytes, ComponentError};
+use weft_project::components::Components;
 
 use super::manifest_text::ManifestText;
 use super::oci::Registries;
@@ -172,14 +174,17 @@ pub(crate) fn one(
 /// Checks a manifest against its components, without a host and without compiling them. Reports all errors at once.
 /// Returns notes about links whose options do not apply to all of their functions.
 pub(crate) fn check(deployment: &Deployment, text: &ManifestText) -> Result<Vec<String>, Failure> {
+    check_with(deployment, text, &mut Components::default())
+}
+
+/// Like [`check`], but describes only the components that are not `known`.
+pub(crate) fn check_with(
+    deployment: &Deployment,
+    text: &ManifestText,
+    known: &mut Components,
+) -> Result<Vec<String>, Failure> {
     let manifest = &deployment.manifest;
-    // Several actors may run the same component.
-    let mut known = HashMap::new();
-    for component in deployment.files.values() {
-        known
-            .entry(component.digest)
-            .or_insert_with(|| Description::read(component));
-    }
+    let known = known.describe(deployment.files.values());
     let descriptions = deployment.files.iter().filter_map(|(actor, component)| {
         let description = known.get(&component.digest)?.as_ref()?;
         Some((actor.clone(), description))
@@ -239,10 +244,21 @@ pub(crate) fn references(manifest: &Manifest) -> impl Iterator<Item = &str> {
 /// Reads the components that the manifest in `file` refers to by path or registry reference, and its schema migrations.
 /// Replaces the `wit` of each provider with its `exports`. Reports all errors at once.
 pub(crate) fn with_components(
+    manifest: Manifest,
+    text: &ManifestText,
+    file: &Path,
+    registries: &Registries,
+) -> Result<Deployment, Failure> {
+    with_components_from(manifest, text, file, registries, preview1::read)
+}
+
+/// Like [`with_components`], but gets the component in each file from `component_in`.
+pub(crate) fn with_components_from(
     mut manifest: Manifest,
     text: &ManifestText,
     file: &Path,
     registries: &Registries,
+    mut component_in: impl FnMut(&Path) -> Result<ComponentBytes, ComponentError>,
 ) -> Result<Deployment, Failure> {
     let folder = file.parent().unwrap_or(Path::new(""));
     let mut files = BTreeMap::new();
@@ -262,7 +278,7 @@ pub(crate) fn with_components(
                 "{path} is not built yet: run `weft build`, with the same overlays if you use any"
             )),
             ComponentRef::Path(path) => {
-                let read = preview1::read(&folder.join(path));
+                let read = component_in(&folder.join(path));
                 read.map_err(|error| match suggested_reference(Path::new(path), &error) {
                     Some(suggested_reference) => format!(
                         "there is no file {path}; for a component in a registry write `{suggested_reference}`"

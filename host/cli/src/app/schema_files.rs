@@ -56,6 +56,14 @@ impl Found {
     }
 }
 
+/// Whether `folder` has a folder with migrations for SQLite.
+pub(crate) fn has_sqlite_folder(folder: &Path) -> bool {
+    folder.read_dir().into_iter().flatten().flatten().any(|entry| {
+        let name = entry.file_name().to_string_lossy().to_lowercase();
+        DIALECT_FOLDERS.contains(&(name.as_str(), Some(Dialect::Sqlite)))
+    })
+}
+
 /// Returns the files for `backend` in the order in which they run. A file without statements is left out, because it may
 /// have just been created.
 pub(crate) fn read(folder: &Path, backend: &str) -> Result<Vec<SchemaFile>, Failure> {

@@ -7,4 +7,5 @@ pub(crate) mod inspect;
 pub(crate) mod preinitialize;
 pub(crate) mod project;
 pub(crate) mod replay;
+pub(crate) mod resolve_world;
 pub(crate) mod validate;

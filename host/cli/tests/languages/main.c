@@ -65,9 +65,11 @@ static void fetch(void) {
 }
 
 static void call(void) {
-    actor_string_t name, text;
+    actor_string_t name, text, error;
     actor_string_set(&name, "Zoë");
-    app_shop_short_codes_greet(&name, &text);
+    if (!app_shop_short_codes_greet(&name, &text, &error)) {
+        text = error;
+    }
     weft_write(text.ptr, text.len);
 }
 

@@ -45,9 +45,8 @@ std::string post(const std::string &url) try {
 }
 
 std::string call() {
-    actor_string_t name = weft::lend("Zoë"), result;
-    app_shop_short_codes_greet(&name, &result);
-    return weft::take(&result);
+    actor_string_t name = weft::lend("Zoë"), result, error;
+    return weft::take(app_shop_short_codes_greet(&name, &result, &error) ? &result : &error);
 }
 
 std::string special() try {

@@ -97,7 +97,7 @@ func main() {
 		defer response.Body.Close()
 		fmt.Fprintf(w, "%d %s", response.StatusCode, must(io.ReadAll(response.Body)))
 	})
-	http.HandleFunc("/call", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, callee.Greet("Zoë")) })
+	http.HandleFunc("/call", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, callee.Greet("Zoë").Ok()) })
 	http.HandleFunc("/random", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, rand.Uint64()) })
 	http.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { panic("the reason for the crash") })
 	http.HandleFunc("/special", func(w http.ResponseWriter, _ *http.Request) {

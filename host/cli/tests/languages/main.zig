@@ -54,9 +54,10 @@ fn handle(request: weft.Request) !void {
         .call => {
             var name = weft.list(actor.actor_string_t, try weft.allocator.alloc(u8, 0));
             var text: actor.actor_string_t = undefined;
-            actor.app_shop_short_codes_greet(&name, &text);
+            var reason: actor.actor_string_t = undefined;
+            if (actor.app_shop_short_codes_greet(&name, &text, &reason)) return error.EmptyNameAccepted;
             name = weft.list(actor.actor_string_t, "Zoë");
-            actor.app_shop_short_codes_greet(&name, &text);
+            if (!actor.app_shop_short_codes_greet(&name, &text, &reason)) return error.CallFailed;
             try weft.write(weft.slice(&text));
         },
         .random => try weft.print("{d} {d}", .{ arc4random(), arc4random() }),

@@ -1,8 +1,8 @@
 //! The on-disk cache of compiled machine code.
 //!
 //! The cache is the folder `aot/` in the data folder. Each entry is
-//! `<engine fingerprint>/<sha256 of the component>.cwasm`, with an HMAC in a `.mac` file next to it. Loaded machine
-//! code runs without validation, so the host loads only files whose HMAC matches its own key. Any other file is treated
+//! `<engine fingerprint>/<sha256 of the component>.cwasm`, with a MAC in a `.mac` file next to it. Loaded machine
+//! code runs without validation, so the host loads only files whose MAC matches its own key. Any other file is treated
 //! as damaged: it is deleted, and the component is compiled again.
 //!
 //! The cache has a size limit. The least recently used files are evicted first, including files of older builds.
@@ -32,6 +32,9 @@ use crate::engine::Engine;
 /// The default size limit of the cache, in bytes. A typical component compiles to 0.2 to 0.5 MB, so several thousand
 /// fit. Code that is already mapped stays usable after its file is evicted.
 pub(super) const CACHE_BYTES_MAX: u64 = 2 << 30;
+
+/// The start of a `.mac` file with a keyed BLAKE3 hash. Releases up to 0.4 wrote an HMAC-SHA256, without a prefix.
+const BLAKE3_PREFIX: &str = "blake3:";
 
 /// Machine code of all components that this host has compiled.
 pub struct AotCache {
@@ -214,13 +217,12 @@ impl AotCache {
         if !fs::metadata(path)?.is_file() {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        let mut file = File::open(path)?;
+        let file = File::open(path)?;
         let stored = match fs::read_to_string(mac_path(path)) {
             Ok(stored) => stored,
             Err(_) => return Err(io::ErrorKind::InvalidData.into()),
         };
-        let mac = hex(&self.authenticate(path, &mut file)?);
-        if mac != stored.trim() {
+        if !is_authentic(&self.key, path, &file, &stored)? {
             return Err(io::ErrorKind::InvalidData.into());
         }
         // For `trim`. If this fails, the file only looks older than it is.
@@ -228,7 +230,7 @@ impl AotCache {
         let same_file = platform::path_of_open_file(&file);
         // SAFETY: `deserialize_file` requires a file that wasmtime's compiler produced, and that does not change while
         // the component is loaded.
-        // - The HMAC that was just verified requires the host's key. `seal` creates it only for the output of the
+        // - The MAC that was just verified requires the host's key. `seal` creates it only for the output of the
         //   compile process, or for a copy from the shared cache, which has its own authentication.
         // - `same_file` refers to the verified descriptor, so renaming another file into place has no effect.
         // - Only this user can write to the folder, and the host replaces entries by renaming, never in place.
@@ -241,16 +243,38 @@ impl AotCache {
     /// Writes a file's authentication code, then moves the file into place. After a crash between the two steps, the
     /// component is compiled again.
     fn seal(&self, beside: &Path, path: &Path) -> io::Result<()> {
-        let mut file = File::open(beside)?;
-        let mac = hex(&self.authenticate(path, &mut file)?);
+        let mac = mac_of_code(&self.key, path, File::open(beside)?)?;
         fs::write(mac_path(path), mac)?;
         fs::rename(beside, path)
     }
+}
 
-    /// The authentication code of a file's bytes and of the name under which they may be loaded.
-    fn authenticate(&self, path: &Path, file: &mut File) -> io::Result<[u8; 32]> {
-        authenticate(&self.key, path, &mut buffered(file))
-    }
+/// Computes the authentication code of machine code, and of the name under which it may be loaded.
+pub(super) fn mac_of_code(key: &[u8; 32], path: &Path, code: impl io::Read) -> io::Result<String> {
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    let key = blake3::derive_key("Weft machine code", &[key, name].concat());
+
+    let mac = blake3::Hasher::new_keyed(&key).update_reader(code)?.finalize();
+    Ok(format!("{BLAKE3_PREFIX}{mac}"))
+}
+
+/// Whether `stored`, which is the text of a `.mac` file, authenticates `code` under the name of `path`.
+pub(super) fn is_authentic(
+    key: &[u8; 32],
+    path: &Path,
+    code: impl io::Read,
+    stored: &str,
+) -> io::Result<bool> {
+    let mac = if stored.starts_with(BLAKE3_PREFIX) {
+        mac_of_code(key, path, code)?
+    } else {
+        hex(&authenticate(
+            key,
+            path,
+            &mut io::BufReader::with_capacity(64 << 10, code),
+        )?)
+    };
+    Ok(mac == stored.trim())
 }
 
 /// Computes the HMAC-SHA256 of a file's name and contents. Only a holder of `key` can create it.
@@ -270,11 +294,6 @@ pub fn authenticate(key: &[u8; 32], path: &Path, bytes: &mut impl io::BufRead) -
             len => bytes.consume(len),
         }
     }
-}
-
-/// A file for [`authenticate`].
-pub(super) fn buffered<R: io::Read>(file: R) -> io::BufReader<R> {
-    io::BufReader::with_capacity(64 << 10, file)
 }
 
 /// A file of the cache.
@@ -346,6 +365,22 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn both_kinds_of_mac_cover_the_key_the_name_and_the_code() {
+        let name = Path::new("a.cwasm");
+        let released = hex(&authenticate(&[1; 32], name, &mut &b"code"[..]).unwrap());
+
+        for stored in [released, mac_of_code(&[1; 32], name, &b"code"[..]).unwrap()] {
+            let accepts = |key, name, code: &str| {
+                is_authentic(&[key; 32], Path::new(name), code.as_bytes(), &stored).unwrap()
+            };
+            assert!(accepts(1, "a.cwasm", "code"));
+            assert!(!accepts(2, "a.cwasm", "code"));
+            assert!(!accepts(1, "b.cwasm", "code"));
+            assert!(!accepts(1, "a.cwasm", "coda"));
+        }
+    }
 
     fn write(folder: &Path, name: &str, len: usize, age_s: u64) -> PathBuf {
         let path = folder.join(name);

@@ -6,8 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 use wasmparser::component_types::{ComponentEntityType, ComponentItem};
-use wasmparser::types::TypesRef;
-use wasmparser::{Parser, Payload, Validator};
+use wasmparser::types::{Types, TypesRef};
+use wasmparser::{Parser, Payload, ValidPayload, Validator};
 use wasmtime::component::Component;
 use weft_compose::release::{Feature, Requirement};
 use wit_parser::decoding::{DecodedWasm, decode};
@@ -128,6 +128,18 @@ fn has_function(types: TypesRef<'_>, instance: Option<&ComponentItem>, function:
     }
 }
 
+/// Returns the types of a component. The bodies of its functions are left to the compiler, because they take long to validate.
+fn types_of(component: &[u8]) -> Option<Types> {
+    let mut validator = Validator::new_with_features(FEATURES);
+    let mut outermost = None;
+    for payload in Parser::new(0).parse_all(component) {
+        if let ValidPayload::End(types) = validator.payload(&payload.ok()?).ok()? {
+            outermost = Some(types);
+        }
+    }
+    outermost
+}
+
 /// Whether a component defines a tag, without which it cannot throw an exception.
 fn has_exceptions(component: &[u8]) -> bool {
     let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
@@ -202,8 +214,7 @@ impl Description {
         let DecodedWasm::Component(resolve, world) = decode(&component.bytes).ok()? else {
             return None;
         };
-        let mut validator = Validator::new_with_features(FEATURES);
-        let types = validator.validate_all(&component.bytes).ok()?;
+        let types = types_of(&component.bytes)?;
         let types = types.as_ref();
         let imported = |interface: &str, function: &str| {
             has_function(types, types.component_item_for_import(interface), function)

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use weft_os::files::{make_folder, random_key, write_once};
 
-use super::aot::{CACHE_BYTES_MAX, authenticate, buffered, files, mac_path, trim};
+use super::aot::{CACHE_BYTES_MAX, files, is_authentic, mac_of_code, mac_path, trim};
 use super::compile::WALL_TIME_MAX;
 use super::functions::FunctionCache;
-use crate::digest::{Digest, hex};
+use crate::digest::Digest;
 
 /// How often a lock that another host holds is tried again.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -103,7 +103,9 @@ impl SharedCode {
         let (stored, code) = (fs::read_to_string(mac_path(&path)).ok()?, fs::read(&path).ok()?);
         // For `trim`. If this fails, the file only looks older than it is.
         let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
-        (hex(&authenticate(&self.key, &path, &mut &code[..]).ok()?) == stored.trim()).then_some(code)
+        is_authentic(&self.key, &path, &code[..], &stored)
+            .ok()?
+            .then_some(code)
     }
 
     /// Stores machine code without a lock. Two processes that store it at once write the same bytes.
@@ -111,7 +113,7 @@ impl SharedCode {
         let path = self.path(fingerprint, key);
         make_folder(&self.folder.join(fingerprint))?;
         let beside = path.with_extension(format!("{}.new", std::process::id()));
-        let mac = hex(&authenticate(&self.key, &path, &mut &*code)?);
+        let mac = mac_of_code(&self.key, &path, code)?;
         let written = fs::write(&beside, code)
             .and_then(|()| fs::write(mac_path(&path), mac))
             .and_then(|()| fs::rename(&beside, &path));
@@ -170,12 +172,7 @@ impl Entry<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             copied => copied?,
         };
-        let mac = hex(&authenticate(
-            &self.shared.key,
-            &self.path,
-            &mut buffered(File::open(to)?),
-        )?);
-        if mac != stored.trim() {
+        if !is_authentic(&self.shared.key, &self.path, File::open(to)?, &stored)? {
             tracing::warn!(path = %self.path.display(), "shared machine code is damaged: recompiling");
             fs::remove_file(to)?;
             return Ok(false);
@@ -193,8 +190,8 @@ impl Entry<'_> {
     pub fn put(&self, from: &Path) -> io::Result<()> {
         let beside = self.path.with_extension("new");
         fs::copy(from, &beside)?;
-        let mac = authenticate(&self.shared.key, &self.path, &mut buffered(File::open(&beside)?))?;
-        fs::write(mac_path(&self.path), hex(&mac))?;
+        let mac = mac_of_code(&self.shared.key, &self.path, File::open(&beside)?)?;
+        fs::write(mac_path(&self.path), mac)?;
         fs::rename(&beside, &self.path)?;
         trim(&self.shared.folder, CACHE_BYTES_MAX, &self.path);
         let is_abandoned = |used: SystemTime| used.elapsed().is_ok_and(|age| age > ABANDONED_AGE);

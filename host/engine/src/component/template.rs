@@ -9,7 +9,6 @@
 
 use std::ops::Range;
 
-use sha2::{Digest as _, Sha256};
 use wasm_encoder::{ConstExpr, DataCountSection, DataSection, Encode as _, RawSection, Section as _};
 use wasmparser::{Chunk, DataKind, Operator, Parser, Payload, TypeRef};
 
@@ -98,9 +97,10 @@ impl<'a> Template<'a> {
             return None;
         }
         let around = [&component[..section.start], &component[section.end..]];
-        let mut hash = Sha256::new_with_prefix(format!("template {image:?}"));
+        let mut hash = blake3::Hasher::new();
+        hash.update(format!("template {image:?}").as_bytes());
         for part in [around[0], &module.with_data(image.start, &[]), around[1]] {
-            hash.update((part.len() as u64).to_le_bytes());
+            hash.update(&(part.len() as u64).to_le_bytes());
             hash.update(part);
         }
         Some(Self {

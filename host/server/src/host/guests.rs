@@ -107,6 +107,7 @@ impl Guests {
             metrics: setup.metrics().clone(),
             active: Arc::default(),
             push: self.invoker.push.clone(),
+            awaits_build: config.purpose == Purpose::Development,
         });
         super::metrics::observe_requests(setup.metrics(), &handler, workers.clone());
         Ok(Ingress::new(

@@ -26,7 +26,7 @@ answers() {
 case $1 in
 rust)
     source=api/src/main.rs
-    call='/let text =/c let word = weft_sdk::secrets::get("word")?; let text = app::shop::short_codes::greet(&format!("{path} {word:?}"));'
+    call='/let text =/c let word = weft_sdk::secrets::get("word")?; let text = app::shop::short_codes::greet(&format!("{path} {word:?}"))?;'
     ;;
 js | ts)
     source=api/app.$1

@@ -16,6 +16,7 @@ use crate::app::overrides::Overrides;
 use crate::app::source::{self, RegistryArgs};
 use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::client::applied::wait_until_applied;
+use crate::commands::develop::project::warn_of_newer_sources;
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
@@ -161,6 +162,7 @@ pub(crate) fn prepare(
     output: Output,
 ) -> Result<Prepared, Failure> {
     let (mut deployment, source) = files::one(file, overrides, registries)?;
+    warn_of_newer_sources(file, &deployment.manifest);
     files::check(&deployment, &source)?;
     let mut text = source.text.clone();
     if deployment.by == BY_COMPONENT

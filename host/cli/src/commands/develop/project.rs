@@ -10,6 +10,7 @@ mod answers;
 mod build;
 mod build_lock;
 mod compile;
+mod databases;
 mod dev;
 mod draft;
 mod fakes;
@@ -32,6 +33,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+pub(crate) use self::build::warn_of_newer_sources;
 pub(super) use self::host::secrets_of_worker;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;

@@ -47,6 +47,74 @@ async fn static_files_are_reloaded_even_if_git_ignores_them() {
     }
 }
 
+#[tokio::test]
+async fn requests_get_503_until_the_first_build_is_served() {
+    let project = Folder::of(HELLO);
+    project.write(
+        "app.yaml",
+        &APP.replace("actor: web }", "actor: web, path: /web }"),
+    );
+    project.write("src/step", "until [ -e go ]; do sleep 0.05; done");
+    let mut dev = project.open("weft dev");
+
+    let line = dev.wait_for("listening on");
+    let address = line.split(['/', ';']).find_map(|word| word.parse().ok()).unwrap();
+    assert_eq!(
+        get(address, "/web").await.problem(),
+        (503, "not-built".to_owned())
+    );
+
+    project.write("go", "");
+    assert_eq!(
+        get(dev.served(), "/").await.problem(),
+        (404, "no-route".to_owned())
+    );
+}
+
+#[test]
+fn comment_in_the_manifest_reads_no_component() {
+    // A custom section of 16 MiB makes the component larger than everything else that the processes read.
+    let padding = r"printf '\000\200\200\200\010' >>web.wasm; head -c 16777216 /dev/zero >>web.wasm";
+    let manifest = APP.replace("$name.wasm web.wasm", &format!("$name.wasm web.wasm; {padding}"));
+    let project = Folder::of(HELLO);
+    project.write("app.yaml", &manifest);
+    let mut dev = project.open("sh -c 'echo $$ >pid; exec weft dev'");
+    dev.served();
+
+    let read_len = || -> u64 {
+        let lines = project.run("dev=$(cat pid); for id in $dev $(cat /proc/$dev/task/$dev/children); do grep rchar /proc/$id/io; done");
+        lines.split_whitespace().flat_map(str::parse::<u64>).sum()
+    };
+    let before = read_len();
+    project.write("app.yaml", &format!("{manifest}# A comment.\n"));
+    dev.served();
+
+    let len = read_len() - before;
+    assert!(before > 16 << 20 && len < 4 << 20, "{before} and {len} bytes");
+}
+
+#[test]
+fn deploy_warns_only_of_an_edit_that_was_not_built() {
+    let project = Folder::of(HELLO);
+    let host = crate::support::Weft::start(&[], &[]);
+    for (act, warns) in [
+        ("weft build", false),
+        ("touch -t 202001010000 web.wasm", false),
+        ("echo >>src/step", true),
+        ("cp $GUESTS/hello.wasm web.wasm", false),
+    ] {
+        let told = project.run(&format!(
+            "{act}; weft deploy app.yaml --data {:?}",
+            host.data.path()
+        ));
+        assert_eq!(
+            told.contains("is newer than the build of web"),
+            warns,
+            "{act}: {told}"
+        );
+    }
+}
+
 mod slow {
     use super::*;
 

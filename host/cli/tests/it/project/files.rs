@@ -87,7 +87,7 @@ fn bash_completes_names_with_a_colon() {
         ("wit add weft : s", "sql sql-batch sql-timeout"),
         (
             "wit add weft :",
-            "sql calls keyvalue sql-batch sql-timeout passwords",
+            "sql calls keyvalue sql-batch sql-timeout passwords awaited",
         ),
         ("wit li", "list"),
     ] {

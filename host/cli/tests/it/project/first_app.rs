@@ -54,5 +54,17 @@ mod languages {
             }
         }
         dev.wait_for("codes.greet");
+
+        let (Ok(output) | Err(output)) = dev.interrupt();
+        let (_, after_first_build) = output.split_once("serving").unwrap();
+        for line in after_first_build
+            .lines()
+            .filter(|line| line.contains("Compiling"))
+        {
+            assert!(
+                line.contains(" api ") || line.contains(" codes "),
+                "`weft add` has compiled a dependency: {line}"
+            );
+        }
     }
 }

@@ -91,7 +91,7 @@ fn check_compile_error(project: &Folder, dev: &mut Terminal, language: &str) {
         dev.wait_for("waiting for a change");
         project.write(&file, &source.replace("_greet(", "_great("));
         dev.wait_for("requires these functions");
-        dev.wait_for("void exports_app_shop_short_codes_greet(actor_string_t *name, actor_string_t *ret);");
+        dev.wait_for("bool exports_app_shop_short_codes_greet(actor_string_t *name, actor_string_t *ret, actor_string_t *err);");
     }
 }
 

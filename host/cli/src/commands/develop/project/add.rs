@@ -86,7 +86,7 @@ pub(super) fn run(add: &Add, output: Output) -> Result<(), Failure> {
         package: own,
         app: manifest.app.value.app(),
         actor,
-        flags: ["callee"]
+        flags: [if add.provider { "provider" } else { "callee" }]
             .into_iter()
             .chain(has_versions.then_some("versions"))
             .collect(),

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Instant, SystemTime};
 
@@ -159,7 +159,7 @@ pub(super) fn build_all(
                 ""
             };
             scanner
-                .digest(&component)
+                .digest_of_output(&component)
                 .map(|built| format!("{inputs}{sdk} {built}{folder}\n"))
         };
         // Without cargo's list of inputs, only cargo can tell whether the component is current.
@@ -182,6 +182,32 @@ pub(super) fn build_all(
         is_current &= is_certain;
     }
     Ok(is_current)
+}
+
+/// Warns of each actor in the manifest `file` whose sources were edited after its build.
+pub(crate) fn warn_of_newer_sources(file: &Path, manifest: &Manifest) {
+    let project = Project {
+        manifest: file.to_owned(),
+    };
+    let mut scanner = Scanner::new(&project);
+    let modified = |file: &Path| file.metadata().and_then(|about| about.modified()).ok();
+
+    for target in targets(manifest) {
+        let output = project.path(&target.file);
+        let Some(built) = modified(&output) else { continue };
+        let sources = scan(&project, &target, &mut scanner).unwrap_or_default();
+
+        // A checkout changes times without an edit, and a build without `weft` leaves an old stamp.
+        let stamp = fs::read_to_string(output.with_added_extension("stamp")).unwrap_or_default();
+        let is_stamped = stamp.starts_with(&inputs_digest(&project, &target, &sources).to_string());
+        if !is_stamped && let Some(newer) = sources.keys().find(|source| modified(source) > Some(built)) {
+            print_stderr(&format!(
+                "weft: warning: {} is newer than the build of {}: run `weft build` to include the change",
+                newer.display(),
+                target.name
+            ));
+        }
+    }
 }
 
 /// Whether no source was saved during a build. Otherwise it is unknown which version the build has read. The lists can differ

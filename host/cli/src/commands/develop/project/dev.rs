@@ -240,7 +240,7 @@ impl Watcher<'_> {
         self.watch(inputs_of_compilers(project, &manifest, is_current.is_err()))?;
         self.is_stale = !is_current?;
         let built = Instant::now();
-        let mut deployment = fakes.deployment(project, manifest, &text)?;
+        let mut deployment = fakes.deployment(project, manifest, &text, &mut self.scanner.components)?;
         drop(lock);
         self.hold_migrations(&mut deployment);
         let advice = self.missing_fakes(&deployment.manifest)?;

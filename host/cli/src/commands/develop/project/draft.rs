@@ -110,16 +110,19 @@ impl Draft {
         }
     }
 
-    /// Edits a file. If that is not possible, the hint `by_hand` tells the user how to make the edit.
-    pub(super) fn edit(&mut self, file: &str, by_hand: String, edit: impl FnOnce(&str) -> Option<String>) {
+    /// The text of a file, with the pending changes.
+    pub(super) fn text(&self, file: &str) -> Option<String> {
         let path = self.project.path(file);
-        let text = self
-            .files
+        self.files
             .get(&path)
             .cloned()
-            .or_else(|| fs::read_to_string(&path).ok());
-        match text.and_then(|text| edit(&text)) {
-            Some(edited) => drop(self.files.insert(path, edited)),
+            .or_else(|| fs::read_to_string(&path).ok())
+    }
+
+    /// Edits a file. If that is not possible, the hint `by_hand` tells the user how to make the edit.
+    pub(super) fn edit(&mut self, file: &str, by_hand: String, edit: impl FnOnce(&str) -> Option<String>) {
+        match self.text(file).and_then(|text| edit(&text)) {
+            Some(edited) => self.write(file, edited),
             None => self.hints.push(by_hand),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,13 +17,15 @@ use weft_compose::{ActorName, Capability, LinkTarget, Manifest, NameError, Provi
 use weft_control_plane::config::Deployment;
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
+use weft_project::components::Components;
 
+use super::databases::Databases;
 use super::{Project, answers};
-use crate::app::files;
 use crate::app::generate::embedded_provider;
 use crate::app::manifest_text::ManifestText;
 use crate::app::provider_world::ProviderWorld;
 use crate::app::source::RegistryArgs;
+use crate::app::{files, preview1};
 use crate::client::admin::AdminClient;
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
@@ -110,8 +113,12 @@ impl Fakes {
         self.fakes.iter().any(|(faked, _)| faked == name)
     }
 
-    /// Changes a manifest so that it needs no server and no other app, and that faked actors are neither built nor read.
-    pub(super) fn isolate(&self, manifest: &mut Manifest) -> Result<(), Failure> {
+    /// Changes a manifest so that it needs none of its servers and no other app, and that faked actors are neither built nor read.
+    pub(super) fn isolate(
+        &self,
+        manifest: &mut Manifest,
+        databases: &mut Databases<'_>,
+    ) -> Result<(), Failure> {
         self.replace_custom_providers(manifest, &|_| true)
             .map_err(|error| Failure::new(Exit::Input, &error))?;
         let adopted = adopt(manifest, &|_| true).map_err(|error| Failure::new(Exit::Input, &error))?;
@@ -157,6 +164,9 @@ impl Fakes {
                     "weft: {name} runs its real program; `--fake {name}=FILE` replaces it"
                 ));
             } else if !(is_single_host(&backend) || backend == LATTICE || self.keep.contains(name)) {
+                if backend == "postgres" && databases.replace(provider)? {
+                    continue;
+                }
                 *provider = Provider {
                     migrations: provider.migrations.take(),
                     ..embedded_provider(provider.name.value.clone(), provider.capability)
@@ -214,9 +224,13 @@ impl Fakes {
         project: &Project,
         manifest: Manifest,
         text: &ManifestText,
+        known: &mut Components,
     ) -> Result<Deployment, Failure> {
         let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
-        let mut deployment = files::with_components(manifest, text, &project.manifest, &registries)?;
+        let mut deployment =
+            files::with_components_from(manifest, text, &project.manifest, &registries, |file| {
+                known.get(file, preview1::read).map(Arc::unwrap_or_clone)
+            })?;
         // Process components first, because a file of answers gets its types from the components that call it.
         let mut fakes = Vec::from_iter(&self.fakes);
         fakes.sort_by_key(|(_, file)| !files::is_component(file));
@@ -242,7 +256,7 @@ impl Fakes {
                     });
             }
         }
-        files::check(&deployment, text)?;
+        files::check_with(&deployment, text, known)?;
         Ok(deployment)
     }
 

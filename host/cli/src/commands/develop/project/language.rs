@@ -43,7 +43,7 @@ pub(super) struct Values<'a> {
     pub(super) app: &'a str,
     pub(super) package: PackageName,
     pub(super) actor: &'a str,
-    /// The flags for `#if`: either `http` or `callee`, the names of capabilities, and `versions`.
+    /// The flags for `#if`: `http`, `callee` or `provider`, the names of capabilities and crates, and `versions`.
     pub(super) flags: Vec<&'a str>,
 }
 
@@ -85,6 +85,21 @@ impl Values<'_> {
 
 /// The dependency through which a workspace gets the SDK.
 const RUST_SDK: &str = r#"weft-sdk = { path = ".weft-sdk/rust-actor" }"#;
+
+/// The crates that each new actor gets, if its workspace has them. Cargo would compile them again for an actor that enables fewer
+/// of their features.
+const RUST_CRATES: [&str; 4] = ["axum", "futures", "log", "serde"];
+
+/// Whether the manifest of a workspace lists the crate `name` for its members.
+fn declares(workspace: &str, name: &str) -> bool {
+    let section = workspace
+        .lines()
+        .skip_while(|line| line.trim() != "[workspace.dependencies]")
+        .skip(1);
+    section
+        .take_while(|line| !line.starts_with('['))
+        .any(|line| line.split([' ', '=']).next() == Some(name))
+}
 
 /// Adds the SDK to a workspace that was created without it.
 fn with_rust_sdk(workspace: &str) -> Option<String> {
@@ -144,6 +159,12 @@ impl Language {
         for (file, template) in self.shared_files() {
             draft.provide(file, values.fill(template));
         }
+        let workspace = draft.text("Cargo.toml").unwrap_or_default();
+        values.flags.extend(
+            RUST_CRATES
+                .into_iter()
+                .filter(|name| is_http || declares(&workspace, name)),
+        );
         for (file, template) in self.actor_files(is_http) {
             draft.create(&format!("{actor}/{file}"), values.fill(template))?;
         }
@@ -232,13 +253,9 @@ impl Language {
     /// A template of the lines that call a new actor.
     pub(super) fn call(self) -> &'static str {
         match self {
-            Self::Rust => "    let text = {{package-path}}::{{snake}}::greet(\"you\");",
-            Self::Js | Self::Ts => {
-                "    import { greet } from '{{package}}/{{actor}}';\n    const text = greet('you');"
-            }
-            Self::Python => {
-                "    from wit_world.imports import {{snake}}\n    text = {{snake}}.greet(\"you\")"
-            }
+            Self::Rust => template!("rust/call.rs"),
+            Self::Js | Self::Ts => template!("js/call.js"),
+            Self::Python => template!("python/call.py"),
             Self::Go => template!("go/call.go"),
             Self::C => template!("c/call.c"),
             Self::Cpp => template!("cpp/call.cpp"),

@@ -4,16 +4,17 @@
 //! in container volumes.
 
 use std::collections::{BTreeMap, HashMap};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
 
 use ignore::WalkBuilder;
 use ignore::gitignore::GitignoreBuilder;
 use weft_compose::manifest::{Actor, ComponentRef};
 use weft_engine::digest::Digest;
+use weft_project::components::Components;
+use weft_project::file_version::FileVersion;
 
 use super::Project;
+use crate::app::{files, preview1};
 use crate::failure::{Exit, Failure};
 
 /// Build outputs and temporary files of editors. Like hidden files, they are ignored even without a `.gitignore`.
@@ -35,24 +36,22 @@ const IGNORED: [&str; 12] = [
 const FILES_MAX: usize = 200_000;
 /// The size of the largest file that is hashed. A larger file is compared by its size and timestamps.
 const HASHED_LEN_MAX: u64 = 64 << 20;
-/// The coarsest timestamp resolution of any file system. Within this time, a file can change and keep its timestamps.
-const CLOCK_STEP: Duration = Duration::from_secs(2);
 
 pub(super) type Files = BTreeMap<PathBuf, Digest>;
 
 /// Computes the digests of files, and reads a file again only if its size or timestamps have changed.
 pub(super) struct Scanner<'p> {
     project: &'p Project,
-    known: HashMap<PathBuf, (Version, Digest)>,
+    known: HashMap<PathBuf, (FileVersion, Digest)>,
+    pub(super) components: Components,
 }
-
-type Version = (u64, SystemTime, i64, i64);
 
 impl<'p> Scanner<'p> {
     pub(super) fn new(project: &'p Project) -> Self {
         Self {
             project,
             known: HashMap::new(),
+            components: Components::default(),
         }
     }
 
@@ -115,22 +114,31 @@ impl<'p> Scanner<'p> {
         Ok(files)
     }
 
+    /// Like [`Self::digest`], but keeps a component for the deploy that follows its build.
+    pub(super) fn digest_of_output(&mut self, file: &Path) -> Option<Digest> {
+        if files::is_component(file)
+            && let Ok(component) = self.components.get(file, preview1::read)
+        {
+            return Some(component.digest);
+        }
+        self.digest(file)
+    }
+
     /// Returns the digest of a file, or `None` if the path is not a readable file.
     pub(super) fn digest(&mut self, file: &Path) -> Option<Digest> {
-        let about = file.metadata().ok().filter(|about| about.is_file())?;
-        let modified = about.modified().ok()?;
-        let version = (about.len(), modified, about.ctime(), about.ctime_nsec());
+        let version = FileVersion::of(file)?;
+        let is_settled = version.is_settled();
         if let Some((_, digest)) = self.known.get(file).filter(|(known, _)| *known == version) {
             return Some(*digest);
         }
-        let digest = match about.len() {
+        let digest = match version.len {
             ..=HASHED_LEN_MAX => Digest::of(&std::fs::read(file).ok()?),
             _ => Digest::of(format!("{version:?}").as_bytes()),
         };
         if self.known.len() > 2 * FILES_MAX {
             self.known.clear();
         }
-        if !modified.elapsed().is_ok_and(|age| age < CLOCK_STEP) {
+        if is_settled {
             self.known.insert(file.to_owned(), (version, digest));
         }
         Some(digest)

@@ -12,13 +12,15 @@ use std::time::{Duration, Instant};
 use http::Method;
 use weft_api::{Changed, PutFault};
 use weft_compose::injection::DURATION_MAX;
+use weft_project::runners::{self, Plan};
 
 use super::build::build_all;
 use super::build_lock::BuildLock;
+use super::databases::Databases;
 use super::fakes::FakeArgs;
 use super::host::{LocalHost, read_env};
 use super::process::{Process, catch_signals};
-use super::sources::{Files, Scanner};
+use super::sources::Scanner;
 use super::{Project, ProjectArgs, sdk};
 use crate::app::files;
 use crate::app::overrides::Overrides;
@@ -34,7 +36,9 @@ use crate::output::{Output, print_stderr};
         Builds the project, serves it on a free port, and runs the test command. WEFT_URL contains the\n\
         app's address, and WEFT_DATA points other `weft` commands at the test host. The exit code is the\n\
         exit code of the test command.\n\n\
-        It first replays the recordings that `weft replay --save` has written to tests/."
+        A provider on Postgres gets an empty database on the server in WEFT_TEST_POSTGRES, or else on a\n\
+        temporary server if Postgres is installed.\n\n\
+        The command first replays the recordings that `weft replay --save` has written to tests/."
 )]
 pub(crate) struct Test {
     /// Command that runs the tests; by default each of `cargo test --workspace`, `npm test`, `pytest`,
@@ -60,8 +64,7 @@ pub(crate) struct Test {
 pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let (project, started) = (test.project.find()?, Instant::now());
     let recordings = replay::saved_in(&project.path("tests"));
-    let commands = commands(&project, &test.command)?;
-    if commands.is_empty() && recordings.is_empty() {
+    if plan(&project, &test.command)?.commands.is_empty() && recordings.is_empty() {
         return Err(Failure::text(
             Exit::Usage,
             "no tests were found: pass the test command, as in `weft test -- ./check.sh`",
@@ -72,20 +75,27 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let lock = BuildLock::acquire(&project)?;
     let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
     let fakes = test.fakes.of(&manifest);
-    fakes.isolate(&mut manifest)?;
-    build_all(&project, &lock, &manifest, &mut Scanner::new(&project), false)?;
+    // The host is declared later, so it stops before its databases are dropped.
+    let mut databases = Databases::new(&project);
+    fakes.isolate(&mut manifest, &mut databases)?;
+    let mut scanner = Scanner::new(&project);
+    build_all(&project, &lock, &manifest, &mut scanner, false)?;
+
+    // The commands for Python depend on the modules that the build has generated.
+    let Plan { commands, uncovered } = plan(&project, &test.command)?;
     let replayed = if recordings.is_empty() || replay(test, &project, &lock, &recordings, output)? {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     };
     if commands.is_empty() {
+        warn_of(&uncovered);
         return Ok(replayed);
     }
     // The tests need the crate even if fakes have replaced all actors in Rust.
     sdk::update_rust(&project)?;
-    let deployment = fakes.deployment(&project, manifest.clone(), &text)?;
-    drop(lock);
+    let deployment = fakes.deployment(&project, manifest.clone(), &text, &mut scanner.components)?;
+    drop((lock, scanner));
 
     let data = tempfile::Builder::new()
         .prefix("weft-test-")
@@ -123,6 +133,7 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
             failed = failed.or(Some((status, command.get_program().to_owned())));
         }
     }
+    warn_of(&uncovered);
     if let Some((_, program)) = failed.as_ref().filter(|_| has_several) {
         print_stderr(&format!("weft: the tests of `{}` have failed", program.display()));
     }
@@ -130,6 +141,16 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
         print_stderr("weft: a saved recording has failed; its replay is above the output of the other tests");
     }
     Ok(failed.map_or(replayed, |(status, _)| exit_code(status)))
+}
+
+fn warn_of(uncovered: &[PathBuf]) {
+    for folder in BTreeSet::from_iter(uncovered.iter().filter_map(|file| file.parent())) {
+        print_stderr(&format!(
+            "weft: warning: some tests in {} may not have run, because the project's own test commands do not cover them: \
+             run them with `weft test -- COMMAND`",
+            Path::new(".").join(folder).display()
+        ));
+    }
 }
 
 /// The exit code after a test command has failed.
@@ -172,129 +193,25 @@ fn faults(test: &Test) -> Result<Vec<PutFault>, Failure> {
         .collect()
 }
 
-/// A program that runs the tests of one language.
-struct Runner {
-    /// The end of the name of a file in `tests/` that selects this runner.
-    ending: &'static str,
-    /// The file that a project in this language has.
-    project_file: Option<&'static str>,
-    /// Whether a file with this name, in any folder, may contain tests.
-    has_tests: fn(&str) -> bool,
-    words: &'static [&'static str],
-}
-
-impl Runner {
-    fn command(&self, project: &Project) -> Command {
-        let mut command = Command::new(self.words[0]);
-        command.args(&self.words[1..]).current_dir(project.path("."));
-        command
-    }
-}
-
-const RUNNERS: [Runner; 5] = [
-    Runner {
-        ending: ".rs",
-        project_file: Some("Cargo.toml"),
-        has_tests: |name| name.ends_with(".rs"),
-        words: &["cargo", "test", "--workspace", "--no-fail-fast"],
-    },
-    Runner {
-        ending: ".js",
-        project_file: Some("package.json"),
-        has_tests: |name| name.ends_with(".test.js"),
-        words: &["npm", "test"],
-    },
-    Runner {
-        ending: ".py",
-        project_file: Some("requirements.txt"),
-        has_tests: |name| name.ends_with("_test.py") || name.starts_with("test_") && name.ends_with(".py"),
-        words: &["pytest", "--quiet"],
-    },
-    Runner {
-        ending: "_test.go",
-        project_file: Some("go.mod"),
-        has_tests: |name| name.ends_with("_test.go"),
-        words: &["go", "test", "-count=1", "./..."],
-    },
-    Runner {
-        ending: "_test.sh",
-        project_file: None,
-        has_tests: |_| false,
-        words: &[
-            "sh",
-            "-ec",
-            r#"for test in tests/*_test.sh; do echo "$test"; sh -e "$test"; done"#,
-        ],
-    },
-];
-
-/// Returns the given command, or else a command for each language in which the project has tests.
-fn commands(project: &Project, given: &[OsString]) -> Result<Vec<Command>, Failure> {
+/// Plans the given command, or else a command for each language in which the project has tests.
+fn plan(project: &Project, given: &[OsString]) -> Result<Plan, Failure> {
     if let Some((program, args)) = given.split_first() {
         let mut command = Command::new(program);
         command.args(args);
-        return Ok(vec![command]);
+        return Ok(Plan {
+            commands: vec![command],
+            ..Plan::default()
+        });
     }
-    let files = Scanner::new(project).scan(&[project.path(".")])?;
-    let name_of = |file: &PathBuf| {
-        file.file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned()
-    };
-    let folder = project.path("tests");
-    let in_tests = Vec::from_iter(
+
+    let folder = project.path(".");
+    let files = Scanner::new(project).scan(std::slice::from_ref(&folder))?;
+    let files = Vec::from_iter(
         files
             .keys()
-            .filter(|file| file.parent() == Some(&folder))
-            .map(name_of),
+            .map(|file| file.strip_prefix(&folder).unwrap_or(file)),
     );
-    let is_of_project = |runner: &&Runner| {
-        runner
-            .project_file
-            .is_some_and(|file| project.path(file).exists())
-    };
-    let first = RUNNERS
-        .iter()
-        .find(|runner| in_tests.iter().any(|name| name.ends_with(runner.ending)))
-        .or_else(|| RUNNERS[..3].iter().find(is_of_project));
-    let is_wanted = |runner: &&Runner| {
-        first.is_some_and(|first| first.ending == runner.ending)
-            || is_of_project(runner) && files.keys().any(|file| (runner.has_tests)(&name_of(file)))
-            || runner.project_file.is_none() && in_tests.iter().any(|name| name.ends_with(runner.ending))
-    };
-    let commands_of = |runner: &Runner| match runner.ending {
-        ".py" => commands_for_python(project, runner, &files),
-        _ => vec![runner.command(project)],
-    };
-    Ok(RUNNERS.iter().filter(is_wanted).flat_map(commands_of).collect())
-}
-
-/// Runs the unit tests of each actor apart from the other tests, because the SDK imports that actor's generated modules.
-fn commands_for_python(project: &Project, runner: &Runner, files: &Files) -> Vec<Command> {
-    let actor_of = |file: &PathBuf| {
-        let folder = project.path(".");
-        let first = file.strip_prefix(folder).unwrap_or(file).iter().next()?;
-        let has_types = project.path("types").join(first).join("wit_world").is_dir();
-        has_types.then(|| first.to_string_lossy().into_owned())
-    };
-    let is_test =
-        |file: &&PathBuf| (runner.has_tests)(&file.file_name().unwrap_or_default().to_string_lossy());
-    let places = BTreeSet::from_iter(files.keys().filter(is_test).map(actor_of));
-    let (mut commands, mut others) = (Vec::new(), runner.command(project));
-    for actor in places.iter().flatten() {
-        let own = [format!("types/{actor}"), "lib".to_owned(), actor.clone()].map(PathBuf::from);
-        let given = env::var_os("PYTHONPATH");
-        let paths = env::join_paths(own.into_iter().chain(given.iter().flat_map(env::split_paths)));
-        let mut command = runner.command(project);
-        command.arg(actor).envs(paths.map(|paths| ("PYTHONPATH", paths)));
-        commands.push(command);
-        others.args(["--ignore", actor]);
-    }
-    if commands.is_empty() || places.contains(&None) {
-        commands.push(others);
-    }
-    commands
+    runners::plan(&folder, &files).map_err(|error| Failure::new(Exit::Input, &error))
 }
 
 fn set_environment(command: &mut Command, project: &Project, url: &str, data: &Path) {

@@ -136,6 +136,13 @@ pub(super) const PACKAGES: &[Package] = &[
         about: "password hashes: Argon2id, bcrypt, PBKDF2 and scrypt",
     },
     Package {
+        name: "weft:awaited",
+        version: "0.1.0",
+        interfaces: &["awaited-calls"],
+        files: files!("weft-awaited", "weft-calls", "io"),
+        about: "calls of other actors that overlap, for languages whose SDK lacks them",
+    },
+    Package {
         name: "wasi:cli",
         version: WASI,
         interfaces: &["environment"],
