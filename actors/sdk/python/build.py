@@ -7,14 +7,18 @@ files into that interpreter.
 
 import ast
 import hashlib
+import json
 import os
 import pickle
 import re
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
+
+import stubs
 
 SDK = Path(__file__).resolve().parent
 VENV = Path(".venv").resolve()
@@ -45,6 +49,7 @@ INTERFACES = {
     "": ["wasi:cli/environment@0.2.10", "wasi:cli/stderr@0.2.10", "wasi:http/outgoing-handler@0.2.10"],
     "_tracer": ["wasi:otel/tracing@0.2.0-rc.2", "wasi:otel/metrics@0.2.0-rc.2"],
     "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
+    "calls": ["weft:awaited/awaited-calls@0.1.0"],
     "config": ["wasi:config/store@0.2.0-rc.1"],
     "dbapi": ["weft:sql/database@0.1.0"],
     "jobs": ["weft:calls/jobs@0.1.0"],
@@ -173,14 +178,28 @@ def files_of_packages(names: set[str]) -> list[str]:
     return sorted({root for name in needed for root in roots[name]} - {"__pycache__"})
 
 
-def build_interpreter(actor: str, cache: Path, wit: dict[str, bytes], modules: list[str]) -> None:
+def write_files(folder: Path, files: dict[str, bytes]) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(text)
+
+
+def resolved(program: str, wit: dict[str, bytes]) -> Any:
+    """Returns the types of the actor's world, and a digest that ignores the WIT which this world does not use."""
+    with tempfile.TemporaryDirectory() as folder:
+        write_files(Path(folder, "wit"), wit)
+        command = [os.path.abspath(program), "resolve-world", "wit", WORLD]
+        done = subprocess.run(command, cwd=folder, stdout=subprocess.PIPE)
+    return json.loads(done.stdout) if done.returncode == 0 else sys.exit(1)
+
+
+def build_interpreter(actor: str, cache: Path, wit: dict[str, bytes], world: Any, modules: list[str]) -> None:
     print(f"preparing the interpreter with the packages of {actor}; later builds reuse it", file=sys.stderr)
     shutil.rmtree(cache, ignore_errors=True)
     packages = files_of_packages({module.split(".")[0] for module in modules} | {"tzdata"})
-    config = f"MODULES = {modules!r}\nPACKAGES = {packages!r}\n".encode()
-    for name, text in {**{f"wit/{name}": text for name, text in wit.items()}, "config/weft_config.py": config}.items():
-        (cache / name).parent.mkdir(parents=True, exist_ok=True)
-        (cache / name).write_bytes(text)
+    config = f"MODULES = {modules!r}\nPACKAGES = {packages!r}\nNAMES = {NAMES!r}\nWORLD = {world!r}\n"
+    write_files(cache / "config", {"weft_config.py": config.encode()})
+    write_files(cache / "wit", wit)
     os.environ["VIRTUAL_ENV"] = str(VENV)
     tool = [PYTHON, str(VENV / "bin/componentize-py"), "--quiet", "--wit-path", str(cache / "wit"), "--world", WORLD]
     tool += [f"--import-interface-name={interface}={name}" for interface, name in NAMES.items()]
@@ -188,6 +207,7 @@ def build_interpreter(actor: str, cache: Path, wit: dict[str, bytes], modules: l
     (site_packages() / "weft-sdk.pth").write_text(f"{SDK}\n")
     shutil.rmtree(f"types/{actor}", ignore_errors=True)
     run(*tool, "bindings", f"types/{actor}")
+    stubs.adapt(Path("types", actor, "wit_world"))
     paths = ["-p", str(cache / "config"), "-p", str(SDK)]
     run(*tool, "componentize", *paths, "weft_boot", "--output", str(cache / "interpreter.wasm"))
     # Wizer removes every export with the name of the function that it calls, but the core module's export must stay.
@@ -229,9 +249,10 @@ def build(actor: str) -> None:
     present = {path.name.split(".")[0] for folder in (site_packages(), SDK) for path in folder.iterdir()}
     packages = sorted({module.split(".")[0] for module in modules} & present)
     sdk = list(files_in(SDK / "weft_sdk", SDK / "weft_boot").values())
-    key = hashlib.sha256(repr([installed, wit, packages, sdk, Path(__file__).read_bytes()]).encode()).hexdigest()
+    world = resolved(program, wit)
+    key = hashlib.sha256(repr([installed, world, packages, sdk, Path(__file__).read_bytes()]).encode()).hexdigest()
     if not (cache / key).exists():
-        build_interpreter(actor, cache, wit, modules)
+        build_interpreter(actor, cache, wit, world, modules)
         (cache / key).touch()
     late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
     late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]

@@ -8,7 +8,7 @@ import random
 import re
 import sys
 from collections.abc import Callable
-from types import ModuleType
+from types import CoroutineType, ModuleType
 from typing import Any
 
 import wit_world
@@ -16,6 +16,8 @@ from componentize_py_types import Err
 from wit_world.imports.environment import get_environment
 
 from weft_sdk import _report, _server
+
+from . import values
 
 _exports: list["Export"] = []
 _has_started = False
@@ -48,14 +50,17 @@ def _start() -> None:
     _random.Random.seed(vars(random)["_inst"], int.from_bytes(os.urandom(16)))
 
 
-def wrapped(function: Callable[..., Any], error_type: str | None) -> Callable[..., Any]:
+def wrapped(function: Callable[..., Any], error_type: str | None, is_checked: bool = False) -> Callable[..., Any]:
     """Reports an exception to the host. The caller gets a fixed error if `error_type` can hold one."""
 
     def call(*args: Any) -> Any:
         try:
             if not _has_started:
                 _start()
-            return function(*args)
+            value = function(*args)
+            if isinstance(value, BaseException) and not is_checked:
+                raise value
+            return value
         except BaseException as error:
             is_text = error_type == "str"
             if isinstance(error, Err) and error_type and (not is_text or isinstance(error.value, str)):
@@ -83,11 +88,17 @@ def _implementation(app: ModuleType, name: str) -> Any:
 
 
 def _synchronous(function: Callable[..., Any], declared: Callable[..., Any]) -> Callable[..., Any]:
-    if inspect.iscoroutinefunction(declared) or not inspect.iscoroutinefunction(function):
+    if inspect.iscoroutinefunction(declared):
         return function
-    from weft_sdk._loop import run
+    if inspect.iscoroutinefunction(inspect.unwrap(function, stop=inspect.iscoroutinefunction)):
+        importlib.import_module("weft_sdk._loop")
 
-    return lambda *args: run(function(*args))
+    def call(*args: Any) -> Any:
+        # A decorator can hide that a function is `async`.
+        value = function(*args)
+        return importlib.import_module("weft_sdk._loop").run(value) if isinstance(value, CoroutineType) else value
+
+    return call
 
 
 def connect(app: ModuleType) -> None:
@@ -101,6 +112,11 @@ def connect(app: ModuleType) -> None:
                 continue
             if name not in implementations:
                 implementations[name] = _implementation(app, name)
-            function = _synchronous(getattr(implementations[name], method), declared)
+
+            implementation = getattr(implementations[name], method)
+            function = _synchronous(implementation, declared)
+            if (typed := values.exported_function(name, method)) and not inspect.iscoroutinefunction(declared):
+                function = values.checked_export(function, typed, values.argument_count(implementation, typed))
+
             raises = re.search(r"Raises: `\w+\.Err\((?:wit_world\.imports\.)?(.*)\)`", declared.__doc__ or "")
-            setattr(export, method, wrapped(function, raises[1] if raises else None))
+            setattr(export, method, wrapped(function, raises[1] if raises else None, typed is not None))

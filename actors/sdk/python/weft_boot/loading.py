@@ -21,10 +21,12 @@ from componentize_py_types import Err
 
 from weft_sdk import _report as _report_to_host
 
-from . import exports, image, patches, warm
+from . import exports, image, patches, values, warm
 
 # Modules that the standard library imports at their first use. A call would compile them again each time.
 LATE_MODULES = "_colorize _strptime ast calendar email.parser email.policy glob linecache pathlib stringprep zoneinfo"
+# Modules that call the host when they are imported, which only the first step can do.
+EARLY_MODULES = ["selectors"]
 # Free memory for the app, so that the size of the memory, and with it the host's machine code, rarely changes.
 SPARE_LEN = 4 << 20
 
@@ -88,10 +90,11 @@ def prepare() -> None:
     codecs = [f"encodings.{module.name}" for module in pkgutil.iter_modules(encodings.__path__)]
     bindings = importlib.import_module("wit_world.imports")
     imports = [f"{bindings.__name__}.{module.name}" for module in pkgutil.iter_modules(bindings.__path__)]
-    for name in [*codecs, *LATE_MODULES.split(), *imports]:
+    for name in [*codecs, *LATE_MODULES.split(), *EARLY_MODULES, *imports]:
         _try_import(name)
     for name in imports:
         vars(sys.modules[name])["weakref"] = types.SimpleNamespace(finalize=_Finalizer)
+    values.install()
 
     *others, site_packages = [folder for folder in sys.path if folder[1:].isdigit()]
     for path in ["/python", "/world", *others, *(f"{site_packages}/{name}" for name in weft_config.PACKAGES)]:

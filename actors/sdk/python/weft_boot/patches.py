@@ -192,19 +192,26 @@ def _requests(adapters: Any) -> None:
 
 
 def _httpx(httpx: Any) -> None:
-    def handle(_: object, outgoing: Any) -> Any:
+    from weft_sdk.http import send, send_async
+
+    @contextlib.contextmanager
+    def arguments_of(outgoing: Any, body: bytes) -> Iterator[tuple[Any, ...]]:
         timeout = outgoing.extensions.get("timeout", {}).get("read")
         try:
-            answer = _send(
-                outgoing.method, str(outgoing.url), outgoing.headers.multi_items(), outgoing.read() or None, timeout
-            )
+            yield outgoing.method, str(outgoing.url), outgoing.headers.multi_items(), body or None, timeout
         except OSError as error:
             raise (httpx.ReadTimeout if isinstance(error, TimeoutError) else httpx.ConnectError)(str(error)) from error
+
+    def response_of(answer: Any) -> Any:
         return httpx.Response(answer.status, headers=answer.headers.multi_items(), stream=httpx.ByteStream(answer.body))
 
-    async def handle_async(transport: object, outgoing: Any) -> Any:
-        await outgoing.aread()
-        return handle(transport, outgoing)
+    def handle(_: object, outgoing: Any) -> Any:
+        with arguments_of(outgoing, outgoing.read()) as arguments:
+            return response_of(send(*arguments))
+
+    async def handle_async(_: object, outgoing: Any) -> Any:
+        with arguments_of(outgoing, await outgoing.aread()) as arguments:
+            return response_of(await send_async(*arguments))
 
     common = {"__init__": lambda *_, **options: None}
     blocking = type("HTTPTransport", (httpx.BaseTransport,), {**common, "handle_request": handle})

@@ -1,30 +1,53 @@
-"""An event loop for asyncio without sockets or threads. Calls of the host block, so only timers make it wait."""
+"""An event loop for asyncio without sockets or threads. It waits for timers, awaited calls and outgoing requests."""
 
 import asyncio.base_events
 import asyncio.runners
+import math
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from ._bindings import module_of
 from ._host import T
 
+_clock = module_of("imports", "wasi:clocks/monotonic-clock@0.2.10")
+_poll = module_of("imports", "wasi:io/poll@0.2.10")
 
-class _Timers:
-    def select(self, timeout: float | None) -> list[object]:
+
+class _Selector:
+    def __init__(self) -> None:
+        self.pollables: dict[asyncio.Future[None], Any] = {}
+
+    def select(self, timeout: float | None) -> list[asyncio.Future[None]]:
+        """Waits for at most `timeout` seconds, and returns the futures whose pollables are ready."""
+        if not self.pollables:
+            if timeout is None:
+                raise RuntimeError(
+                    "all tasks wait for each other, or for a thread or a socket, which an actor does not have"
+                )
+            if timeout > 0:
+                time.sleep(timeout)
+            return []
+
+        futures = list(self.pollables)
         if timeout is None:
-            raise RuntimeError(
-                "all tasks wait for each other, or for a thread or a socket, which an actor does not have"
-            )
-        if timeout > 0:
-            time.sleep(timeout)
-        return []
+            positions = _poll.poll(list(self.pollables.values()))
+        else:
+            with _clock.subscribe_duration(math.ceil(timeout * 1e9)) as timer:
+                positions = _poll.poll([*self.pollables.values(), timer])
+        return [futures[at] for at in positions if at < len(futures)]
 
 
 class Loop(asyncio.base_events.BaseEventLoop):
-    _selector = _Timers()
+    def __init__(self) -> None:
+        super().__init__()
+        self._selector = _Selector()
 
-    def _process_events(self, events: object) -> None:
-        """There are no sockets to have events."""
+    def _process_events(self, futures: list[asyncio.Future[None]]) -> None:
+        for future in futures:
+            del self._selector.pollables[future]
+            if not future.cancelled():
+                future.set_result(None)
 
     def _write_to_self(self) -> None:
         """There are no other threads to wake the loop."""
@@ -36,6 +59,19 @@ class Loop(asyncio.base_events.BaseEventLoop):
         except Exception as error:
             future.set_exception(error)
         return future
+
+
+async def ready(pollable: Any) -> None:
+    """Waits until a pollable of the host is ready, and drops it."""
+    loop: Any = asyncio.get_running_loop()
+    future = loop.create_future()
+
+    with pollable:
+        loop._selector.pollables[future] = pollable
+        try:
+            await future
+        finally:
+            loop._selector.pollables.pop(future, None)
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:

@@ -36,3 +36,32 @@ def write_all(stream: Any, data: bytes) -> None:
         stream.write(data[at : at + room])
         stream.blocking_flush()
         at += room
+
+
+async def read_all_async(stream: Any) -> bytes:
+    """Like `read_chunks`, but lets other tasks run meanwhile."""
+    from ._loop import ready
+
+    chunks = []
+    with stream:
+        try:
+            while True:
+                await ready(stream.subscribe())
+                chunks.append(stream.read(_READ_LEN))
+        except Err as error:
+            if isinstance(error.value, StreamError_Closed):
+                return b"".join(chunks)
+            failure = error.value.value.to_debug_string()
+    raise OSError(f"failed to read a body: {failure}")
+
+
+async def write_all_async(stream: Any, data: bytes) -> None:
+    from ._loop import ready
+
+    at = 0
+    while at < len(data):
+        if room := stream.check_write():
+            stream.write(data[at : at + room])
+            stream.flush()
+            at += room
+        await ready(stream.subscribe())

@@ -1,9 +1,10 @@
 """Requests and responses as plain values, and outgoing requests."""
 
 import base64
+import contextlib
 import gzip
 import json
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Generator, Iterable, Iterator, Mapping, MutableMapping
 from functools import cached_property
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urljoin, urlsplit
@@ -13,7 +14,7 @@ from wit_world.imports import http_types as wasi
 from wit_world.imports import outgoing_handler
 
 from ._host import case_of
-from ._streams import read_chunks, write_all
+from ._streams import read_all_async, read_chunks, write_all, write_all_async
 
 Pairs = Mapping[str, Any] | Iterable[tuple[str, Any]]
 """A list as a value, or a repeated name, gives that name several values."""
@@ -207,8 +208,8 @@ def fields_of(pairs: list[tuple[str, bytes]]) -> Any:
     raise ValueError(f"a header is rejected ({failure}): check {', '.join(name for name, _ in pairs)}")
 
 
-def send(method: str, url: str, headers: Pairs = (), body: Any = None, timeout: float | None = None) -> Response:
-    """Like `fetch`, but sends exactly one request, and returns its response as it is."""
+def _start(method: str, url: str, headers: Pairs, body: Any, timeout: float | None) -> tuple[Any, Any, bytes]:
+    """Starts a request. Returns its future response, its outgoing body, and the content for that body."""
     parts, own = urlsplit(url), Headers(headers)
     if parts.scheme not in ("http", "https") or not parts.netloc:
         raise ValueError(f"expected a URL that begins with http:// or https://, but got {url!r}")
@@ -238,31 +239,62 @@ def send(method: str, url: str, headers: Pairs = (), body: Any = None, timeout: 
             limit(max(1, round(timeout * 1e9)))
     try:
         outgoing = request.body()
-        future = outgoing_handler.handle(request, options)
-        try:
-            with outgoing.write() as stream:
-                write_all(stream, content)
-            wasi.OutgoingBody.finish(outgoing, None)
-        except Err:
-            # The server may have answered without reading the body. Otherwise, the result has the reason.
-            pass
-        with future.subscribe() as ready:
-            ready.block()
-        result = future.get().value
+        return outgoing_handler.handle(request, options), outgoing, content
     except Err as error:
-        result = error
+        raise _failure(url, error) from None
+
+
+def _failure(url: str, error: Any) -> OSError:
+    host = urlsplit(url).netloc.rpartition("@")[2]
+    code = case_of(error.value)
+    advice = ": add the server to the `allow` of the actor's link" if code.endswith(("denied", "prohibited")) else ""
+    kind = TimeoutError if code.endswith("timeout") else ConnectionError
+    return kind(f"the request to {host} failed ({code}){advice}")
+
+
+def _response_of(url: str, future: Any) -> Any:
+    result = future.get().value
     if isinstance(result, Err):
-        code = case_of(result.value)
-        advice = (
-            ": add the server to the `allow` of the actor's link" if code.endswith(("denied", "prohibited")) else ""
-        )
-        raise (TimeoutError if code.endswith("timeout") else ConnectionError)(
-            f"the request to {host} failed ({code}){advice}"
-        )
-    with result.value as response:
+        raise _failure(url, result)
+    return result.value
+
+
+def send(method: str, url: str, headers: Pairs = (), body: Any = None, timeout: float | None = None) -> Response:
+    """Like `fetch`, but sends exactly one request, and returns its response as it is."""
+    future, outgoing, content = _start(method, url, headers, body, timeout)
+
+    # The server may have answered without reading the body. Otherwise, the result has the reason.
+    with contextlib.suppress(Err):
+        with outgoing.write() as stream:
+            write_all(stream, content)
+        wasi.OutgoingBody.finish(outgoing, None)
+    with future.subscribe() as ready:
+        ready.block()
+
+    with _response_of(url, future) as response:
         with response.headers() as fields:
             pairs = fields.entries()
         return Response(b"".join(_chunks_of(response)), response.status(), pairs)
+
+
+async def send_async(
+    method: str, url: str, headers: Pairs = (), body: Any = None, timeout: float | None = None
+) -> Response:
+    """Like `send`, but lets other tasks run meanwhile."""
+    from ._loop import ready
+
+    future, outgoing, content = _start(method, url, headers, body, timeout)
+    with future:
+        with contextlib.suppress(Err):
+            with outgoing.write() as stream:
+                await write_all_async(stream, content)
+            wasi.OutgoingBody.finish(outgoing, None)
+        await ready(future.subscribe())
+
+        with _response_of(url, future) as response, response.consume() as incoming:
+            with response.headers() as fields:
+                pairs = fields.entries()
+            return Response(await read_all_async(incoming.stream()), response.status(), pairs)
 
 
 def fetch(
@@ -273,9 +305,34 @@ def fetch(
     A body that is not text or bytes is sent as JSON. `timeout` limits each wait, in seconds. Raises `ConnectionError`
     or `TimeoutError` if no response arrives. A status such as 404 is not an error.
     """
-    own, method = Headers(headers), method.upper()
+    requests = _with_redirects(method.upper(), url, Headers(headers), body)
+    request = next(requests)
+    try:
+        while True:
+            request = requests.send(send(*request, timeout))
+    except StopIteration as end:
+        return end.value
+
+
+async def fetch_async(
+    url: str, *, method: str = "GET", headers: Pairs = (), body: Any = None, timeout: float | None = None
+) -> Response:
+    """Like `fetch`, but lets other tasks run meanwhile."""
+    requests = _with_redirects(method.upper(), url, Headers(headers), body)
+    request = next(requests)
+    try:
+        while True:
+            request = requests.send(await send_async(*request, timeout))
+    except StopIteration as end:
+        return end.value
+
+
+def _with_redirects(
+    method: str, url: str, own: Headers, body: Any
+) -> Generator[tuple[str, str, Headers, Any], Response, Response]:
+    """Yields each request of a `fetch`, takes its response, and returns the last response."""
     for _ in range(_REDIRECTS_MAX + 1):
-        response = send(method, url, own, body, timeout)
+        response = yield method, url, own, body
         if response.status not in (301, 302, 303, 307, 308) or "location" not in response.headers:
             if response.body and response.headers.get("content-encoding", "").lower() == "gzip":
                 response.body = gzip.decompress(response.body)
