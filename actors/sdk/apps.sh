@@ -1,4 +1,4 @@
-# Checks the examples Conduit and teams, and the scripts of two benchmarks. The copies find this folder's packages.
+# Checks the examples Conduit, checkout and teams, and the scripts of two benchmarks. The copies find this folder's packages.
 set -e
 trap 'rm -rf .apps' EXIT
 rm -rf .apps && mkdir -p .apps/node_modules/@weft .apps/wit
@@ -11,6 +11,8 @@ jco guest-types .apps/wit --world-name api-actor --out-dir .apps/node_modules/ty
 mkdir .apps/booking .apps/payments && cp ../examples/teams/booking/api/app.ts .apps/booking/
 sed 's/@1.0.0//; s/export/import/' ../examples/teams/payments/wit/charges.wit >.apps/payments/payments.wit
 jco guest-types .apps/payments --out-dir .apps/node_modules/types --quiet
+# The build of checkout checks its types.
+mkdir .apps/checkout && cp -r ../examples/checkout/front ../examples/checkout/tests .apps/checkout/
 eslint .apps
 prettier --check --log-level warn .apps
 flags="--strict --noEmit --checkJs --skipLibCheck --allowImportingTsExtensions --target es2022 --module preserve"

@@ -26,6 +26,22 @@ fn separate_clippy(project: &Project, manifest: &str) -> Command {
     clippy
 }
 
+/// Checks the Rust code of the example `checkout` in a copy, which gets the SDK that `weft build` would write.
+fn checkout_check(project: &Project) -> Command {
+    let script = r#"copy=$CARGO_TARGET_DIR/checkout; rm -rf "$copy"; mkdir -p "$copy/.weft-sdk"
+        cp -RL ../../sdk/rust "$copy/.weft-sdk/rust-actor"; cp -R Cargo.* orders wit ../../../rustfmt.toml "$copy"
+        cargo fmt --check --package orders --manifest-path "$copy/Cargo.toml"
+        cargo clippy --quiet --locked --manifest-path "$copy/Cargo.toml" -- -Dwarnings"#;
+
+    let mut check = Command::new("sh");
+    actors::clear_cargo_env(&mut check);
+    check
+        .args(["-ec", script])
+        .env("CARGO_TARGET_DIR", project.guest_tests());
+    check.current_dir(project.actors().join("examples/checkout"));
+    check
+}
+
 /// Runs all checks, even after a failure, and fails if any of them did.
 pub fn run(project: &Project) -> anyhow::Result<ExitCode> {
     let guests = ["--manifest-path", "actors/Cargo.toml"];
@@ -41,6 +57,7 @@ pub fn run(project: &Project) -> anyhow::Result<ExitCode> {
         separate_clippy(project, PAYMENTS),
         check_of(project, &["fmt", "--check"], &["--manifest-path", WORKLOADS]),
         separate_clippy(project, WORKLOADS),
+        checkout_check(project),
         host_clippy(project),
         doctests(project),
         // The guests are checked for the native target instead of Wasm. Their Wasm standard library may come from
@@ -156,8 +173,7 @@ fn npm_check(folder: &Path) -> Command {
 /// Checks the format of all Go code. `go vet` needs generated bindings, so the test of the SDK for Go runs it.
 fn go_format(project: &Project) -> anyhow::Result<Command> {
     let gofmt = setup::compilers::ensure(project, &Cache::open()?)?.join("gofmt");
-    let folders =
-        "actors/sdk/go actors/examples/polyglot/in-go host/cli/tests/languages host/cli/tests/reports";
+    let folders = "actors/sdk/go actors/examples/polyglot/in-go actors/sdk/conformance/in-go host/cli/tests/languages host/cli/tests/reports";
     let mut check = Command::new("sh");
     check.current_dir(project.root()).env("GOFMT", gofmt);
     check.args([
@@ -168,7 +184,7 @@ fn go_format(project: &Project) -> anyhow::Result<Command> {
 }
 
 /// The linter, the formatter and the type checker for the Python SDK, and for the other programs in Python.
-fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
+fn python_checks(project: &Project) -> anyhow::Result<[Command; 6]> {
     const SCRIPTS: &str = "../../../xtask/lab/src/soak/scripts";
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
     let ruff = |verb: &str| {
@@ -176,7 +192,8 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
             "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
              ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
              ../../../capabilities/provider/tests ../../../host/cli/tests/reports \
-             ../../../host/cli/tests/sqlalchemy ../../../host/cli/tests/telemetry"
+             ../../../host/cli/tests/sqlalchemy ../../../host/cli/tests/telemetry \
+             ../conformance ../../examples/checkout/shipping"
         )
     };
     Ok([
@@ -185,6 +202,7 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 5]> {
         "mypy .".to_owned(),
         "mypy ../provider/weft_provider".to_owned(),
         format!("mypy {SCRIPTS}"),
+        "mypy ../../examples/checkout/shipping".to_owned(),
     ]
     .map(|args| {
         let mut check = Command::new(&python);
