@@ -26,6 +26,7 @@ mod probe;
 mod process;
 mod record;
 mod regions;
+mod saves;
 mod shop;
 mod telemetry;
 mod types;
@@ -63,7 +64,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy`, `types`, `workloads` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy`, `saves`, `types`, `workloads` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -95,6 +96,8 @@ enum Part {
     Record,
     /// The templates for JavaScript and Python against workerd, Node and uvicorn, and the time from a save to its answer
     Interpreters,
+    /// The processor time of a save in TypeScript and in Python, against the build of `--before`
+    Saves,
     /// Durable calls on Postgres, compared with Graphile Worker
     Jobs,
     /// `weft deploy --copy` of a million rows and of a million keys, against the build of `--before`
@@ -237,7 +240,8 @@ struct Row {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
-    let is_usual = |part: &Part| !matches!(part, Part::Copy | Part::Types) || args.before.is_some();
+    let is_usual =
+        |part: &Part| !matches!(part, Part::Copy | Part::Saves | Part::Types) || args.before.is_some();
     let wanted = |part: &Part| args.only.is_empty() && is_usual(part) || args.only.contains(part);
     let parts: Vec<_> = Part::value_variants().iter().copied().filter(wanted).collect();
     let subjects = prepare(project, &parts, args)?;
@@ -246,6 +250,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     for part in parts {
         let result = match part {
             Part::Invocation => in_process::invocation(&subjects, &mut rows),
+            Part::Saves => saves::measure(&subjects, &mut rows),
             Part::Calls => in_process::calls(&subjects, &mut rows),
             Part::Capabilities => in_process::capabilities(&subjects, &mut rows),
             Part::Servers => in_process::servers(&subjects, &mut rows),
