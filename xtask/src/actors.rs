@@ -217,6 +217,7 @@ fn shared_folders(project: &Project, guests: &[Guest]) -> anyhow::Result<Vec<Pat
     let mut folders = source_folders(project)?;
     folders.retain(|folder| guests.iter().all(|guest| guest.folder != *folder));
     folders.push(project.actors().join("sdk/rust"));
+    folders.push(project.actors().join("sdk/conformance/wit"));
     Ok(folders)
 }
 

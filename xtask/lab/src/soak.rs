@@ -222,7 +222,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
                 let passed = long_tests::releases(project)? == ExitCode::SUCCESS;
                 vec![Finding::new(
                     "released hosts in a lattice",
-                    "4 tests",
+                    "6 tests",
                     "all pass",
                     passed,
                 )]

@@ -89,7 +89,10 @@ struct Started {
 pub fn start<T>(path: &'static str, import: impl Fn() -> T) -> impl Future<Output = Result<T, CallError>> {
     let started = prepare(path).map(|call| {
         import();
-        Started { ended: call.subscribe(), call }
+        Started {
+            ended: call.subscribe(),
+            call,
+        }
     });
 
     async move {

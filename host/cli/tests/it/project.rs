@@ -4,6 +4,9 @@
 
 mod build_lock;
 mod callees;
+mod checkout;
+mod conformance;
+mod databases;
 mod dev;
 mod files;
 mod first_app;

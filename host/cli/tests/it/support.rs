@@ -69,6 +69,7 @@ pub(crate) mod guests {
     pub(crate) const MIDDLEWARE: &str = "middleware";
     pub(crate) const POSTGRES: &str = "postgres";
     pub(crate) const PUSHER: &str = "pusher";
+    pub(crate) const RELAY: &str = "relay";
     pub(crate) const REPLY: &str = "reply";
     pub(crate) const RAFFLE: &str = "raffle";
     pub(crate) const INSTRUMENTED: &str = "instrumented";
