@@ -249,8 +249,9 @@ def build(actor: str) -> None:
     present = {path.name.split(".")[0] for folder in (site_packages(), SDK) for path in folder.iterdir()}
     packages = sorted({module.split(".")[0] for module in modules} & present)
     sdk = list(files_in(SDK / "weft_sdk", SDK / "weft_boot").values())
+    scripts = [(SDK / name).read_bytes() for name in ("build.py", "stubs.py")]
     world = resolved(program, wit)
-    key = hashlib.sha256(repr([installed, world, packages, sdk, Path(__file__).read_bytes()]).encode()).hexdigest()
+    key = hashlib.sha256(repr([installed, world, packages, sdk, scripts]).encode()).hexdigest()
     if not (cache / key).exists():
         build_interpreter(actor, cache, wit, world, modules)
         (cache / key).touch()

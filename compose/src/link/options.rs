@@ -76,7 +76,7 @@ pub(crate) const RETRIES: Key = optional(
 pub(crate) const ON_FAILURE: Key = optional(
     "onFailure",
     V0_3,
-    "What happens if the called actor or custom provider fails: `trap` ends the caller, and `error` returns the failure as the `err` of the function's result. Default: `trap`.",
+    "What happens if the called actor or custom provider fails: `trap` ends the caller, and `error` returns the failure as the `err` of the function's result. An awaited call always gets an error of its own type. Default: `trap`.",
     Shape::Pattern {
         pattern: "^(trap|error)$",
         len_max: 5,

@@ -5,9 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// The script `test` of a new project. It finds only some of the usual names of tests.
-const NODE_TEST: &str = "node --test";
-
 /// A program that runs the tests of one language.
 struct Runner {
     /// The end of the name of a file in `tests/` that selects this runner.
@@ -67,7 +64,7 @@ pub struct Plan {
 /// The project's script would succeed without running this test.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`{NODE_TEST}` would skip {}: name it NAME.test.js, or NAME.test.ts with Node.js 22.18 or newer; or change the script \
+    "`node --test` would skip {}: name it NAME.test.js, or NAME.test.ts with Node.js 22.18 or newer; or change the script \
      `test` in package.json to a command that runs it",
     .0.display()
 )]
@@ -79,6 +76,7 @@ pub struct Skipped(PathBuf);
 /// [`Skipped`].
 pub fn plan(folder: &Path, files: &[&Path]) -> Result<Plan, Skipped> {
     let script = test_script(folder);
+    let members = cargo_members(folder);
     let first = RUNNERS
         .iter()
         .find(|runner| {
@@ -94,7 +92,8 @@ pub fn plan(folder: &Path, files: &[&Path]) -> Result<Plan, Skipped> {
             .iter()
             .copied()
             .filter(|file| (runner.has_tests)(name_of(file)));
-        let (covered, uncovered): (Vec<_>, Vec<_>) = tests.partition(|file| runner.covers(folder, file));
+        let (covered, uncovered): (Vec<_>, Vec<_>) =
+            tests.partition(|file| runner.covers(folder, members.as_deref(), file));
         let has_test = |file: &&Path| {
             runner.ending != ".rs"
                 || fs::read_to_string(folder.join(file)).is_ok_and(|text| text.contains("test]"))
@@ -103,7 +102,7 @@ pub fn plan(folder: &Path, files: &[&Path]) -> Result<Plan, Skipped> {
             .extend(uncovered.into_iter().filter(has_test).map(Path::to_owned));
 
         let script = script.as_deref().filter(|_| runner.ending == ".js");
-        if script == Some(NODE_TEST)
+        if script.is_some_and(is_plain_node)
             && let Some(file) = covered.iter().find(|file| !is_found_by_node(file))
         {
             return Err(Skipped(file.to_path_buf()));
@@ -132,7 +131,7 @@ impl Runner {
     }
 
     /// Whether this runner's command in `folder` is responsible for the tests in `file`.
-    fn covers(&self, folder: &Path, file: &Path) -> bool {
+    fn covers(&self, folder: &Path, members: Option<&[PathBuf]>, file: &Path) -> bool {
         let inner = file
             .ancestors()
             .skip(1)
@@ -141,7 +140,12 @@ impl Runner {
         match self.ending {
             ".py" => true,
             "_test.sh" => is_in_tests(file),
-            ".rs" => self.is_for(folder) && !inner.any(|above| is_workspace(&above)),
+            ".rs" => {
+                self.is_for(folder)
+                    && inner
+                        .find(|above| self.is_for(above))
+                        .is_none_or(|package| is_member(members, &package))
+            }
             _ => self.is_for(folder) && !inner.any(|above| self.is_for(&above)),
         }
     }
@@ -157,8 +161,32 @@ fn is_in_tests(file: &Path) -> bool {
     file.parent() == Some(Path::new("tests"))
 }
 
-fn is_workspace(folder: &Path) -> bool {
-    fs::read_to_string(folder.join("Cargo.toml")).is_ok_and(|text| text.contains("[workspace]"))
+/// Returns the manifests of the workspace's members. If cargo cannot list them, its tests fail anyway.
+fn cargo_members(folder: &Path) -> Option<Vec<PathBuf>> {
+    let manifest = folder.join("Cargo.toml").canonicalize().ok()?;
+    let mut cargo = Command::new("cargo");
+    cargo
+        .args(["metadata", "--no-deps", "--format-version=1", "--manifest-path"])
+        .arg(manifest);
+
+    let metadata: serde_json::Value = serde_json::from_slice(&cargo.output().ok()?.stdout).ok()?;
+    let packages = metadata["packages"].as_array()?.iter();
+    packages
+        .map(|package| fs::canonicalize(package["manifest_path"].as_str()?).ok())
+        .collect()
+}
+
+fn is_member(members: Option<&[PathBuf]>, package: &Path) -> bool {
+    let manifest = package.join("Cargo.toml").canonicalize().unwrap_or_default();
+    members.is_none_or(|members| members.contains(&manifest))
+}
+
+/// Whether a script lets Node.js find the tests, without an option that adds TypeScript.
+fn is_plain_node(script: &str) -> bool {
+    let mut words = script.split_whitespace();
+    words.next() == Some("node")
+        && words.clone().any(|word| word == "--test")
+        && words.all(|word| word.starts_with("--") && !word.ends_with("-types") && !word.contains("tsx"))
 }
 
 fn is_javascript_test(name: &str) -> bool {
@@ -272,8 +300,11 @@ mod tests {
     #[test]
     fn test_that_the_script_of_a_new_project_would_skip_is_an_error() {
         for file in ["tests/api.spec.js", "front/page.test.tsx"] {
-            let Skipped(skipped) =
-                planned(NODE_TEST, &format!("package.json tests/a.test.js {file}")).unwrap_err();
+            let Skipped(skipped) = planned(
+                "node --test --test-reporter=spec",
+                &format!("package.json tests/a.test.js {file}"),
+            )
+            .unwrap_err();
             assert_eq!(skipped, Path::new(file));
         }
     }

@@ -48,6 +48,7 @@ pub fn misread(migration: &str) -> Option<Misread<'_>> {
         is_column && is_any(last, &SERIALS)
             || is_default && !is_any(last, &COMMON_DEFAULTS)
             || before.is("always") && last.is("identity")
+            || before.is("default") && is_any(last, &["now", "gen_random_uuid", "nextval"])
             || last.text == "["
             || last.is("array")
             || [first.text, last.text] == [":", ":"]

@@ -10,6 +10,7 @@ from wit_world.imports.steps import Ending
 from weft_sdk import kv, sql
 from weft_sdk.calls import CallError, call
 from weft_sdk.http import fetch_async
+from weft_sdk.links import Link
 
 MISFITS: list[tuple[Callable[[Any], object], list[object]]] = [
     (values.echo_lines, [[shapes.Line(unit_price=1), shapes.Line(unit_price=-1)], [{"unit_price": 1}], "lines"]),
@@ -92,6 +93,15 @@ class Scenarios(exports.Scenarios):
     async def many(self, count: int) -> int:
         outcomes = await asyncio.gather(*(call(values.echo_u32, at) for at in range(count)), return_exceptions=True)
         return sum(outcome == at for at, outcome in enumerate(outcomes))
+
+    async def through_both_links(self) -> list[str]:
+        async def other() -> int:
+            with Link("other").use("app:conformance/steps"):
+                await asyncio.sleep(0.01)
+                return await call(steps.with_text, Ending.ANSWER)
+
+        outcomes = await asyncio.gather(other(), call(steps.with_text, Ending.ANSWER), return_exceptions=True)
+        return list(map(described, outcomes))
 
     def show(self, value: shapes.Scalars) -> str:
         return " ".join(str(getattr(value, field)) for field in "abcdefgh")

@@ -1,5 +1,6 @@
 import { CallError, type Callee, call } from "@weft/sdk/calls";
 import * as kv from "@weft/sdk/kv";
+import { link } from "@weft/sdk/links";
 import * as sql from "@weft/sdk/sql";
 import * as callee from "app:conformance/steps";
 import * as next from "app:conformance/values";
@@ -80,6 +81,11 @@ export const scenarios: Callee<typeof import("app:conformance/scenarios")> = {
   async many(count) {
     const outcomes = await Promise.allSettled(Array.from({ length: count }, (_, at) => call(next.echoU32, at)));
     return outcomes.filter((outcome, at) => described(outcome) === `ok ${at}`).length;
+  },
+
+  async throughBothLinks() {
+    const other = link("other").use(["app:conformance/steps"], () => call(callee.withText, "answer"));
+    return (await Promise.allSettled([other, call(callee.withText, "answer")])).map(described);
   },
 
   show: ({ a, b, c, d, e, f, g, h }) => [a, b, c, d, e, f, g, h].join(" "),

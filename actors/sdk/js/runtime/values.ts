@@ -78,7 +78,8 @@ function integer(kind: Integer, value: unknown): number | bigint {
 }
 
 function float(kind: "f32" | "f64", value: unknown): number {
-  const number = typeof value === "string" && /^-?\d+(\.\d+)?$/.test(value) ? Number(value) : value;
+  // Postgres returns a `numeric` as a string. Its fraction is rounded like that of any literal.
+  const number = typeof value === "string" && /^-?\d{1,15}(\.\d+)?$/.test(value) ? Number(value) : value;
   if (typeof number !== "number") throw new Mismatch(`a number (${kind})`, value);
   if (kind === "f32" && Number.isFinite(number) && !Number.isFinite(Math.fround(number))) {
     throw new Mismatch("within the range of an f32", value);

@@ -15,6 +15,9 @@ T = TypeVar("T")
 Data = str | bytes | bytearray | memoryview
 """A string is stored as UTF-8."""
 
+after_switch: list[Callable[[], None]] = []
+"""The functions that tell the host the state of the task that runs next."""
+
 _MESSAGES = {
     "busy": "the database is busy, or the transaction conflicts with another transaction",
     "deadline-exceeded": "the statement did not finish in time",

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from ._bindings import module_of
-from ._host import T
+from ._host import T, after_switch
 
 _clock = module_of("imports", "wasi:clocks/monotonic-clock@0.2.10")
 _poll = module_of("imports", "wasi:io/poll@0.2.10")
@@ -38,10 +38,22 @@ class _Selector:
         return [futures[at] for at in positions if at < len(futures)]
 
 
+def _switch_to(callback: Callable[..., object], *args: object) -> None:
+    for update in after_switch:
+        update()
+    callback(*args)
+
+
 class Loop(asyncio.base_events.BaseEventLoop):
     def __init__(self) -> None:
         super().__init__()
         self._selector = _Selector()
+
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
+        """Each step of a task passes through this method."""
+        if after_switch:
+            return super().call_soon(_switch_to, callback, *args, context=context)
+        return super().call_soon(callback, *args, context=context)
 
     def _process_events(self, futures: list[asyncio.Future[None]]) -> None:
         for future in futures:

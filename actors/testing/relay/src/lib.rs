@@ -1,4 +1,5 @@
-//! The actor in Rust of the SDKs' conformance test. With the variable `LAST`, it returns values instead of passing them on.
+//! The actor in Rust of the SDKs' conformance test. With the variable `LAST`, it returns values instead of passing them on, and
+//! its answer is 8.
 
 use std::time::Duration;
 
@@ -67,6 +68,7 @@ impl exported::steps::Guest for Actor {
 
     fn with_text(how: Ending) -> Result<u32, String> {
         match how {
+            Ending::Answer if std::env::var_os("LAST").is_some() => return Ok(8),
             Ending::Answer => {}
             Ending::RaiseErr | Ending::ReturnErr => return Err("sold out".to_owned()),
             Ending::Crash => panic!("a bug"),
@@ -130,6 +132,15 @@ impl exported::scenarios::Guest for Actor {
             .sum()
     }
 
+    fn through_both_links() -> Vec<String> {
+        let start = || call!(steps::with_text(steps::Ending::Answer));
+        let other = links::with("other", &["app:conformance/steps"], start).expect("the link exists");
+        block_on(join_all([other, start()]))
+            .into_iter()
+            .map(described)
+            .collect()
+    }
+
     fn show(value: Scalars) -> String {
         let Scalars {
             a,
@@ -159,13 +170,6 @@ impl exported::scenarios::Guest for Actor {
 }
 
 impl exported::circumstances::Guest for Actor {
-    fn through_other_link() -> String {
-        let started = links::with("other", &["app:conformance/steps"], || {
-            call!(steps::with_text(steps::Ending::Hang))
-        });
-        described(block_on(started.expect("the link exists")))
-    }
-
     fn enqueue(commits: bool) {
         let transaction = sql::begin().expect("the database is linked");
         let options = jobs::Options::new().delay(Duration::from_secs(3_600));

@@ -16,12 +16,11 @@ const BUILD_OF_TYPESCRIPT: &str = "node .weft-sdk/js/build.js in-ts";
 fn manifest(component: &Path) -> String {
     let relay = guest(RELAY);
     let actor = |component: &Path, steps: &str, more: &str| {
-        let of_rust = "app:conformance/circumstances: { actor: last, queue: db },
-            app:conformance/steps#other: { actor: callee, timeout: 100ms },";
+        let of_rust = "app:conformance/circumstances: { actor: last, queue: db },";
         format!(
             "{{ component: {component:?}, {more} limits: {{ timeout: 2m, cpuTime: 1m }}, links: {{ {}
             app:conformance/values: {{ actor: last }}, app:conformance/steps: {{ actor: callee, {steps} }},
-            weft:sql: {{ provider: db }}, wasi:keyvalue: {{ provider: keys }},
+            app:conformance/steps#other: {{ actor: last }}, weft:sql: {{ provider: db }}, wasi:keyvalue: {{ provider: keys }},
             wasi:http/outgoing-handler: {{ allow: ['http://127.0.0.1:*'] }} }} }}",
             if component == relay { of_rust } else { "" }
         )

@@ -57,6 +57,10 @@ pub(super) async fn check_on_one_host(host: Weft) {
     check_overlap(&host).await;
     check_outcomes(&host).await;
     assert_eq!(call(&host, "caller", "scenarios.many", &["30"]).await, "30");
+    assert_eq!(
+        call(&host, "caller", "scenarios.through-both-links", &[]).await,
+        r#"["ok 8", "ok 7"]"#
+    );
 
     let of_caller = r#"{weft_actor="default/conformance/caller""#;
     assert_eq!(
@@ -88,7 +92,7 @@ pub(super) async fn check_on_one_host(host: Weft) {
         format!("{:?}", ["unavailable false"; 3])
     );
 
-    recorded(&host, 9).await;
+    recorded(&host, 10).await;
     assert_all_same(&host.stop().path().join("recordings"));
 }
 
@@ -119,13 +123,8 @@ async fn rust_awaits_calls_across_hosts() {
 }
 
 #[tokio::test]
-async fn call_keeps_the_link_the_options_and_the_transaction_of_its_start() {
+async fn job_keeps_the_options_and_the_transaction_of_its_start() {
     let host = start(&manifest(&guest(RELAY)));
-    assert_has(
-        &call(&host, "caller", "circumstances.through-other-link", &[]).await,
-        "\"timeout ",
-    );
-
     for commits in ["false", "true"] {
         assert_eq!(
             call(&host, "caller", "circumstances.enqueue", &[commits]).await,
