@@ -49,9 +49,9 @@ def _hashlib(hashlib: Any) -> None:
 
 
 def _asyncio(asyncio: Any) -> None:
-    from weft_sdk._loop import Loop
-
-    asyncio.new_event_loop = asyncio.events.new_event_loop = Loop
+    # That module is not complete yet if it is the first to import asyncio.
+    loop = importlib.import_module("weft_sdk._loop")
+    asyncio.new_event_loop = asyncio.events.new_event_loop = lambda: loop.Loop()
 
 
 def _logging(logging: Any) -> None:

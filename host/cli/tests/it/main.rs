@@ -16,6 +16,7 @@ mod lattice;
 mod messaging;
 mod moves;
 mod operations;
+mod options;
 mod project;
 mod providers;
 mod recordings;
