@@ -10,5 +10,5 @@ mod preinitialize;
 mod preinitialize_across_hosts;
 mod quotas;
 mod readers;
-mod restore;
+pub(crate) mod restore;
 mod reuse;

@@ -373,7 +373,7 @@ async fn call(weft: &Weft, actor: &str, function: &str, argument: u64) -> Option
 }
 
 /// The sum of the series of `metric` that have all `labels`.
-async fn sum(weft: &Weft, metric: &str, labels: &[&str]) -> u64 {
+pub(crate) async fn sum(weft: &Weft, metric: &str, labels: &[&str]) -> u64 {
     let metrics = get(weft.monitor, "/metrics").await;
     let series = metrics
         .text()

@@ -51,9 +51,10 @@ fn start(manifest: &str) -> Weft {
 /// Calls a function such as `values.echo-u8`. Returns its result, or else the error of the command.
 async fn call(host: &Weft, actor: &str, function: &str, args: &[&str]) -> String {
     let function = format!("app:conformance/{function}");
-    let output = host
-        .try_cli(&[&["call", actor, &function, "--"], args].concat())
-        .await;
+    // With the space, a negative number does not look like an option.
+    let args = format!(" {}", args.join(", "));
+    let output = host.try_cli(&["call", actor, &function, &args]).await;
+
     let text = if output.status.success() {
         output.stdout
     } else {

@@ -8,6 +8,7 @@ use tokio::sync::Barrier;
 use weft_servers::{Nats, eventually, when};
 
 use super::{call, manifest, start};
+use crate::isolation::restore::sum;
 use crate::recordings::replay::{assert_all_same, recorded};
 use crate::support::guests::RELAY;
 use crate::support::lattice::Lattice;
@@ -62,20 +63,11 @@ pub(super) async fn check_on_one_host(host: Weft) {
         r#"["ok 8", "ok 7"]"#
     );
 
-    let of_caller = r#"{weft_actor="default/conformance/caller""#;
     assert_eq!(
-        host.metric(&format!(
-            "weft_call_errors_total{of_caller},weft_callee=\"default/conformance/callee\""
-        ))
-        .await,
-        Some(7.0)
+        sum(&host, "weft_call_errors_total", &["/caller", "/callee"]).await,
+        7
     );
-    let leaks = host
-        .metric(&format!(
-            "weft_instance_discarded_total{of_caller},weft_reason=\"handles\""
-        ))
-        .await;
-    assert_eq!(leaks.unwrap_or_default(), 0.0);
+    assert_eq!(sum(&host, "weft_instance_discarded_total", &["handles"]).await, 0);
 
     let fault = [
         "fault",
@@ -154,6 +146,22 @@ async fn calls_are_bounded_and_can_be_dropped() {
         "pass the imported function itself",
     );
     host.wait_until_idle().await;
+}
+
+mod kernel {
+    use super::*;
+
+    #[tokio::test]
+    async fn instance_is_restored_after_awaited_and_dropped_calls() {
+        let host = start(&manifest(&guest(RELAY)));
+        eventually("an instance is restored", async || {
+            assert_eq!(call(&host, "caller", "scenarios.many", &["30"]).await, "30");
+            assert_eq!(call(&host, "caller", "circumstances.race", &[]).await, "7");
+            sum(&host, "weft_instance_restored_total", &["/caller"]).await > 1
+        })
+        .await;
+        assert_eq!(sum(&host, "weft_instance_discarded_total", &["/caller"]).await, 0);
+    }
 }
 
 mod slow {
