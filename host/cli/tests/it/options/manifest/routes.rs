@@ -139,6 +139,7 @@ async fn each_option_of_cors_changes_what_a_browser_is_told() {
         ("/strict", "PUT", "x-a", (204, "120")),
         ("/strict", "DELETE", "x-a", (403, "")),
         ("/strict", "PUT", "x-b", (403, "")),
+        ("/strict", "PUT", "x-a, x-b", (403, "")),
     ] {
         let headers = [
             origin,
