@@ -106,9 +106,10 @@ impl GuestTasks {
         }
         let threads = &self.busy;
         let (in_turn, runtime) = (threads.in_turn(guest, &call.actor), threads.for_guest().clone());
-        let moved = AbortOnDropHandle::new(self.tracker.spawn_on(in_turn, &runtime));
+        // The guest must outlive `expire`, or its thread could record the timeout as a cancellation.
+        let mut moved = AbortOnDropHandle::new(self.tracker.spawn_on(in_turn, &runtime));
         tokio::select! {
-            ended = moved => {
+            ended = &mut moved => {
                 if !is_tried {
                     call.actor.cpu_bound.record(call.cpu.had_long_poll());
                 }
