@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+const SCRIPT_EXTENSIONS: [&str; 8] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "cts", "tsx"];
+
 /// A program that runs the tests of one language.
 struct Runner {
     /// The end of the name of a file in `tests/` that selects this runner.
@@ -116,6 +118,15 @@ pub fn plan(folder: &Path, files: &[&Path]) -> Result<Plan, Skipped> {
             });
         }
     }
+
+    // Such a file may also be a helper, or match a pattern in the script, so it is no error.
+    if let Some(script) = script.filter(|script| script.starts_with("node --test")) {
+        let is_unnamed = |file: &&&Path| {
+            uses_node_test(&folder.join(file)) && !script.contains(name_of(file)) && !is_found_by_node(file)
+        };
+        plan.uncovered
+            .extend(files.iter().filter(is_unnamed).map(|file| file.to_path_buf()));
+    }
     Ok(plan)
 }
 
@@ -138,7 +149,7 @@ impl Runner {
             .filter(|above| !above.as_os_str().is_empty());
         let mut inner = inner.map(|above| folder.join(above));
         match self.ending {
-            ".py" => true,
+            ".py" => self.is_for(folder) || folder.join("pyproject.toml").exists() || is_in_tests(file),
             "_test.sh" => is_in_tests(file),
             ".rs" => {
                 self.is_for(folder)
@@ -191,11 +202,18 @@ fn is_plain_node(script: &str) -> bool {
 
 fn is_javascript_test(name: &str) -> bool {
     name.rsplit_once('.').is_some_and(|(stem, extension)| {
-        ["js", "mjs", "cjs", "jsx", "ts", "mts", "cts", "tsx"].contains(&extension)
+        SCRIPT_EXTENSIONS.contains(&extension)
             && [".test", "-test", "_test", ".spec"]
                 .iter()
                 .any(|end| stem.ends_with(end))
     })
+}
+
+fn uses_node_test(file: &Path) -> bool {
+    let is_script = file
+        .extension()
+        .is_some_and(|own| SCRIPT_EXTENSIONS.iter().any(|known| own == *known));
+    is_script && fs::read_to_string(file).is_ok_and(|text| text.contains("node:test"))
 }
 
 fn is_found_by_node(file: &Path) -> bool {
@@ -206,7 +224,10 @@ fn is_found_by_node(file: &Path) -> bool {
     };
 
     let name = name_of(file);
-    let has_known_name = !name.contains(".spec.") || file.iter().any(|part| part == "test");
+    let has_known_name = is_javascript_test(name) && !name.contains(".spec.")
+        || name.starts_with("test-")
+        || name.starts_with("test.")
+        || file.iter().any(|part| part == "test");
     has_known_name && (name.ends_with("js") || name.ends_with("ts") && runs_typescript())
 }
 
@@ -262,7 +283,7 @@ mod tests {
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(
                 file,
-                serde_json::json!({ "scripts": { "test": script } }).to_string(),
+                serde_json::json!({ "scripts": { "test": script }, "imports": "node:test" }).to_string(),
             )
             .unwrap();
         }
@@ -290,6 +311,12 @@ mod tests {
                 "",
                 "tests/a_test.sh tests/more/b_test.sh",
                 "cargo sh tests/more/b_test.sh",
+            ),
+            ("", "scripts/load_test.py", "cargo scripts/load_test.py"),
+            (
+                "node --test",
+                "package.json tests/a.test.js tests/orders.js",
+                "cargo npm tests/orders.js",
             ),
             ("", "tool/go.mod tool/a_test.go", "cargo tool/a_test.go"),
         ] {

@@ -136,7 +136,11 @@ pub(crate) fn neighbours(project: &Project) -> anyhow::Result<ExitCode> {
 pub(crate) fn languages(project: &Project) -> anyhow::Result<ExitCode> {
     test::run(
         project,
-        &ignored(&["project::languages::", "project::providers::"]),
+        &ignored(&[
+            "project::languages::",
+            "project::conformance::languages::",
+            "project::providers::",
+        ]),
     )
 }
 

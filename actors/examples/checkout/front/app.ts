@@ -9,7 +9,10 @@ const Purchase = z.object({
   id: z.uuid(),
   product: z.string().regex(/^[\w-]{1,100}$/),
   quantity: z.int().min(1).max(100),
-  country: z.string().toUpperCase().regex(/^[A-Z]{2}$/),
+  country: z
+    .string()
+    .toUpperCase()
+    .regex(/^[A-Z]{2}$/),
   tipCents: z.int().min(0).max(10_000).default(0),
   card: z.string().regex(/^[\w-]{1,100}$/),
 });

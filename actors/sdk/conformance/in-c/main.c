@@ -10,9 +10,11 @@
 #endif
 
 // NOLINTBEGIN(bugprone-macro-parentheses): the arguments are types and lists of parameters.
-#define RELAY(name, Result, parameters, arguments) \
-    LINKAGE Result app_conformance_values_echo_##name parameters; \
-    LINKAGE Result exports_app_conformance_values_echo_##name parameters { return app_conformance_values_echo_##name arguments; }
+#define RELAY(name, Result, parameters, arguments)                                                                     \
+    LINKAGE Result app_conformance_values_echo_##name parameters;                                                      \
+    LINKAGE Result exports_app_conformance_values_echo_##name parameters {                                             \
+        return app_conformance_values_echo_##name arguments;                                                           \
+    }
 #define BY_VALUE(name, Type) RELAY(name, Type, (Type value), (value))
 #define BY_POINTER(name) RELAY(name, void, (void *value, void *result), (value, result))
 // NOLINTEND(bugprone-macro-parentheses)

@@ -1,4 +1,5 @@
 import asyncio
+import functools
 from collections.abc import Callable
 from typing import Any
 
@@ -49,7 +50,15 @@ async def post(url: str, delay: float = 0) -> int:
     return (await fetch_async(url, method="POST", body="here")).status
 
 
+def without_token(method: Callable[..., object]) -> Callable[..., object]:
+    return functools.wraps(method)(lambda self, _token, *others: method(self, *others))
+
+
 class Steps(exports.Steps):
+    @without_token
+    def redeem(self, coupon: str | None = None) -> object:
+        return coupon and steps.Problem_SoldOut()
+
     async def meet(self, url: str) -> int:
         return await post(url)
 

@@ -23,7 +23,9 @@ function relay(name: string, echo: (value: unknown) => unknown): (value: unknown
   };
 }
 
-export const values = Object.fromEntries(Object.entries(next).map(([name, echo]) => [name, relay(name, echo as never)]));
+export const values = Object.fromEntries(
+  Object.entries(next).map(([name, echo]) => [name, relay(name, echo as never)]),
+);
 
 async function end(how: callee.Ending): Promise<number> {
   if (how === "raise-err") throw "sold out";
@@ -33,7 +35,13 @@ async function end(how: callee.Ending): Promise<number> {
   return how === "misfit" ? -1 : 7;
 }
 
-export const steps: Callee<typeof callee> = { meet: post, withText: end, withUnit: end as never, plain: end };
+export const steps: Callee<typeof callee> = {
+  redeem: (_, coupon) => (coupon && { tag: "sold-out" }) as never,
+  meet: post,
+  withText: end,
+  withUnit: end as never,
+  plain: end,
+};
 
 function described(outcome: PromiseSettledResult<unknown>): string {
   if (outcome.status === "fulfilled") return `ok ${outcome.value ?? ""}`;

@@ -8,15 +8,15 @@ const names = "bool u8 s8 u16 s16 u32 s32 u64 s64 f32 f64 char string colour rig
 fn relay(comptime name: []const u8) void {
     const next = @field(actor, name);
     const info = @typeInfo(@TypeOf(next)).@"fn";
-    const params = info.params;
+    const params = info.param_types;
     const forms = struct {
-        fn one(a: params[0].type.?) callconv(.c) info.return_type.? {
+        fn one(a: params[0].?) callconv(.c) info.return_type.? {
             return next(a);
         }
-        fn two(a: params[0].type.?, b: params[1].type.?) callconv(.c) info.return_type.? {
+        fn two(a: params[0].?, b: params[1].?) callconv(.c) info.return_type.? {
             return next(a, b);
         }
-        fn three(a: params[0].type.?, b: params[1].type.?, c: params[2].type.?) callconv(.c) info.return_type.? {
+        fn three(a: params[0].?, b: params[1].?, c: params[2].?) callconv(.c) info.return_type.? {
             return next(a, b, c);
         }
     };

@@ -129,7 +129,10 @@ function fitted(type: Type, value: unknown): unknown {
   switch (type.kind) {
     case "string":
       if (typeof value === "string" && value.isWellFormed()) return value;
-      throw new Mismatch(typeof value === "string" ? "valid Unicode, without half of a surrogate pair" : "a string", value);
+      throw new Mismatch(
+        typeof value === "string" ? "valid Unicode, without half of a surrogate pair" : "a string",
+        value,
+      );
     case "char":
       if (typeof value === "string" && value.isWellFormed() && /^.$/su.test(value)) return value;
       throw new Mismatch("a string of one character", value);
@@ -141,12 +144,14 @@ function fitted(type: Type, value: unknown): unknown {
     case "f64":
       return float(type.kind, value);
     case "option":
-      if (!isNullable(type)) return variant([{ name: "none" }, { name: "some", type: type.of }], value ?? { tag: "none" });
+      if (!isNullable(type))
+        return variant([{ name: "none" }, { name: "some", type: type.of }], value ?? { tag: "none" });
       return value === undefined || value === null ? undefined : fitted(type.of, value);
     case "list":
       return list(type.of, value);
     case "tuple":
-      if (Array.isArray(value) && value.length <= type.items.length) return type.items.map((item, at) => part(at, item, value[at]));
+      if (Array.isArray(value) && value.length <= type.items.length)
+        return type.items.map((item, at) => part(at, item, value[at]));
       throw new Mismatch(`an array of length ${type.items.length}`, value);
     case "record":
       return record(type.fields, value);
@@ -183,18 +188,32 @@ function checked(owner: string, name: string, type: Type | undefined, value: unk
   }
 }
 
-/** Whether `value` is an `ok` or an `err` around a value of `type`, and not itself such a value. */
-function isWrapped(value: unknown, type: Type | undefined): value is { tag: "ok" | "err"; val: unknown } {
-  if (!isObject(value) || (value.tag !== "ok" && value.tag !== "err")) return false;
-  if (type?.kind === "option") return isWrapped(value, type.of);
-  if (!type || (type.kind === "record" && !type.fields.some(({ name }) => name === "tag"))) return true;
-
+function fits(type: Type, value: unknown): boolean {
   try {
     fitted(type, value);
-    return type.kind === "flags";
-  } catch {
     return true;
+  } catch {
+    return false;
   }
+}
+
+/** Whether an object with a `tag` is a value of `type`. Records and flags would ignore that property. */
+function fitsWithTag(type: Type | undefined, value: unknown): boolean {
+  if (type?.kind === "option" && isNullable(type)) return fitsWithTag(type.of, value);
+  if (!type || type.kind === "flags") return false;
+  return (type.kind !== "record" || type.fields.some(({ name }) => name === "tag")) && fits(type, value);
+}
+
+/** Whether `value` is an `ok` or an `err` around a value of `type`, and not itself such a value. */
+const isWrapped = (value: unknown, type: Type | undefined): value is { tag: "ok" | "err"; val: unknown } =>
+  isObject(value) && (value.tag === "ok" || value.tag === "err") && !fitsWithTag(type, value);
+
+/** Whether an export has returned a value of its error type, instead of throwing that value. */
+function isBareError(value: unknown, ok: Type | undefined, err: Type | undefined): boolean {
+  if (value === undefined || !err) return false;
+  if (err.kind === "variant") return isObject(value) && "tag" in value && fits(err, value) && !fitsWithTag(ok, value);
+  if (err.kind === "record" && !err.fields.some(({ name }) => name in Object(value))) return false;
+  return (err.kind === "enum" || err.kind === "record") && fits(err, value) && !(ok && fits(ok, value));
 }
 
 /** Checks what an export has returned. An error that it has returned counts as if it had been thrown. */
@@ -207,14 +226,17 @@ function answerOf(name: string, type: Type | undefined, value: unknown): unknown
 
 hooks.checkInteger = (kind, value) => checked("a function of the host", "an integer", { kind }, value);
 
-hooks.checkArguments = ({ name, params }, args) => params.map((param, at) => checked(name, param.name, param.type, args[at]));
+hooks.checkArguments = ({ name, params }, args) =>
+  params.map((param, at) => checked(name, param.name, param.type, args[at]));
 
 hooks.runExport = async ({ name, result }, implementation, args) => {
   if (result?.kind !== "result") return answerOf(name, result, await implementation(...args));
 
   const { 0: ok, 1: err } = result.cases;
   try {
-    return { tag: "ok", val: answerOf(name, ok.type, await implementation(...args)) };
+    const value = await implementation(...args);
+    if (isBareError(value, ok.type, err.type)) throw { payload: value };
+    return { tag: "ok", val: answerOf(name, ok.type, value) };
   } catch (thrown) {
     const error = hooks.errorOf(thrown, !err.type || err.type.kind === "string");
     return { tag: "err", val: checked(name, "error", err.type, error) };

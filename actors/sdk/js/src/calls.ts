@@ -71,9 +71,13 @@ function orCallError<T>(action: () => T): T {
  * The promise is rejected with a `CallError` if the callee has not answered. If the callee has returned an `err`, the
  * promise is rejected with an error that has this value as its `payload`.
  */
-export async function call<Args extends unknown[], Result>(imported: (...args: Args) => Result, ...args: Args): Promise<Result> {
+export async function call<Args extends unknown[], Result>(
+  imported: (...args: Args) => Result,
+  ...args: Args
+): Promise<Result> {
   const known = runtime.imports.get(imported);
-  if (!known) throw new TypeError("pass an imported function of another actor and its arguments, as in call(quote, item)");
+  if (!known)
+    throw new TypeError("pass an imported function of another actor and its arguments, as in call(quote, item)");
   const checked = runtime.checkArguments(known.signature, args);
 
   // As `weft:awaited` requires, the import is called once to start the call, and once more for its result.

@@ -36,7 +36,8 @@ function typeOf(definition, scopes) {
   const [kind, ...parts] = /** @type {any[]} */ (definition);
   const inner = (/** @type {unknown} */ part) => typeOf(part, scopes);
   const all = (/** @type {string} */ word) => parts.filter((part) => part[0] === word);
-  const named = (/** @type {string} */ word) => all(word).map(([, name, type]) => ({ name: camelCase(name), type: inner(type) }));
+  const named = (/** @type {string} */ word) =>
+    all(word).map(([, name, type]) => ({ name: camelCase(name), type: inner(type) }));
   switch (kind) {
     case "component":
     case "instance":
@@ -99,7 +100,10 @@ function interfacesOf(items) {
   const interfaces = Object.entries(items).map(([id, item]) => {
     const isOfHost = /^(wasi|weft|wasmcloud:(bus|messaging|postgres|secrets))[:/]/.test(id);
     const functions = Object.entries(isOfHost ? {} : (item.export ?? {})).filter(([, { params }]) => params);
-    const entries = functions.map(([name, type]) => [camelCase(name), { name: `${id.split("@")[0]}.${name}`, ...type }]);
+    const entries = functions.map(([name, type]) => [
+      camelCase(name),
+      { name: `${id.split("@")[0]}.${name}`, ...type },
+    ]);
     return [id, Object.fromEntries(entries)];
   });
   return Object.fromEntries(interfaces);

@@ -151,9 +151,10 @@ export function worldFiles(target, imports) {
     : [["actor.wit", `package app:actors; world ${actor}-actor { export wasi:http/incoming-handler@0.2.10; }`]];
   const packages = new Set(own.map(([, text]) => packageOf(text)));
   const added = witFiles(join(SDK, "wit/deps")).filter(([, text]) => !packages.has(packageOf(text)));
-  const lines = [...OF_RUNTIME, ...[...INTERFACES, ...OF_TELEMETRY, AWAITED].filter((name) => imports.includes(name))].map(
-    (name) => `import ${name};`,
-  );
+  const lines = [
+    ...OF_RUNTIME,
+    ...[...INTERFACES, ...OF_TELEMETRY, AWAITED].filter((name) => imports.includes(name)),
+  ].map((name) => `import ${name};`);
   if (isWorker) {
     const ofWorker = workerWorld(target);
     own.push(ofWorker.file);
@@ -204,6 +205,8 @@ async function componentType(witPath, actor) {
     const [section] = WebAssembly.Module.customSections(new WebAssembly.Module(Buffer.from(module)), "component-type");
     return await print(new Uint8Array(section));
   } catch (error) {
+    // Only this tool names the file, the line and the reason.
+    generateTypes(witPath, `${witPath}/types`, actor);
     throw new BuildError(`the WIT of ${actor} is invalid:\n${Object(error).message.replaceAll(witPath, "wit")}`);
   }
 }
@@ -244,6 +247,17 @@ export function writeWorld(folder, files) {
   return resolve(folder);
 }
 
+/** @type {(wit: string, types: string, actor: string) => void} */
+function generateTypes(wit, types, actor) {
+  const jco = fileURLToPath(new URL("jco.js", import.meta.resolve("@bytecodealliance/jco")));
+  const args = [jco, "guest-types", wit, "-n", WORLD, "-o", types, "--all-features", "--quiet"];
+  const { status, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
+  if (status !== 0) {
+    const reason = stderr.replaceAll(wit, "wit").replace(/^\s+at .*\n/gm, "");
+    throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.trim()}`);
+  }
+}
+
 /**
  * Writes the declarations of the actor's imports to types/ACTOR, for editors and tsc.
  * @param {Target} target
@@ -255,13 +269,7 @@ function writeTypes(target, world) {
   if (read(`${types}/.digest`) === digest(files) && existsSync(`${types}/aliases.d.ts`)) return;
   rmSync(types, { recursive: true, force: true });
   const wit = writeWorld(`build/.cache/${actor}/all-wit`, files);
-  const jco = fileURLToPath(new URL("jco.js", import.meta.resolve("@bytecodealliance/jco")));
-  const args = [jco, "guest-types", wit, "-n", WORLD, "-o", types, "--all-features", "--quiet"];
-  const { status, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
-  if (status !== 0) {
-    const reason = stderr.replaceAll(wit, "wit").replace(/^\s+at .*\n/gm, "");
-    throw new BuildError(`the WIT of ${actor} is invalid:\n${reason.trim()}`);
-  }
+  generateTypes(wit, types, actor);
   writeAliases(types, actor);
   markOptionalParameters(types, world);
   writeFileSync(`${types}/.digest`, digest(files));

@@ -199,8 +199,11 @@ def _httpx(httpx: Any) -> None:
         timeout = outgoing.extensions.get("timeout", {}).get("read")
         try:
             yield outgoing.method, str(outgoing.url), outgoing.headers.multi_items(), body or None, timeout
+        except ConnectionError as error:
+            raise httpx.ConnectError(str(error)) from error
         except OSError as error:
-            raise (httpx.ReadTimeout if isinstance(error, TimeoutError) else httpx.ConnectError)(str(error)) from error
+            # A body that fails has its reason only in the text.
+            raise (httpx.ReadTimeout if "timeout" in str(error).lower() else httpx.ReadError)(str(error)) from error
 
     def response_of(answer: Any) -> Any:
         return httpx.Response(answer.status, headers=answer.headers.multi_items(), stream=httpx.ByteStream(answer.body))

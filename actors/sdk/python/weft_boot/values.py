@@ -139,7 +139,9 @@ def _pascal_case(name: str) -> str:
 
 def _class_of(type_: Json, case: str | None = None) -> Any:
     """Returns the class that componentize-py has generated for a type, or for one case of a variant."""
-    module = module_of("imports" if type_["interface"] in weft_config.WORLD["imports"] else "exports", type_["interface"])
+    module = module_of(
+        "imports" if type_["interface"] in weft_config.WORLD["imports"] else "exports", type_["interface"]
+    )
     names = [_pascal_case(name) for name in (type_["name"], case) if name]
     return getattr(module, "_".join(name + "_" * (name in ("False", "None", "True")) for name in names))
 
@@ -223,7 +225,9 @@ def _checked_import(unchecked: Any, function: Json) -> Callable[..., Any]:
     names = unchecked.__code__.co_varnames[: len(checks)]
     defaults = [inspect.Parameter.empty] * _required_count(function) + list(unchecked.__defaults__)
     kind = inspect.Parameter.POSITIONAL_OR_KEYWORD
-    signature = inspect.Signature([inspect.Parameter(name, kind, default=defaults[at]) for at, name in enumerate(names)])
+    signature = inspect.Signature(
+        [inspect.Parameter(name, kind, default=defaults[at]) for at, name in enumerate(names)]
+    )
 
     def check_arguments(*args: object, **named: object) -> list[object]:
         if named or len(args) != len(checks):
@@ -264,12 +268,35 @@ def exported_function(protocol: str, method: str) -> Json | None:
     return None
 
 
+def _parameters(function: Callable[..., Any]) -> tuple[str, ...] | None:
+    """Returns the names of the positional parameters, or `None` if there can be any number of them."""
+    code = getattr(function, "__code__", None)
+    return None if code is None or code.co_flags & inspect.CO_VARARGS else code.co_varnames[: code.co_argcount]
+
+
+def _classes_of(reference: str | int | None) -> tuple[type, ...]:
+    """Returns the generated classes whose instances have this type."""
+    type_ = definition(reference)
+    if type_["kind"] == "variant":
+        return tuple(_class_of(type_, name) for name, _ in type_["cases"])
+    if type_["kind"] == "option":
+        return _classes_of(type_["of"])
+    return (_class_of(type_),) if type_["kind"] in ("enum", "flags", "record") else ()
+
+
 def argument_count(implementation: Callable[..., Any], function: Json) -> int:
     """Counts the arguments that an implementation gets. It need not take the options at the end."""
-    code = getattr(inspect.unwrap(implementation), "__code__", None)
-    if code is None or code.co_flags & inspect.CO_VARARGS:
+    original = inspect.unwrap(implementation, stop=lambda wrapper: _parameters(wrapper) is not None)
+    own = _parameters(original)
+    if own is None:
         return sys.maxsize
-    return max(code.co_argcount - inspect.ismethod(implementation), _required_count(function))
+    own = own[inspect.ismethod(implementation) :]
+
+    # A decorator may consume or add arguments, and then the names differ.
+    declared = tuple(python_name(name) for name, _ in function["params"])
+    if original is not implementation and own != declared[: len(own)]:
+        return sys.maxsize
+    return max(len(own), _required_count(function))
 
 
 def checked_export(implementation: Callable[..., Any], function: Json, count: int) -> Callable[..., Any]:
@@ -280,10 +307,13 @@ def checked_export(implementation: Callable[..., Any], function: Json, count: in
     check_answer = _named_check(function, "result", answer)
     check_error = _named_check(function, "error", result.get("err"))
     is_answer_a_result = definition(definition(answer)["of"] if _is_option(answer) else answer)["kind"] == "result"
+    errors = tuple(set(_classes_of(result.get("err"))) - set(_classes_of(answer)))
 
     def checked(*args: object) -> Any:
         try:
             value = implementation(*args[:count])
+            if isinstance(value, errors):
+                raise Err(value)
             if not is_answer_a_result:
                 if isinstance(value, BaseException):
                     raise value

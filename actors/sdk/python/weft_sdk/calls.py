@@ -1,6 +1,6 @@
 """Awaited calls of other actors, which overlap with each other, with timers and with outgoing requests."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Literal, ParamSpec
 
 from componentize_py_types import Err
@@ -17,7 +17,7 @@ Kind = Literal["trap", "timeout", "overloaded", "unavailable"]
 class CallError(Exception):
     """An awaited call has no result, because its callee has failed, was too slow or could not be reached."""
 
-    def __init__(self, message: str, kind: Kind, may_have_run: bool) -> None:
+    def __init__(self, message: str, kind: Kind = "trap", may_have_run: bool = True) -> None:
         super().__init__(message)
         self.kind = kind
         self.may_have_run = may_have_run
@@ -40,7 +40,8 @@ async def call(imported: Callable[P, T], /, *args: P.args, **named: P.kwargs) ->
     """
     if not imports:
         # A unit test has no host, and may have replaced the function.
-        return imported(*args, **named)
+        value = imported(*args, **named)
+        return await value if isinstance(value, Awaitable) else value
     if not callable(imported) or imported not in imports:
         raise TypeError("pass an imported function of another actor and its arguments, as in call(prices.quote, item)")
     check_arguments, unchecked = imports[imported]

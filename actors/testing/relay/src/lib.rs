@@ -78,6 +78,10 @@ impl exported::steps::Guest for Actor {
         Ok(7)
     }
 
+    fn redeem(_: String, coupon: Option<String>) -> Result<(), exported::steps::Problem> {
+        coupon.map_or(Ok(()), |_| Err(exported::steps::Problem::SoldOut))
+    }
+
     fn with_unit(how: Ending) -> Result<(), ()> {
         if how == Ending::Misfit {
             return Ok(());

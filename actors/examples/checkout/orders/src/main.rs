@@ -25,7 +25,10 @@ struct Receipt {
 }
 
 async fn show(Path(id): Path<String>) -> Result<Response> {
-    let receipt: Option<Receipt> = sql::query_optional("SELECT product, quantity, cents, status FROM orders WHERE id = $1", (id,))?;
+    let receipt: Option<Receipt> = sql::query_optional(
+        "SELECT product, quantity, cents, status FROM orders WHERE id = $1",
+        (id,),
+    )?;
     Ok(receipt.map(Json).ok_or(StatusCode::NOT_FOUND).into_response())
 }
 
@@ -58,14 +61,22 @@ impl settlements::Guest for Actor {
 
 /// Stores an order and reserves its items, unless an earlier request has done so.
 fn store(order: &Order) -> Result<(), String> {
-    let values = (&order.id, &order.product, order.quantity, order.cents, &order.card);
+    let values = (
+        &order.id,
+        &order.product,
+        order.quantity,
+        order.cents,
+        &order.card,
+    );
     let transaction = sql::begin()?;
 
     let insert = "INSERT INTO orders (id, product, quantity, cents, card) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
     if transaction.execute(insert, values)? == 0 {
         let same = "SELECT id FROM orders WHERE (id, product, quantity, cents, card) = ($1, $2, $3, $4, $5)";
         let earlier: Option<String> = transaction.query_optional(same, values)?;
-        return earlier.map(drop).ok_or_else(|| "another order has this id".to_owned());
+        return earlier
+            .map(drop)
+            .ok_or_else(|| "another order has this id".to_owned());
     }
 
     let reserve = "UPDATE products SET stock = stock - $1 WHERE name = $2 AND stock >= $1";

@@ -14,7 +14,8 @@ struct Charge {
 }
 
 pub async fn settle(id: String) -> Result<Status> {
-    let (status, cents, card): (String, _, _) = sql::query_one("SELECT status, cents, card FROM orders WHERE id = $1", (&id,))?;
+    let (status, cents, card): (String, _, _) =
+        sql::query_one("SELECT status, cents, card FROM orders WHERE id = $1", (&id,))?;
     match status.as_str() {
         "paid" => return Ok(Status::Paid),
         "declined" => return Ok(Status::Declined),

@@ -137,6 +137,9 @@ mod languages {
             output.contains("built caller") && !output.contains("preparing"),
             "{output}"
         );
+
+        project.write("wit/a.wit", "interface other { f: func(from: string); }");
+        assert_has(&project.fails("weft build"), "wit/a.wit:1:27");
     }
 
     #[tokio::test]
@@ -168,9 +171,14 @@ mod languages {
     }
 
     #[tokio::test]
-    async fn c_cpp_and_zig_pass_values_unchanged() {
-        for language in ["c", "cpp", "zig"] {
-            check_compiled(language).await;
-        }
+    async fn c_passes_values_unchanged() {
+        check_compiled("c").await;
+    }
+
+    #[tokio::test]
+    #[ignore = "compiles two standard libraries: `cargo xtask soak --only languages` runs it"]
+    async fn cpp_and_zig_pass_values_unchanged() {
+        check_compiled("cpp").await;
+        check_compiled("zig").await;
     }
 }

@@ -94,6 +94,13 @@ pub(super) async fn check_integers(host: &Weft) {
 }
 
 pub(super) async fn check_misfits(host: &Weft) {
+    for (coupon, expected) in [("none", "ok"), (r#"some("sale")"#, "err(sold-out)")] {
+        assert_eq!(
+            call(host, "callee", "steps.redeem", &["\"token\"", coupon]).await,
+            expected
+        );
+    }
+
     let listed = call(host, "caller", "scenarios.misfits", &[]).await;
     let errors: Vec<String> = serde_json::from_str(&listed).expect(&listed);
 
