@@ -34,7 +34,7 @@ export function run(engine, script) {
   const output = [];
   const wasi = wasiFor(() => memory.buffer, engine.environment, files, output);
   // V8 would spend longer on optimizing the engine than most apps spend on their top-level code.
-  setFlagsFromString("--wasm-tiering-budget=300000000");
+  setFlagsFromString("--no-wasm-dynamic-tiering --no-wasm-tier-up --wasm-lazy-validation");
   const module = (engine.compiled ??= new WebAssembly.Module(/** @type {BufferSource} */ (engine.module)));
   /** @type {Record<string, Record<string, Function>>} */
   const imports = {};
