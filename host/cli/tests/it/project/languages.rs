@@ -115,10 +115,11 @@ fn actor_in_go_is_built_and_tested_with_the_packages_that_it_imports() {
     );
     project.write(
         "prices/main.go",
-        "package main\nimport (\"app/internal/price\"; \"weft/kv\")\nfunc main() {}\n\
-         func Greet(name string) string { if name == \"kv\" { kv.Default.Delete(name) }; return price.Text }",
+        "package main\nimport (\"app/internal/price\"; \"weft/kv\"; \"weft/wit\")\nfunc main() {}\n\
+         func Greet(name string) wit.Result[string, string] {\n\
+         if name == \"kv\" { kv.Default.Delete(name) }; return wit.Ok[string, string](price.Text) }",
     );
-    let test = "package main\nimport \"testing\"\nfunc TestGreet(t *testing.T) { t.Fatal(Greet(\"\")) }";
+    let test = "package main\nimport \"testing\"\nfunc TestGreet(t *testing.T) { t.Fatal(Greet(\"\").Ok()) }";
     project.write("prices/main_test.go", test);
     for (price, builds) in [(100, true), (100, false), (200, true)] {
         project.write(

@@ -1,4 +1,4 @@
-//! What routes match, and their options for CORS, tokens and push.
+//! Tests the matching of routes, and their options for CORS, tokens and push.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
