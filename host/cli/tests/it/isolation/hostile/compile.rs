@@ -53,15 +53,32 @@ async fn deploy_and(weft: &Weft, harm: impl Fn(u32)) -> Output {
     ));
     let path = app.path();
     let arguments = ["deploy", path.to_str().unwrap()];
-    let deploying = weft.try_cli(&arguments);
+    let has_ended = std::cell::Cell::new(false);
+    let deploying = async {
+        let output = weft.try_cli(&arguments).await;
+        has_ended.set(true);
+        output
+    };
     let harming = async {
         eventually("a process compiles", async || {
             !weft.children("compile-child").is_empty()
         })
         .await;
-        weft.children("compile-child").into_iter().for_each(&harm);
+        let mut harmed = std::collections::BTreeSet::new();
+        let mut harm_new_processes = || {
+            let processes = weft.children("compile-child").into_iter();
+            processes.filter(|pid| harmed.insert(*pid)).for_each(&harm);
+        };
+
+        harm_new_processes();
         for _ in 0..20 {
             assert_eq!(weft.get("/plain").await.status, 200);
+        }
+
+        // On a busy machine, the host starts another process at normal priority.
+        while !has_ended.get() {
+            harm_new_processes();
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     };
     let (output, ()) = tokio::join!(deploying, harming);
