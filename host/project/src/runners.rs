@@ -122,7 +122,7 @@ pub fn plan(folder: &Path, files: &[&Path]) -> Result<Plan, Skipped> {
     // Such a file may also be a helper, or match a pattern in the script, so it is no error.
     if let Some(script) = script.filter(|script| script.starts_with("node --test")) {
         let is_unnamed = |file: &&&Path| {
-            uses_node_test(&folder.join(file)) && !script.contains(name_of(file)) && !is_found_by_node(file)
+            may_be_node_test(folder, file) && !script.contains(name_of(file)) && !is_found_by_node(file)
         };
         plan.uncovered
             .extend(files.iter().filter(is_unnamed).map(|file| file.to_path_buf()));
@@ -209,11 +209,15 @@ fn is_javascript_test(name: &str) -> bool {
     })
 }
 
-fn uses_node_test(file: &Path) -> bool {
+fn may_be_node_test(folder: &Path, file: &Path) -> bool {
     let is_script = file
         .extension()
         .is_some_and(|own| SCRIPT_EXTENSIONS.iter().any(|known| own == *known));
-    is_script && fs::read_to_string(file).is_ok_and(|text| text.contains("node:test"))
+    let is_named_as_test = is_javascript_test(name_of(file)) || file.starts_with("test");
+    let imports_runner =
+        || fs::read_to_string(folder.join(file)).is_ok_and(|text| text.contains("node:test"));
+
+    is_script && (is_named_as_test || imports_runner())
 }
 
 fn is_found_by_node(file: &Path) -> bool {
@@ -322,6 +326,16 @@ mod tests {
         ] {
             assert_eq!(planned(script, files).unwrap(), expected, "{files}");
         }
+    }
+
+    #[test]
+    fn skipped_test_is_named_although_it_does_not_import_the_runner() {
+        let folder = tempfile::tempdir().unwrap();
+        let package = r#"{ "scripts": { "test": "node --test tests/" } }"#;
+        fs::write(folder.path().join("package.json"), package).unwrap();
+
+        let files = ["tests/a.spec.js", "test/page.tsx", "tests/mock.js"].map(Path::new);
+        assert_eq!(plan(folder.path(), &files).unwrap().uncovered, files[..2]);
     }
 
     #[test]
