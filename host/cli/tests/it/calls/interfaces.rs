@@ -57,7 +57,10 @@ async fn warnings(host: &Weft, args: &[&str]) -> String {
     let output = host.try_cli(args).await;
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{args:?}: {said}");
-    said
+
+    // On a busy machine, the command also reports its progress.
+    let lines = said.split_inclusive('\n');
+    lines.filter(|line| !line.starts_with("weft: sending ")).collect()
 }
 
 async fn deploy(host: &Weft, app: &AppFile) -> String {
