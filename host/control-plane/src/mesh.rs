@@ -28,6 +28,7 @@ mod identity;
 mod join;
 mod losses;
 mod monitoring;
+mod participation;
 mod permissions;
 pub(crate) mod planning;
 mod providers;
@@ -49,7 +50,6 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use weft_compose::capability::is_single_host;
-use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName, ProviderName};
 use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
@@ -82,10 +82,11 @@ pub use self::join::{JoinContext, JoinError};
 use self::join::{Joined, Participant};
 use self::losses::Losses;
 use self::monitoring::LatticeMonitor;
+pub use self::participation::Participation;
 use self::providers::Providers;
-pub use self::providers::ServedProvider;
 use self::providers::SharedProviders;
-pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, ProviderLocation, store_name};
+pub(crate) use self::providers::{NO_HOST_FOR_COMMAND, store_name};
+pub use self::providers::{ProviderLocation, ServedProvider};
 pub use self::records::{FollowedReplica, follow};
 pub use self::settings::LatticeSettings;
 pub use self::stand_in::{CurrentRecords, follow_while_behind};
@@ -294,18 +295,6 @@ impl Mesh {
         self.roster.groups.of(namespace, hosts)
     }
 
-    /// Like [`Self::group`], for those of the hosts that are in `region`, if it is given.
-    pub(crate) fn group_in(
-        &self,
-        namespace: &str,
-        hosts: Option<Arc<BTreeSet<HostName>>>,
-        region: Option<&str>,
-    ) -> Arc<HostGroup> {
-        self.roster
-            .groups
-            .in_region(namespace, hosts, region.map(str::to_owned))
-    }
-
     /// The hosts that have the control store, if they are known.
     pub fn controller(&self) -> Option<Arc<HostGroup>> {
         self.roster.controller.lock().clone()
@@ -443,18 +432,6 @@ impl Mesh {
     /// Says why this host's records may be out of date, if it knows of a reason.
     pub fn staleness(&self) -> Option<String> {
         self.fault().or_else(|| self.controllers().full_disk())
-    }
-
-    /// Checks that all hosts support rollouts and the other features of that level.
-    ///
-    /// # Errors
-    /// Whether the host `name` runs a version without `feature`.
-    pub fn is_older(&self, name: &HostName, feature: Feature) -> bool {
-        let members = self.members();
-        let mut runs = members
-            .iter()
-            .filter(|member| member.host.name == name.as_str() && member.is_available());
-        runs.clone().next().is_some() && runs.all(|run| !feature.is_known_at(run.details.level))
     }
 
     /// Waits until other hosts have reported, or until they would have if there were any. Each host reports once a

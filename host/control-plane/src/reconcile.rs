@@ -81,7 +81,7 @@ use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::link_fit::Descriptions;
-use crate::mesh::{LatticeView, Mesh, ProviderLocation, ServedProvider, seconds_now, store_name};
+use crate::mesh::{LatticeView, Participation, ProviderLocation, ServedProvider, seconds_now, store_name};
 use crate::progress::{NewestBackups, Progress, Withheld};
 use crate::secret::Vault;
 use crate::secret::opened::{Expanded, OpenSecrets, redacted};
@@ -140,7 +140,7 @@ pub struct Reconciler {
     context: Arc<Context>,
     quotas: Arc<Quotas>,
     commands: Option<Arc<ProviderProcesses>>,
-    mesh: Option<Arc<Mesh>>,
+    mesh: Option<Arc<dyn Participation>>,
     secrets: OpenSecrets,
     recordings: Arc<dyn RecordingStore>,
     /// When the reconciler started, in seconds since 1970.
@@ -178,7 +178,7 @@ pub struct Parts {
     /// The processes of external providers, if this host is in a lattice.
     pub commands: Option<Arc<ProviderProcesses>>,
     /// The lattice, if this host is in one.
-    pub mesh: Option<Arc<Mesh>>,
+    pub mesh: Option<Arc<dyn Participation>>,
     /// Opens secrets.
     pub vault: Arc<Vault>,
     /// Runs probes.
@@ -419,7 +419,7 @@ impl Reconciler {
         push.set_drained(
             self.mesh
                 .as_ref()
-                .and_then(|mesh| desired.cordons.get(&mesh.name))
+                .and_then(|mesh| desired.cordons.get(mesh.name()))
                 .is_some_and(|cordon| cordon.drain),
         );
         self.open_new_servers(&desired).await;
@@ -647,7 +647,7 @@ impl Reconciler {
         self.retiring.swap_remove(at);
         Some(match &self.mesh {
             Some(mesh) if provider.provided.is_none() && !provider.is_remote() => {
-                provider.served_by(|backend| mesh.providers().provided(backend))
+                provider.served_by(|backend| mesh.provided(backend))
             }
             _ => provider,
         })
@@ -666,12 +666,11 @@ impl Reconciler {
         match &self.mesh.clone() {
             None if record.backend == OUTSIDE => Ok(Err(ProviderError::no_lattice(record))),
             Some(mesh) if record.backend == OUTSIDE && !record.capability.is_store() => Ok(mesh
-                .providers()
                 .external(&record.name)
                 .map(|external| Provider::external(record, external))
                 .map_err(|reason| ProviderError::refused(record, reason))),
             Some(mesh) if record.backend == LATTICE => {
-                let messaging = Backend::Messaging(Arc::new(mesh.messaging(&record.name)));
+                let messaging = Backend::Messaging(Arc::new(mesh.clone().lattice_messaging(&record.name)));
                 Ok(Ok(Provider::from_backend(record, messaging)))
             }
             Some(mesh) if pinned && mesh.homes().is_home(record).is_none() => {
@@ -687,7 +686,7 @@ impl Reconciler {
                 } else {
                     ProviderLocation::External
                 };
-                let used = mesh.providers().use_provider(record, at, is_target);
+                let used = mesh.use_provider(record, at, is_target);
                 let used = used.map_err(|reason| ProviderError::refused(record, reason));
                 Ok(used.and_then(|(remote, held)| Provider::remote(record, remote, held)))
             }
@@ -707,7 +706,7 @@ impl Reconciler {
                     .await?
                 };
                 Ok(opened.map(|provider| match mesh {
-                    Some(mesh) if pinned => provider.served_by(|backend| mesh.providers().provided(backend)),
+                    Some(mesh) if pinned => provider.served_by(|backend| mesh.provided(backend)),
                     _ => provider,
                 }))
             }
@@ -756,7 +755,7 @@ impl Reconciler {
         for (_, store, target) in self.targets.iter().filter_map(served) {
             all.insert(store, target);
         }
-        mesh.providers().serve_providers(all);
+        mesh.serve_providers(all);
     }
 
     /// Closes the retiring providers whose last invocation has ended.
@@ -829,7 +828,7 @@ impl Reconciler {
     /// Whether an actor should run on this host.
     fn is_placed(&self, desired: &Desired, actor: &ActorName) -> bool {
         let mesh = self.mesh.as_ref();
-        mesh.is_none_or(|mesh| desired.is_placed(actor, &mesh.name))
+        mesh.is_none_or(|mesh| desired.is_placed(actor, mesh.name()))
     }
 
     /// Whether an actor is no longer placed here, and only runs for hosts that do not know its new placement yet.
@@ -889,7 +888,7 @@ impl Reconciler {
 }
 
 /// Whether two records mean the same store, as far as their backends' names tell.
-fn is_same_store(mesh: Option<&Mesh>, a: &ProviderRecord, b: &ProviderRecord) -> bool {
+fn is_same_store(mesh: Option<&dyn Participation>, a: &ProviderRecord, b: &ProviderRecord) -> bool {
     (&a.name, a.capability, &a.backend) == (&b.name, b.capability, &b.backend)
         && mesh
             .is_none_or(|mesh| mesh.homes().home_of(a.host.as_ref()) == mesh.homes().home_of(b.host.as_ref()))

@@ -45,7 +45,7 @@ use weft_control_plane::copy::keys::{Copied, Scope};
 use weft_control_plane::copy::{PAUSE_TIMEOUT, keys, objects};
 use weft_control_plane::deploy::Deployer;
 use weft_control_plane::events::with_event;
-use weft_control_plane::mesh::Mesh;
+use weft_control_plane::mesh::LatticeView;
 use weft_control_plane::mesh::homes::home_record;
 use weft_control_plane::progress::Progress;
 use weft_lattice::control::{CommitError, ControlStore, Expected, ReadError, Transaction};
@@ -147,7 +147,7 @@ pub struct Migrator {
     /// The state that this host has applied.
     pub progress: watch::Receiver<Progress>,
     /// The other hosts, if this one is in a lattice.
-    pub mesh: Option<Arc<Mesh>>,
+    pub mesh: Option<Arc<dyn LatticeView>>,
     /// The state of the migrations.
     pub migrations: Arc<Migrations>,
     /// Copies files between hosts.
@@ -334,7 +334,7 @@ impl Migrator {
 
     /// Whether this host drives the migrations of the lattice.
     fn leads(&self) -> bool {
-        self.mesh.as_ref().is_none_or(|mesh| mesh.controllers().leads())
+        self.mesh.as_ref().is_none_or(|mesh| mesh.leads())
     }
 
     /// Drives one migration until it ends, or another controller leads.
@@ -389,7 +389,7 @@ impl Migrator {
             pass.paused_since = None;
         }
         // This host is listed for the next leader, but is never among its own runs.
-        let own = self.mesh.as_ref().map(|mesh| &mesh.name);
+        let own = self.mesh.as_ref().map(|mesh| mesh.name());
         let is_missing = |host: &&HostName| {
             own != Some(*host)
                 && !runs.iter().any(|(name, _)| name == host.as_str())
@@ -624,7 +624,7 @@ impl Migrator {
         let mesh = self.mesh.as_ref().filter(|_| is_single_host(&of.backend))?;
         mesh.homes()
             .home_of(of.host.as_ref())
-            .filter(|home| *home != mesh.name)
+            .filter(|home| *home != *mesh.name())
     }
 
     /// The address of the target host, if that is another host and is running.

@@ -9,8 +9,8 @@ use http_body_util::BodyExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use weft_api::{Actors, Problem};
-use weft_compose::{ActorName, HostName};
+use weft_api::Problem;
+use weft_compose::HostName;
 use weft_ingress::lattice_http::{send, whole};
 use weft_lattice::rpc::{Call, Candidate, Locality};
 use weft_runtime::group::{GroupClient, HOST_NAMESPACE, HostGroup};
@@ -129,15 +129,6 @@ impl Peers<'_> {
         }
         let problem = serde_json::from_slice::<Problem>(&body);
         Err(problem.map_or_else(|_| head.status.to_string(), |problem| problem.detail))
-    }
-
-    /// Whether `actor` runs on the host `name`, according to that host.
-    pub async fn runs(self, name: &HostName, actor: &ActorName) -> bool {
-        let answer: Option<Actors> = self.ask(name, &format!("/v1/actors?name={actor}")).await;
-        let actors = answer.map(|answer| answer.actors).unwrap_or_default();
-        actors
-            .first()
-            .is_some_and(|actor| actor.applied_revision.is_some())
     }
 }
 

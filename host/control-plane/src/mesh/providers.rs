@@ -21,12 +21,10 @@ use crate::desired::Desired;
 
 /// The reason of the condition and the warning for a provider that no host starts.
 pub(crate) const NO_HOST_FOR_COMMAND: &str = "no running host matches the provider's `host` or `hostLabels`: start such a host with --allow-commands, or change the manifest";
-/// Longest message in bytes, if the limit is not known: the default of NATS servers.
-const MESSAGE_LEN_MAX: usize = 1 << 20;
 
 /// The location of a provider that this host does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ProviderLocation {
+pub enum ProviderLocation {
     /// On the host that its record names.
     Host(Option<HostName>),
     /// In external processes.
@@ -180,11 +178,6 @@ impl SharedProviders<'_> {
         if let Err(error) = placed {
             remote.set_unavailable(error.to_string());
         }
-    }
-
-    /// Prepares a backend for use by other hosts, which starts with [`serve_providers`](Self::serve_providers).
-    pub(crate) fn provided(self, backend: weft_remote::Backend) -> Provided {
-        Provided::new(backend, self.mesh.name.as_str(), MESSAGE_LEN_MAX)
     }
 
     /// Serves these providers to other hosts, and stops serving all others.

@@ -1,4 +1,4 @@
-//! The view that deploys and the leader have of their lattice: its members, its leader, and the answers of other hosts.
+//! The view that deploys, moves and the leader have of their lattice: its members, its leader, and the answers of other hosts.
 //!
 //! [`Mesh`] implements [`LatticeView`] over NATS. Tests implement it with scripted hosts, so that they can run in one process
 //! with a paused clock. The rules that follow from these facts are methods of the trait object, so tests share them.
@@ -12,10 +12,10 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use weft_api::{Diagnostics, HostFacts};
-use weft_compose::HostName;
+use weft_api::{Actors, Diagnostics, HostFacts};
 use weft_compose::record::CommandRecord;
 use weft_compose::release::{Feature, Requirement};
+use weft_compose::{ActorName, HostName};
 use weft_providers::lattice_store::LatticeServers;
 use weft_providers::{LatticeContext, OlderHosts};
 
@@ -24,9 +24,12 @@ use super::{Member, Mesh};
 use crate::desired::Desired;
 
 /// One host's view of its lattice.
-pub trait LatticeView: Send + Sync {
+pub trait LatticeView: Send + Sync + 'static {
     /// This host's name.
     fn name(&self) -> &HostName;
+
+    /// This run's address, once it has joined.
+    fn address(&self) -> Option<String>;
 
     /// All hosts that are not gone, including this one once it has joined.
     fn members(&self) -> Arc<Vec<Member>>;
@@ -101,6 +104,24 @@ impl dyn LatticeView {
         old.map(|member| member.host.name.clone())
     }
 
+    /// Whether the host `name` runs a version without `feature`.
+    pub fn is_older(&self, name: &HostName, feature: Feature) -> bool {
+        let members = self.members();
+        let mut runs = members
+            .iter()
+            .filter(|member| member.host.name == name.as_str() && member.is_available());
+        runs.clone().next().is_some() && runs.all(|run| !feature.is_known_at(run.details.level))
+    }
+
+    /// Whether `actor` runs on the host `name`, according to that host.
+    pub(crate) async fn runs(&self, name: &HostName, actor: &ActorName) -> bool {
+        let answer: Option<Actors> = self.ask(name, &format!("/v1/actors?name={actor}")).await;
+        let actors = answer.map(|answer| answer.actors).unwrap_or_default();
+        actors
+            .first()
+            .is_some_and(|actor| actor.applied_revision.is_some())
+    }
+
     /// The facts about the lattice that backends depend on.
     pub(crate) fn context(self: Arc<Self>) -> LatticeContext {
         LatticeContext {
@@ -137,7 +158,7 @@ impl dyn LatticeView {
     }
 
     /// Like [`LatticeView::get`], for a response in JSON.
-    pub(crate) async fn ask<T: DeserializeOwned>(&self, host: &HostName, path: &str) -> Option<T> {
+    pub async fn ask<T: DeserializeOwned>(&self, host: &HostName, path: &str) -> Option<T> {
         serde_json::from_slice(&self.get(host, path).await?).ok()
     }
 
@@ -183,6 +204,10 @@ impl LatticeView for Mesh {
 
     fn name(&self) -> &HostName {
         &self.name
+    }
+
+    fn address(&self) -> Option<String> {
+        self.address()
     }
 
     fn members(&self) -> Arc<Vec<Member>> {

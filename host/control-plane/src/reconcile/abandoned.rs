@@ -70,7 +70,7 @@ impl Reconciler {
         let former = desired.homes.iter().map(|(name, home)| (name, home.host.clone()));
         let homes: BTreeMap<_, _> = former.chain(deployed).collect();
         let mut found = BTreeMap::new();
-        for (name, home) in homes.into_iter().filter(|(_, home)| *home != mesh.name) {
+        for (name, home) in homes.into_iter().filter(|(_, home)| *home != *mesh.name()) {
             let folder = self.provider_folder.join(name.namespace()).join(name.app());
             let paths = EXTENSIONS.map(|extension| folder.join(format!("{}.{extension}", name.name())));
             let is_original = |path: &PathBuf| has_data(path) && !path.with_added_extension("copy").exists();
@@ -81,7 +81,7 @@ impl Reconciler {
                 } else if !self.has_open_file(&path) {
                     let walked = path.clone();
                     let written = tokio::task::spawn_blocking(move || last_write(&walked)).await;
-                    let condition = condition(name, &path, (&mesh.name, &home), written.ok().flatten());
+                    let condition = condition(name, &path, (mesh.name(), &home), written.ok().flatten());
                     tracing::warn!(provider = name.as_str(), "{}", condition.reason);
                     found.insert(path, condition);
                 }

@@ -10,7 +10,6 @@ use weft_compose::release::Feature;
 use weft_compose::{ActorName, HostName, LinkTarget, ProviderName};
 use weft_ingress::push::hub::{Hub, PushFailure};
 use weft_ingress::schedule_state::ScheduleState;
-use weft_lattice::transport::nats::Exposure;
 use weft_os::clock::unix_seconds;
 use weft_providers::custody::Trouble;
 use weft_providers::has_data;
@@ -25,13 +24,13 @@ use super::{RecordingStore, link_subject, store_conditions};
 use crate::command::ProviderProcesses;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::mesh::{Confirmer, Mesh, seconds_now};
+use crate::mesh::{Confirmer, Participation, seconds_now};
 use crate::progress::{ConditionSource, NewestBackups, Progress};
 
 /// The parts of a host whose faults are conditions.
 pub(super) struct LiveConditions {
     pub(super) commands: Option<Arc<ProviderProcesses>>,
-    pub(super) mesh: Option<Weak<Mesh>>,
+    pub(super) mesh: Option<Weak<dyn Participation>>,
     pub(super) components: Weak<Components>,
     pub(super) schedules: Arc<ScheduleState>,
     pub(super) push: Arc<Hub>,
@@ -46,7 +45,13 @@ pub(super) struct LiveConditions {
 }
 
 impl LiveConditions {
-    fn lost_home(&self, mesh: &Mesh, desired: &Desired, name: &ProviderName, home: &HostName) -> String {
+    fn lost_home(
+        &self,
+        mesh: &dyn Participation,
+        desired: &Desired,
+        name: &ProviderName,
+        home: &HostName,
+    ) -> String {
         let backups = desired
             .providers
             .get(name)
@@ -55,7 +60,7 @@ impl LiveConditions {
                 let successor = mesh
                     .homes()
                     .successor(record, desired)
-                    .unwrap_or_else(|| mesh.name.clone());
+                    .unwrap_or_else(|| mesh.name().clone());
                 store_conditions::newest_backup(record, &self.newest_backups, Some(&successor))
             });
         store_conditions::lost_home(name, home) + &backups.unwrap_or_default()
@@ -64,7 +69,7 @@ impl LiveConditions {
     /// The condition of an open store that its home does not serve fully.
     fn store_trouble(
         &self,
-        mesh: Option<&Mesh>,
+        mesh: Option<&dyn Participation>,
         progress: &Progress,
         name: &ProviderName,
     ) -> Option<Condition> {
@@ -82,13 +87,9 @@ impl LiveConditions {
     }
 
     /// The conditions of this host as a member of its lattice.
-    fn of_lattice(&self, mesh: &Mesh, desired: &Desired) -> Vec<Condition> {
-        let fault = mesh.last_error();
-        let mut conditions =
-            Vec::from_iter(fault.map(|(kind, reason, since)| Condition::of_host(kind, reason).since(since)));
-        // Without a connection, the fault above names an expired certificate.
-        conditions.extend(mesh.expiries.conditions().filter(|_| mesh.is_connected()));
-        if mesh.exposure() == Some(Exposure::Network) {
+    fn of_lattice(&self, mesh: &dyn Participation, desired: &Desired) -> Vec<Condition> {
+        let mut conditions = mesh.connection_conditions();
+        if mesh.is_exposed() {
             let reason = "NATS listens on the network and accepts clients without a login, so anyone who reaches it is an \
                 admin of the lattice: require a login, for which `weft lattice init` writes the configuration, or \
                 let NATS listen only on 127.0.0.1";
@@ -112,7 +113,7 @@ impl LiveConditions {
             let found = super::link_types::on_older_hosts(mesh, &components, desired);
             conditions.extend(found.into_iter().map(|condition| condition.since(self.started)));
         }
-        for (name, since) in mesh.providers().without_host(desired) {
+        for (name, since) in mesh.unstarted_providers(desired) {
             let reason = crate::mesh::NO_HOST_FOR_COMMAND.to_owned();
             conditions.push(of_provider(ConditionKind::Process, &name, reason).since(since));
         }
@@ -120,7 +121,7 @@ impl LiveConditions {
     }
 
     /// The conditions of providers whose home is unreachable or whose backend does not answer, and of the links to them.
-    fn of_providers(&self, mesh: Option<&Mesh>, progress: &Progress) -> Vec<Condition> {
+    fn of_providers(&self, mesh: Option<&dyn Participation>, progress: &Progress) -> Vec<Condition> {
         let desired = &progress.desired;
         let mut conditions = Vec::new();
         let mut homeless = BTreeSet::new();
@@ -238,7 +239,7 @@ impl ConditionSource for LiveConditions {
         let Some(mesh) = self.mesh.as_ref().and_then(Weak::upgrade) else {
             return Vec::new();
         };
-        let unplaced = mesh.unplaced(&desired.placements).into_iter().filter_map(|(name, since)| {
+        let unplaced = mesh.unplaced_actors(desired).into_iter().filter_map(|(name, since)| {
             let hosts = desired.placements.get(&name).filter(|hosts| !hosts.is_empty())?;
             let reason = format!(
                 "none of the hosts that the actor is placed on ({}) is available, so it runs nowhere: start one \
@@ -278,14 +279,14 @@ fn listed(hosts: &BTreeSet<HostName>) -> String {
 }
 
 /// The missing and lagging replicas of the stores on the lattice's servers.
-fn faults_of_replicas(mesh: &Mesh, desired: &Desired) -> Vec<Condition> {
-    let Some(survey) = mesh.servers.survey() else {
+fn faults_of_replicas(mesh: &dyn Participation, desired: &Desired) -> Vec<Condition> {
+    let Some(survey) = mesh.servers().and_then(|servers| servers.survey()) else {
         return Vec::new();
     };
     let stores = desired
         .providers
         .values()
-        .filter_map(|record| LatticeStore::of(record, Some(&mesh.servers)));
+        .filter_map(|record| LatticeStore::of(record, mesh.servers()));
     let conditions = stores.filter(LatticeStore::stores_data).filter_map(|store| {
 let faults = survey.faults(&store.name);
 let reason = format!("{}, so the loss of another server would stop the store: start that server, or replace it as the runbook \

@@ -9,7 +9,7 @@ use super::Reconciler;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
-use crate::mesh::Mesh;
+use crate::mesh::Participation;
 
 const REMEDY: &str = "deploy a version of one side that fits the other side";
 
@@ -66,7 +66,11 @@ impl Reconciler {
 }
 
 /// Reports the links between different types that have an end on an older host, which neither converts nor reports them.
-pub(super) fn on_older_hosts(mesh: &Mesh, components: &Components, desired: &Desired) -> Vec<Condition> {
+pub(super) fn on_older_hosts(
+    mesh: &dyn Participation,
+    components: &Components,
+    desired: &Desired,
+) -> Vec<Condition> {
     let members = mesh.members();
     let older = members.iter().filter(|member| {
         !member.details.http.is_empty() && !Feature::Conversions.is_known_at(member.details.level)
@@ -86,7 +90,7 @@ pub(super) fn on_older_hosts(mesh: &Mesh, components: &Components, desired: &Des
         let descriptions = Descriptions::known(components, ends);
         let (name, callee) = (&caller.actor.name, caller.link.target.name()?);
         let reason = match caller.trouble(&descriptions.misfits(caller, Some(target))?) {
-            Some(_) if desired.is_placed(name, &mesh.name) => return None,
+            Some(_) if desired.is_placed(name, mesh.name()) => return None,
             Some(trouble) => format!("{trouble}: {REMEDY}"),
             None if descriptions.fits(caller, target)?.iter().any(InterfaceFit::needs_conversions) => format!(
                 "calls of {callee} fail on {host}, whose version does not convert between versions of an interface: update that host"

@@ -297,7 +297,7 @@ impl Reconciler {
             .as_ref()
             .filter(|_| switched.provided.is_none() && target.provided.is_some())
         {
-            switched = switched.served_by(|backend| mesh.providers().provided(backend));
+            switched = switched.served_by(|backend| mesh.provided(backend));
         }
         let old_record = std::mem::replace(record, wanted.clone());
         *provider = Arc::new(switched);

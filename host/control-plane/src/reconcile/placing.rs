@@ -16,7 +16,7 @@ use weft_lattice::envelope::Standing;
 use weft_lattice::timer::Timer;
 
 use crate::desired::Desired;
-use crate::mesh::{Mesh, seconds_now};
+use crate::mesh::{Participation, seconds_now};
 use crate::progress::PendingHosts;
 
 /// How long a host still serves an actor that now runs elsewhere: by then, the other hosts know that too.
@@ -67,7 +67,7 @@ impl PlacementTracker {
     pub(super) fn follow(
         &mut self,
         (applied, desired): (&Desired, &Desired),
-        mesh: &Mesh,
+        mesh: &dyn Participation,
         runs_here: impl Fn(&ActorName) -> bool,
     ) {
         let members = mesh.members();
@@ -97,7 +97,7 @@ impl PlacementTracker {
                 pending_hosts: PendingHosts::default(),
                 since: None,
             });
-            let is_own = |host: &HostName| *host == mesh.name;
+            let is_own = |host: &HostName| *host == *mesh.name();
             let placed = placed.with_placement(wanted, |host| {
                 if is_own(host) {
                     Some(runs_here(actor))
@@ -151,7 +151,7 @@ impl PlacementTracker {
     /// Waits until another host starts to run a pending actor, or until this host may stop an actor in `displaced`.
     /// `displaced` lists the actors that run here but are placed elsewhere. Never returns if there is nothing to wait
     /// for.
-    pub(super) async fn changed(&mut self, mesh: Option<&Mesh>, displaced: &[ActorName]) {
+    pub(super) async fn changed(&mut self, mesh: Option<&dyn Participation>, displaced: &[ActorName]) {
         let since = |actor: &ActorName| self.actors.get(actor).and_then(|placed| placed.since);
         let until = displaced
             .iter()
@@ -176,7 +176,7 @@ impl PlacementTracker {
                     hosts.map(move |host| (actor.clone(), host.clone()))
                 });
                 let asked = pending_hosts.take(ASKED_MAX).map(|(actor, host)| async move {
-                    let runs = mesh.peers().runs(&host, &actor).await;
+                    let runs = mesh.view().runs(&host, &actor).await;
                     (actor, host, runs)
                 });
                 let answers = join_all(asked).await;

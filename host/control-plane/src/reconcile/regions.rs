@@ -24,7 +24,8 @@ impl Reconciler {
                 || self
                     .mesh
                     .as_ref()
-                    .is_none_or(|mesh| mesh.servers.survey().is_some());
+                    .and_then(|mesh| mesh.servers())
+                    .is_none_or(|servers| servers.survey().is_some());
             provider.guard.health.set_peer(peer_of(record, distance));
             if let Some(replication) = provider.guard.replication() {
                 replication.expect_database(record.database.as_deref());

@@ -9,7 +9,7 @@ use weft_compose::{HostName, ProviderName};
 use weft_providers::custody::{Custody, Trouble};
 use weft_providers::room;
 
-use crate::mesh::{Confirmer, Mesh, seconds_now};
+use crate::mesh::{Confirmer, Participation, seconds_now};
 use crate::progress::{NewestBackup, NewestBackups};
 
 /// A sentence that leads to the scheduled backups of a provider, or nothing if it has none. `to` is the host that should
@@ -76,14 +76,14 @@ pub(super) fn trouble(
     name: &ProviderName,
     custody: &Custody,
     trouble: Trouble,
-    lattice: Option<(&Mesh, &Confirmer)>,
+    lattice: Option<(&dyn Participation, &Confirmer)>,
 ) -> String {
     let place = lattice
-        .map(|(mesh, _)| format!(" on {}", mesh.name))
+        .map(|(mesh, _)| format!(" on {}", mesh.name()))
         .unwrap_or_default();
     let file = custody.file().map(|file| (file.path.display(), file.is_folder()));
     match (trouble, file, lattice) {
-        (Trouble::Unconfirmed, _, Some((mesh, confirmer))) => confirmer.explanation(mesh.name.as_str()),
+        (Trouble::Unconfirmed, _, Some((mesh, confirmer))) => confirmer.explanation(mesh.name().as_str()),
         (Trouble::Deleted, Some((path, false)), _) => format!(
             "{path}{place} was deleted or replaced while it was open, so the store accepts no writes, and its data is lost \
              when the host stops: do not restart the host; if the file was only renamed, rename it back; otherwise save the \
@@ -94,7 +94,7 @@ pub(super) fn trouble(
              renamed, rename it back; otherwise restore a backup with `weft provider restore {name} --from FILE`"
         ),
         (Trouble::DiskFull, Some((path, _)), _) => {
-            let can_move = lattice.is_some_and(|(mesh, _)| mesh.controllers().can_spare_this_host())
+            let can_move = lattice.is_some_and(|(mesh, _)| mesh.can_spare_this_host())
                 && custody.file().is_some_and(|file| is_movable(&file.path));
             let or_move = format!(", or move the store with `weft provider move {name} --to HOST`");
             format!(

@@ -198,7 +198,7 @@ impl Reconciler {
     fn missing_file(&self, record: &ProviderRecord, path: &Path) -> String {
         let (path, name) = (path.display(), &record.name);
         let place = match (&self.mesh, &record.host) {
-            (Some(mesh), _) => format!(" on {}", mesh.name),
+            (Some(mesh), _) => format!(" on {}", mesh.name()),
             (None, Some(host))
                 if self
                     .checks
@@ -222,7 +222,7 @@ impl Reconciler {
     /// How an operator makes this host serve whatever it has for a provider.
     fn how_to_accept(&self, name: &ProviderName) -> String {
         match &self.mesh {
-            Some(mesh) => format!("run `weft provider move {name} --to {} --no-copy`", mesh.name),
+            Some(mesh) => format!("run `weft provider move {name} --to {} --no-copy`", mesh.name()),
             None => format!(
                 "run `weft delete app {}` and deploy the app again",
                 name.app_name()

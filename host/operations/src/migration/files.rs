@@ -27,7 +27,7 @@ impl Migrator {
             return Ok(false);
         }
         let files = match &from {
-            Some(home) => mesh.peers().ask::<StoreFiles>(home, "/v1/files").await,
+            Some(home) => mesh.ask::<StoreFiles>(home, "/v1/files").await,
             None => Some(self.backups.files().await),
         };
         let mut files = files

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use weft_api::Hosts;
 use weft_compose::migration::MigrationRecord;
-use weft_control_plane::mesh::{Member, Mesh};
+use weft_control_plane::mesh::{LatticeView, Member};
 use weft_lattice::control::Index;
 use weft_lattice::envelope::Standing;
 
@@ -26,7 +26,9 @@ impl Migrator {
         });
         let asked = others.map(async |member| {
             member.details.applied >= index.0
-                || applied_index(mesh, member).await.is_some_and(|at| at >= index.0)
+                || applied_index(&**mesh, member)
+                    .await
+                    .is_some_and(|at| at >= index.0)
         });
         join_all(asked).await.into_iter().all(|has| has)
     }
@@ -39,10 +41,10 @@ impl Migrator {
         };
         let members = mesh.members();
         let mut named = members.iter().filter(|member| member.host.name == host.as_str());
-        let Some(member) = named.next().filter(|_| *host != mesh.name) else {
+        let Some(member) = named.next().filter(|_| *host != *mesh.name()) else {
             return Ok(());
         };
-        match applied_index(mesh, member).await {
+        match applied_index(&**mesh, member).await {
             Some(at) if at >= index.0 => Ok(()),
             _ => Err(format!("{host} has not opened the new store yet")),
         }
@@ -50,9 +52,9 @@ impl Migrator {
 }
 
 /// The index that a host has applied, according to the host itself.
-async fn applied_index(mesh: &Mesh, member: &Member) -> Option<u64> {
+async fn applied_index(mesh: &dyn LatticeView, member: &Member) -> Option<u64> {
     let name = member.host.name.parse().ok()?;
-    let answer: Hosts = mesh.peers().ask(&name, &format!("/v1/hosts?name={name}")).await?;
+    let answer: Hosts = mesh.ask(&name, &format!("/v1/hosts?name={name}")).await?;
     let host = answer.hosts.into_iter().next()?;
     // The response of another run under the same name says nothing about this run.
     let address = host.lattice?.address?;

@@ -94,7 +94,7 @@ impl Migrator {
             Err(_) => {}
         }
         if let Some(mesh) = &self.mesh {
-            mesh.view().require(Feature::DialectMigrations)?;
+            mesh.require(Feature::DialectMigrations)?;
         }
         // A file that has not run in the old database may change rows, so it must run after the copy. If the history
         // contains none of the names, all files are assumed to describe the existing schema.

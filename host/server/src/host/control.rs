@@ -183,7 +183,7 @@ impl ControlPlane {
         let migrator = Migrator {
             control: records.control(),
             progress: progress.clone(),
-            mesh: mesh.clone(),
+            mesh: leader.mesh.clone(),
             migrations: Arc::default(),
             deployer: deployer.clone(),
             backups: backups.clone(),
@@ -306,7 +306,7 @@ fn reconciler(
             lattice: Arc::new(lattice.clone()),
         }),
         commands,
-        mesh: setup.mesh.clone(),
+        mesh: setup.mesh.clone().map(|mesh| mesh as _),
         invoker: invoker.clone(),
         vault: vault.clone(),
     })

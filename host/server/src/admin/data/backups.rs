@@ -83,7 +83,7 @@ async fn forward(
             "the provider's data is moving to another host: try again".to_owned(),
         ));
     }
-    if mesh.is_older(host, Feature::Backups) {
+    if mesh.view().is_older(host, Feature::Backups) {
         return Err(refused(format!(
             "{host} runs a version that does not support backups: update it first"
         )));

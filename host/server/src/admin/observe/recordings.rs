@@ -103,7 +103,7 @@ async fn find(
                 .mesh
                 .as_ref()
                 .zip(host.parse().ok())
-                .is_some_and(|(mesh, host)| mesh.is_older(&host, Feature::Recordings))
+                .is_some_and(|(mesh, host)| mesh.view().is_older(&host, Feature::Recordings))
         };
         let unanswered = BTreeSet::from_iter(unanswered.into_iter().chain(silent_hosts(admin)));
         found.unanswered = unanswered.into_iter().filter(|host| !is_older(host)).collect();
