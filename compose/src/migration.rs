@@ -17,6 +17,7 @@
 //! switched until that host returns or leaves the lattice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,9 @@ use crate::capability::{is_operational, is_single_host};
 use crate::encoding::known_version;
 use crate::name::{HostName, ProviderName};
 use crate::record::ProviderRecord;
+
+/// The longest pause of writes. It is shorter than the time for which a paused write waits, so that no write fails.
+pub const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A backend and its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,7 +15,6 @@ pub mod command;
 pub mod commit_trace;
 pub mod condition;
 pub mod config;
-pub mod copy;
 pub mod data;
 pub mod deploy;
 pub mod desired;

@@ -71,6 +71,7 @@ use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::snapshot::Snapshot;
 
 pub use self::files::{Replacement, refuse_during_migration};
+pub use self::migrations::CopyTrackedWrites;
 use self::placing::PlacementTracker;
 pub use self::recorders::RecordingStore;
 use self::rollouts::Rollouts;
@@ -143,6 +144,7 @@ pub struct Reconciler {
     mesh: Option<Arc<dyn Participation>>,
     secrets: OpenSecrets,
     recordings: Arc<dyn RecordingStore>,
+    copier: Arc<dyn CopyTrackedWrites>,
     /// When the reconciler started, in seconds since 1970.
     started: u64,
 }
@@ -183,6 +185,8 @@ pub struct Parts {
     pub vault: Arc<Vault>,
     /// Runs probes.
     pub invoker: Invoker,
+    /// Copies the writes that this host has tracked during a move.
+    pub copier: Arc<dyn CopyTrackedWrites>,
     /// Stores and rehearses recordings.
     pub recordings: Arc<dyn RecordingStore>,
 }
@@ -209,6 +213,7 @@ impl Reconciler {
             invoker,
             http,
             recordings,
+            copier,
         } = parts;
         Self {
             control,
@@ -246,6 +251,7 @@ impl Reconciler {
             mesh,
             secrets: OpenSecrets::new(vault),
             recordings,
+            copier,
             started: seconds_now(),
         }
     }

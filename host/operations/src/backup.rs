@@ -39,7 +39,6 @@ use weft_compose::capability::has_files;
 use weft_compose::record::ProviderRecord;
 use weft_compose::store::StoreIdentity;
 use weft_compose::{Capability, HostName, LinkTarget, ProviderName};
-use weft_control_plane::copy::keys::Scope;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::lattice_identity::{LatticeIdentity, Origins};
 use weft_control_plane::locks::Locks;
@@ -55,6 +54,7 @@ use self::names::BackupName;
 pub(crate) use self::peers::PeerJob;
 pub use self::transfer::PART_LEN;
 use self::transfer::{Job, PipeWriter, Transfers};
+use crate::copy::keys::Scope;
 
 /// The name of a store's copy within a staging folder.
 const STAGED: &str = "data";
@@ -446,9 +446,7 @@ impl Backups {
             .and_then(|guard| guard.gate)
             .filter(|_| self.is_home(record))
         {
-            Some(gate) => {
-                weft_control_plane::copy::is_empty(&gate.store(), &scopes(&desired, name)).await != Some(true)
-            }
+            Some(gate) => crate::copy::is_empty(&gate.store(), &scopes(&desired, name)).await != Some(true),
             None => has_data(path),
         };
         let recorded = desired.stores.get(name).map(|known| known.identity);

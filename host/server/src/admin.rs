@@ -40,7 +40,7 @@ use weft_control_plane::shutdown::Shutdown;
 use weft_engine::admission::PoolSlots;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
-use weft_operations::migration::Migrator;
+use weft_operations::moves::Migrator;
 
 use self::apps::uploads::Uploads;
 use self::apps::{

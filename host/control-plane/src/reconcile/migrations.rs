@@ -8,28 +8,40 @@
 
 use std::sync::Arc;
 
-use tokio::time::{Instant, timeout};
+use futures::future::BoxFuture;
+use tokio::time::timeout;
 use weft_capabilities::{Sql, error_chain};
 use weft_compose::ProviderName;
 use weft_compose::capability::has_files;
-use weft_compose::migration::{BackendConfig, MigrationRecord, Step};
+use weft_compose::migration::{BackendConfig, MigrationRecord, PAUSE_TIMEOUT, Step};
 use weft_compose::record::ProviderRecord;
 use weft_providers::{Gate, Provider, blob_store, data_path, key_value};
 
 use super::{Reconciler, is_same_store};
 use crate::condition::{Condition, ConditionKind};
-use crate::copy::PAUSE_TIMEOUT;
-use crate::copy::keys::{Copied, copy_keys};
-use crate::copy::objects::{CopyError, copy_tracked};
 use crate::desired::Desired;
 use crate::secret::opened::redacted;
 
 /// The reason if data can't be migrated.
 const UNSUPPORTED: &str = "only the data of key-value, SQL and blob stores can be moved, and only to a backend of the same capability";
 
-const OVERFLOW: &str = "too many writes occurred during the copy for the move to track them";
-const TOO_MUCH: &str = "too much was written during the copy: the move cannot copy the remaining changes within \
-    the write pause";
+/// Copies the writes that a gate has tracked into the target of a move. After a failure they stay tracked, and the error is the
+/// reason for a condition.
+pub trait CopyTrackedWrites: Send + Sync {
+    /// Copies tracked keys.
+    fn keys<'a>(
+        &self,
+        from: &'a key_value::Gate,
+        to: &'a key_value::Gate,
+    ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Copies tracked objects and containers.
+    fn objects<'a>(
+        &self,
+        from: &'a blob_store::Gate,
+        to: &'a blob_store::Gate,
+    ) -> BoxFuture<'a, Result<(), String>>;
+}
 
 /// Whether the change from `open` to `record` is the switch of a migration, which is handled differently from an
 /// ordinary change. `target` is the migration's target, if it is open on this host.
@@ -64,38 +76,6 @@ pub(super) fn is_migrating(desired: &Desired, name: &ProviderName) -> bool {
         .migrations
         .get(name)
         .is_some_and(|migration| migration.is_active())
-}
-
-/// Copies the keys that the gate has tracked, while writes are paused. If that fails, the keys stay tracked.
-async fn drain_keys(gate: &key_value::Gate, target: &key_value::Gate) -> Result<(), String> {
-    let tracked = gate.take_tracked();
-    let (old, new) = (gate.store(), target.store());
-    let copied = if tracked.overflow {
-        Err(OVERFLOW.to_owned())
-    } else {
-        match timeout(PAUSE_TIMEOUT, copy_keys(&*old, &*new, &tracked)).await {
-            Ok(copied) => copied.map_err(|error| error_chain(&error)),
-            Err(_) => Err(TOO_MUCH.to_owned()),
-        }
-    };
-    copied.inspect_err(|_| gate.restore_tracked(tracked))
-}
-
-/// Copies the objects and containers that the gate has tracked, while writes are paused. If that fails, they stay
-/// tracked.
-async fn drain_objects(gate: &blob_store::Gate, target: &blob_store::Gate) -> Result<(), String> {
-    let tracked = gate.take_tracked();
-    let (old, new) = (gate.store(), target.store());
-    let until = Some(Instant::now() + PAUSE_TIMEOUT);
-    let copied = if tracked.overflow {
-        Err(OVERFLOW.to_owned())
-    } else {
-        match copy_tracked(&*old, &*new, &tracked, until, &Copied::default()).await {
-            Err(CopyError::TooLong) => Err(TOO_MUCH.to_owned()),
-            copied => copied.map_err(|error| error_chain(&error)),
-        }
-    };
-    copied.inspect_err(|_| gate.restore_tracked(tracked))
 }
 
 /// Waits for abandoned statements, because they may still write. Only the host with the database can do that while its
@@ -210,9 +190,11 @@ impl Reconciler {
                 }
                 let target = self.open_target(desired, &open, record).await?;
                 match (gate, &target.guard.gate) {
-                    (Gate::KeyValue(gate), Some(Gate::KeyValue(target))) => drain_keys(gate, target).await?,
+                    (Gate::KeyValue(gate), Some(Gate::KeyValue(target))) => {
+                        self.copier.keys(gate, target).await?
+                    }
                     (Gate::BlobStore(gate), Some(Gate::BlobStore(target))) => {
-                        drain_objects(gate, target).await?;
+                        self.copier.objects(gate, target).await?;
                     }
                     // Writes to tables are not tracked: the host that drives the migration compares them.
                     (Gate::Sql(_), Some(Gate::Sql(_))) => {}

@@ -19,8 +19,6 @@ use weft_api::TransferStep;
 use weft_capabilities::error_chain;
 use weft_compose::ProviderRecord;
 use weft_compose::store::StoreIdentity;
-use weft_control_plane::copy::keys::{Copied, Scope};
-use weft_control_plane::copy::{is_empty, keys, objects};
 use weft_observability::step;
 use weft_observability::trace::step::traced;
 use weft_providers::lattice_store::{
@@ -31,6 +29,8 @@ use weft_providers::{Backend, data_path, files, room};
 use super::archive::{self, Header};
 use super::transfer::{Job, PipeWriter};
 use super::{Backups, STAGED, Unpacked, no_files, refused, scopes, staging};
+use crate::copy::keys::{Copied, Scope};
+use crate::copy::{is_empty, keys, objects};
 
 /// How long the hosts get to stop their writes, after the notice that a store is closed.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);

@@ -21,7 +21,7 @@ use weft_http::{HttpClient, Proxies};
 use weft_ingress::triggers;
 use weft_lattice::control::{ControlStore, Index, Replica};
 use weft_operations::backup::Backups;
-use weft_operations::migration::Migrator;
+use weft_operations::moves::{Migrator, TrackedWriteCopier};
 use weft_operations::recording::Recordings;
 use weft_operations::recording::replay::Replayer;
 
@@ -283,6 +283,7 @@ fn reconciler(
     let invoker = &guests.invoker;
 
     Reconciler::new(Parts {
+        copier: Arc::new(TrackedWriteCopier),
         recordings,
         http: http_client(setup),
         control: lattice.control.clone(),

@@ -17,7 +17,7 @@ use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::mesh::Member;
 use weft_control_plane::progress::Progress;
 use weft_lattice::envelope::Standing;
-use weft_operations::migration::Report;
+use weft_operations::moves::Report;
 use weft_providers::health::HealthState;
 use weft_providers::lattice_store::{LatticeStore, REPLICAS};
 use weft_runtime::snapshot::{ActorState, Snapshot};

@@ -11,7 +11,7 @@ use weft_compose::HostName;
 use weft_compose::manifest::parse;
 use weft_control_plane::deploy::DeployOptions;
 use weft_lattice::control::CommitError;
-use weft_operations::migration::{BeginError, MigrationOptions};
+use weft_operations::moves::{BeginError, MigrationOptions};
 
 use crate::admin::Admin;
 use crate::admin::apps::changes::parse_digest;

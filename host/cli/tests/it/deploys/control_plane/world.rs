@@ -169,6 +169,10 @@ impl LatticeView for ScriptedLattice {
         &self.name
     }
 
+    fn address(&self) -> Option<String> {
+        Some(Address::new("a", 1).unwrap().to_string())
+    }
+
     fn members(&self) -> Arc<Vec<Member>> {
         Arc::new(self.hosts().into_values().collect())
     }
@@ -271,6 +275,7 @@ impl World {
                 lattice: Arc::new(identity.clone()),
             }),
             commands: None,
+            copier: Arc::new(weft_operations::moves::TrackedWriteCopier),
             mesh: None,
             vault: vault.clone(),
             invoker: invoker.clone(),

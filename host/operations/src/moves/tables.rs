@@ -30,7 +30,6 @@ use std::collections::BTreeMap;
 use weft_capabilities::sql::SqlError;
 use weft_capabilities::sql::jobs::JobsTable;
 use weft_capabilities::sql::tables::{Schema, SqlTables, Table, TablesError};
-use weft_control_plane::copy::keys::Copied;
 
 pub(super) use self::creation::{Creation, statements};
 use self::creation::{id, listing};
@@ -41,6 +40,7 @@ use self::rows::{Steps, TableRows, file_error};
 use self::sequences::Numbered;
 pub(super) use self::target::{Databases, Included, first_with_rows, in_use};
 use self::transfer::Transfer;
+use crate::copy::keys::Copied;
 
 /// The state of the copy of one database. It lasts from the first check to the switch, and over all passes.
 #[derive(Default)]

@@ -12,13 +12,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use weft_capabilities::sql::tables::TablesError;
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
-use weft_control_plane::copy::keys::Copied;
 
 use super::comparison::Difference;
 use super::database::{Database, PARAMS_LEN, Range};
 use super::ledger::{Entry, Ledger, Page, PageFile, Slot, State, decode, encode};
 use super::transfer::Transfer;
 use super::values::convert;
+use crate::copy::keys::Copied;
 
 /// Rows that are read at once.
 const PAGE_LEN: usize = 1_000;

@@ -1,18 +1,12 @@
 //! Copies keys and objects from one open store to another.
 //!
-//! The leader's [`migration`](weft_operations::migration) copies everything, and each host's reconciler copies what was written there
-//! in the meantime. Both read back what they have written.
+//! Moves use it, and so do the backups of replicated stores. Everything that is written is also read back.
 
 pub mod keys;
 pub mod objects;
 
-use std::time::Duration;
-
 use weft_capabilities::sql::schema::HISTORY_TABLE;
 use weft_providers::Backend;
-
-/// The longest pause of writes. It is shorter than the time for which a paused write waits, so that no write fails.
-pub const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The maximum number of rounds that copy tracked writes. After that, writes are paused regardless of how much is left.
 pub const ROUNDS_MAX: usize = 20;

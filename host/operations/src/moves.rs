@@ -23,6 +23,7 @@ mod prepare;
 mod same;
 mod schema;
 mod tables;
+mod tracked;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -38,11 +39,11 @@ use weft_capabilities::sql::schema::Migration;
 use weft_capabilities::{Backoff, BlobError, Container, KeyValueError, SqlError, TablesError, error_chain};
 use weft_compose::capability::{has_backups, has_files, is_single_host};
 use weft_compose::encoding::{decode, encode};
-use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next, report_prefix};
+use weft_compose::migration::{
+    Action, BackendConfig, MigrationRecord, Observed, PAUSE_TIMEOUT, Step, next, report_prefix,
+};
 use weft_compose::record::{AppRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName, key};
-use weft_control_plane::copy::keys::{Copied, Scope};
-use weft_control_plane::copy::{PAUSE_TIMEOUT, keys, objects};
 use weft_control_plane::deploy::Deployer;
 use weft_control_plane::events::with_event;
 use weft_control_plane::mesh::LatticeView;
@@ -57,6 +58,9 @@ pub use self::begin::{BeginError, MigrationOptions};
 use self::data::{Watched, tables_of};
 use self::neighbours::Neighbours;
 use self::tables::TableCopy;
+pub use self::tracked::TrackedWriteCopier;
+use crate::copy::keys::{Copied, Scope};
+use crate::copy::{keys, objects};
 
 /// How often the other hosts are checked while a migration waits for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -19,10 +19,11 @@ use ring::digest::{Context, Digest, SHA256};
 use tokio::time::{Instant, timeout_at};
 use weft_capabilities::blob_store::{CANNOT_LIST_CONTAINERS, CANNOT_LIST_PLAIN, PAGE_LEN_MAX};
 use weft_capabilities::{BlobError, BlobRead, BlobStore, BlobWriter, Container, Listing, Object};
+use weft_compose::migration::PAUSE_TIMEOUT;
 use weft_providers::blob_store::{Gate, TrackedWrites, Written};
 
+use super::ROUNDS_MAX;
 use super::keys::{Copied, Scope, borrowed};
-use super::{PAUSE_TIMEOUT, ROUNDS_MAX};
 
 /// Objects that are copied at once: each has up to two parts of 5 MiB in memory while it is sent to a cloud.
 const OBJECTS_AT_ONCE: usize = 4;

@@ -10,14 +10,14 @@ use weft_capabilities::{BlobStore, Container, KeyValue, Sql, SqlTables, TablesEr
 use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
-use weft_control_plane::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};
-use weft_control_plane::copy::{ROUNDS_MAX, objects};
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
 use super::same::is_same_store;
 use super::tables::{Databases, Included, TableCopy, counted, first_with_rows, in_use};
 use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema};
+use crate::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};
+use crate::copy::{ROUNDS_MAX, objects};
 
 /// How long a new backend may take to respond before the migration fails.
 const CHECK_WAIT: Duration = Duration::from_secs(15);
