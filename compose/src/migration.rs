@@ -1,10 +1,10 @@
-//! Migration of a provider's data to another backend, while actors use it.
+//! The move of a provider's data to another backend, while actors use it.
 //!
-//! Owns the record of a migration and the rules for its next step ([`next`]). It must not know how data is copied or
-//! writes are paused: the driver, which is the host that runs the migration, reports what it observes and executes the
+//! Owns the record of a move and the rules for its next step ([`decide`]). It must not know how data is copied or
+//! writes are paused: the driver, which is the host that runs the move, reports what it observes and executes the
 //! step.
 //!
-//! A migration has four main steps. In **Copying**, all data is copied while actors keep writing. Each host starts to
+//! A move has four main steps. In **Copying**, all data is copied while actors keep writing. Each host starts to
 //! track the keys that it writes before the copy begins. In **Holding**, each host pauses new writes and waits for
 //! running writes. In **Draining**, nobody writes, and each host copies the keys that it tracked. If writes cannot be
 //! tracked, the driver searches the old backend for changes. In **Switched**, the provider's record names the new backend.
@@ -74,7 +74,7 @@ impl BackendConfig {
     }
 }
 
-/// A step of a migration.
+/// A step of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -89,11 +89,18 @@ pub enum Step {
     Draining,
     /// The provider has the new backend. Writes are paused until every host has applied that.
     Switched,
-    /// The migration failed or was cancelled. The provider keeps the old backend.
+    /// The move failed or was cancelled. The provider keeps the old backend.
     Failed,
 }
 
-/// A migration of a provider.
+impl Step {
+    /// Whether the hosts pause their writes in this step.
+    pub fn pauses_writes(self) -> bool {
+        matches!(self, Self::Holding | Self::Draining | Self::Switched)
+    }
+}
+
+/// The record of a move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationRecord {
     /// [`crate::encoding::VERSION`].
@@ -118,7 +125,7 @@ pub struct MigrationRecord {
     /// Whether existing data in the new backend is overwritten.
     #[serde(default)]
     pub replace: bool,
-    /// Whether the migration continues without unreachable hosts.
+    /// Whether the move continues without unreachable hosts.
     #[serde(default)]
     pub force: bool,
     /// Whether schema migrations created the tables of the new database. If so, it keeps its own migration history.
@@ -127,21 +134,21 @@ pub struct MigrationRecord {
     /// Whether parts of a database that cannot be reproduced may stay behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leave_behind: bool,
-    /// The tables and other objects that the migration creates in the new database, each with a digest of its definition.
-    /// The migration creates them again if a definition changes in the old database.
+    /// The tables and other objects that the move creates in the new database, each with a digest of its definition.
+    /// The move creates them again if a definition changes in the old database.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub created: BTreeMap<String, String>,
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The user who started the migration.
+    /// The user who started the move.
     pub by: String,
     /// The start time, in RFC 3339 format.
     pub at: String,
 }
 
 impl MigrationRecord {
-    /// Whether the migration is active.
+    /// Whether the move is active.
     pub fn is_active(&self) -> bool {
         self.step != Step::Failed
     }
@@ -150,7 +157,7 @@ impl MigrationRecord {
         Self { step, ..self.clone() }
     }
 
-    /// The record of this migration after it has failed.
+    /// The record of this move after it has failed.
     #[must_use]
     pub fn failed(&self, reason: &str) -> Self {
         Self {
@@ -168,12 +175,12 @@ impl MigrationRecord {
     }
 }
 
-/// The beginning of the events that say what a migration has compared. `revision` is the provider's before the switch.
+/// The beginning of the events that say what a move has compared. `revision` is the provider's before the switch.
 pub fn report_prefix(provider: &str, revision: u64) -> String {
     format!("copy of {provider} at revision {revision}: ")
 }
 
-/// The state that the driver of a migration observes, which is the input of [`next`].
+/// The state that the driver of a move observes, which is the input of [`decide`].
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
     /// The backend in the provider's record; `None` if the provider is not deployed.
@@ -194,6 +201,21 @@ pub struct Observed {
     pub refused: Option<String>,
     /// Whether writes have been paused for the maximum time.
     pub paused_too_long: bool,
+    /// The hosts that a new pass would have to wait for.
+    pub writing_hosts: BTreeSet<HostName>,
+    /// The objects that the driver creates in the new database, as in [`MigrationRecord::created`].
+    pub created: BTreeMap<String, String>,
+    /// The other moves that the same deploy began.
+    pub companions: Vec<Companion>,
+}
+
+/// Another move of the same deploy.
+#[derive(Debug, Clone)]
+pub struct Companion {
+    /// Its record.
+    pub record: MigrationRecord,
+    /// Whether all of its data has been copied at least once.
+    pub was_copied: bool,
 }
 
 /// The driver's next action.
@@ -211,12 +233,57 @@ pub enum Action {
     Put(MigrationRecord),
     /// Writes this record, and the provider's record with its new backend, in one transaction.
     Switch(MigrationRecord),
-    /// Deletes the record because the migration has ended.
+    /// Deletes the record because the move has ended.
     End,
 }
 
-/// Decides what the driver of a migration does next.
-pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
+/// Decides what the driver of a move does next.
+pub fn decide(record: &MigrationRecord, seen: &Observed) -> Action {
+    let mut put = match with_companions(next(record, seen), &seen.companions, record) {
+        // The record must name created tables before they are filled, so that the next leader knows them.
+        Action::Copy if record.created != seen.created => record.clone(),
+        Action::Put(put) => put,
+        action => return action,
+    };
+
+    put.created.clone_from(&seen.created);
+    if put.pass != record.pass {
+        put.hosts.clone_from(&seen.writing_hosts);
+    }
+    Action::Put(put)
+}
+
+/// Delays an action until the other moves of the same deploy have caught up. No move copies before all are checked, and none
+/// switches before all are copied, so that one rejected move stops the whole deploy.
+fn with_companions(action: Action, companions: &[Companion], record: &MigrationRecord) -> Action {
+    let pauses = matches!(&action, Action::Put(put) if put.step == Step::Holding);
+    if !pauses && action != Action::Copy {
+        return action;
+    }
+
+    let mut awaited = None;
+    for other in companions {
+        let name = &other.record.provider;
+        let activity = match other.record.step {
+            Step::Failed => {
+                let why = other.record.reason.as_deref().unwrap_or_default();
+                return Action::Put(
+                    record.failed(&format!("the move of {name} in the same deploy failed: {why}")),
+                );
+            }
+            Step::Checking => "checked",
+            Step::Copying if pauses && !other.was_copied => "copied",
+            _ => continue,
+        };
+        awaited = Some(format!(
+            "{name}, which moves in the same deploy, is being {activity}"
+        ));
+    }
+    awaited.map_or(action, Action::Wait)
+}
+
+/// The next action of a move by itself.
+fn next(record: &MigrationRecord, seen: &Observed) -> Action {
     let is_switched = seen.provider.as_ref() == Some(&record.to);
     match record.step {
         Step::Failed => return Action::Wait("the move failed or was cancelled".to_owned()),
@@ -239,15 +306,18 @@ pub fn next(record: &MigrationRecord, seen: &Observed) -> Action {
         }
         Step::Copying | Step::Holding | Step::Draining => {}
     }
+
     if let Some(reason) = &seen.refused {
         return Action::Put(record.failed(reason));
     }
+
     // Without the only host that has the data, nothing can be copied.
     let has_one_host = is_single_host(&record.from.backend);
     let is_missing = !seen.missing.is_empty() && (has_one_host || !record.force);
     if !seen.same_runs || is_missing && record.step != Step::Copying {
         return Action::Put(record.again());
     }
+
     match record.step {
         Step::Copying if is_missing => Action::Wait(missing(&seen.missing, has_one_host)),
         Step::Copying if !seen.applied => Action::Wait("hosts are starting to track writes".to_owned()),

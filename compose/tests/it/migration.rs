@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proptest::prelude::*;
 use weft_compose::encoding::{VERSION, decode, encode};
-use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, next};
+use weft_compose::migration::{Action, BackendConfig, MigrationRecord, Observed, Step, decide};
 use weft_compose::{HostName, ProviderName};
 
 const HOSTS: usize = 3;
@@ -238,8 +238,10 @@ impl World {
             drained: !self.tables || mover.undrained.as_ref().is_some_and(Vec::is_empty),
             refused: None,
             paused_too_long: std::mem::take(&mut self.paused_too_long),
+            writing_hosts: &record.hosts | &runs.iter().map(|(at, _)| name(*at)).collect(),
+            ..Observed::default()
         };
-        let put = match next(&record, &seen) {
+        let put = match decide(&record, &seen) {
             Action::Wait(_) | Action::Check => return,
             Action::Copy => {
                 let left = mover.left.get_or_insert_with(|| (0..KEYS).collect());
@@ -260,9 +262,8 @@ impl World {
                 }
                 return;
             }
-            Action::Put(mut put) => {
+            Action::Put(put) => {
                 if put.pass != record.pass {
-                    put.hosts.extend(runs.iter().map(|(at, _)| name(*at)));
                     *mover = Migrator {
                         runs: Some((put.pass, runs)),
                         left: None,
@@ -321,12 +322,12 @@ fn missing_host_blocks_a_migration_and_forcing_it_reports_what_may_be_lost() {
         copied: true,
         ..Observed::default()
     };
-    let Action::Wait(why) = next(&record, &seen) else {
+    let Action::Wait(why) = decide(&record, &seen) else {
         panic!("the migration continued without h2");
     };
     assert!(why.contains("h2") && why.contains("--force"), "{why}");
     record.force = true;
-    assert!(matches!(next(&record, &seen), Action::Put(put) if put.step == Step::Holding));
+    assert!(matches!(decide(&record, &seen), Action::Put(put) if put.step == Step::Holding));
 }
 
 #[test]
@@ -340,7 +341,7 @@ fn changing_a_provider_during_its_migration_cancels_the_migration() {
                 applied: true,
                 ..Observed::default()
             };
-            assert_eq!(next(&record, &seen), Action::End, "{step}");
+            assert_eq!(decide(&record, &seen), Action::End, "{step}");
         }
     }
 }
@@ -352,7 +353,7 @@ fn migration_fails_without_copying_if_the_new_backend_has_data() {
         checked: Some(Err("it holds keys of the app already".to_owned())),
         ..Observed::default()
     };
-    let Action::Put(put) = next(&record(), &seen) else {
+    let Action::Put(put) = decide(&record(), &seen) else {
         panic!("data was copied to it");
     };
     assert_eq!(put.step, Step::Failed);
@@ -372,7 +373,7 @@ fn migration_fails_before_the_switch_if_the_new_backend_refuses_data() {
             refused: Some("a text is no number".to_owned()),
             ..Observed::default()
         };
-        let Action::Put(put) = next(&record, &seen) else {
+        let Action::Put(put) = decide(&record, &seen) else {
             panic!("the migration continued at {step}");
         };
         assert_eq!(

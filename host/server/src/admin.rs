@@ -40,7 +40,7 @@ use weft_control_plane::shutdown::Shutdown;
 use weft_engine::admission::PoolSlots;
 use weft_observability::init::{Scraper, TextFormat};
 use weft_observability::trace::Tracer;
-use weft_operations::moves::Migrator;
+use weft_operations::moves::Mover;
 
 use self::apps::uploads::Uploads;
 use self::apps::{
@@ -72,7 +72,7 @@ pub(crate) struct Services {
     /// Makes changes, and knows the desired state.
     pub(crate) deployer: Deployer,
     /// Migrates providers' data.
-    pub(crate) migrator: Migrator,
+    pub(crate) mover: Mover,
     /// Backs up and restores providers' files.
     pub(crate) backups: weft_operations::backup::Backups,
     /// Reports on rollouts and runs schedules.
@@ -141,7 +141,7 @@ pub(crate) fn serve_admin(
     logs: LogBuffer,
     shutdown: &Shutdown,
 ) -> Result<Api, AdminError> {
-    let (control, mesh) = (services.migrator.control.clone(), status.mesh.clone());
+    let (control, mesh) = (services.mover.control.clone(), status.mesh.clone());
     let uploads = Uploads::default();
     shutdown
         .servers

@@ -438,7 +438,7 @@ fn start_services(
         state: guests.invoker.state.clone(),
         pool_slots: guests.invoker.slots.clone(),
         deployer: plane.deployer.clone(),
-        migrator: plane.migrator.clone(),
+        mover: plane.mover.clone(),
         backups: plane.backups.clone(),
         leader: plane.leader.clone(),
         vault: plane.vault.clone(),

@@ -1,4 +1,4 @@
-//! Starts and cancels migrations for an operator, by writing their records.
+//! Starts and cancels moves for an operator, by writing their records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,19 +18,19 @@ use weft_control_plane::mesh::homes::home_record;
 use weft_engine::digest::Digest;
 use weft_lattice::control::{CommitError, Entry, Expected, Index, ReadError, Transaction};
 
-use super::Migrator;
+use super::Mover;
 use super::prepare::Wanted;
 
 /// How long to wait until this host has read what was written.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the start of a migration waits while another app's migration is starting.
+/// How long the start of a move waits while another app's move is starting.
 const BEGIN_WAIT: Duration = Duration::from_secs(30);
 
-/// The most attempts to write a change that conflicts with the leader, which records new files and advances migrations.
+/// The most attempts to write a change that conflicts with the leader, which records new files and advances moves.
 const TRIES_MAX: usize = 5;
 
-/// A migration was not started, or not cancelled. Nothing was changed.
+/// A move was not started, or not cancelled. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
     /// The capability has no data that could be copied.
@@ -42,7 +42,7 @@ pub enum BeginError {
         own tools"
     )]
     External(ProviderName),
-    /// Each migration would delete the other provider's data as stale.
+    /// Each move would delete the other provider's data as stale.
     #[error(
         "{0} and {1} would use the same database, so moving one provider would delete the other's data; give each \
          provider a database of its own"
@@ -51,7 +51,7 @@ pub enum BeginError {
     /// The stores showed that the copy, or the deploy after it, would fail.
     #[error("{0} was not moved: {1}")]
     Refused(ProviderName, String),
-    /// The end of a rollout writes the providers of its manifest, which would undo a migration.
+    /// The end of a rollout writes the providers of its manifest, which would undo a move.
     #[error(
         "revision {1} of {0} is being rolled out: wait for the rollout to finish, or roll back with `weft rollout \
          abort {0}`"
@@ -60,7 +60,7 @@ pub enum BeginError {
     /// The manifest could not be deployed.
     #[error(transparent)]
     Deploy(#[from] DeployError),
-    /// It is being migrated to another backend.
+    /// It is being moved to another backend.
     #[error(
         "the data of {0} is being moved to {1} already: wait for the move to finish, or cancel it with `weft \
          provider cancel`"
@@ -109,18 +109,18 @@ pub enum BeginError {
     Commit(#[from] CommitError),
 }
 
-/// The operator's options for a migration.
+/// The operator's options for a move.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct MigrationOptions {
+pub struct MoveOptions {
     /// Whether data that the new backend has is overwritten.
     pub replace: bool,
-    /// Whether the migration continues without unreachable hosts.
+    /// Whether the move continues without unreachable hosts.
     pub force: bool,
     /// Whether parts of a database that are not copied may stay behind.
     pub leave_behind: bool,
 }
 
-/// A migration that has passed its checks.
+/// A move that has passed its checks.
 struct Start<'a> {
     /// The provider as it was checked.
     record: &'a ProviderRecord,
@@ -128,11 +128,11 @@ struct Start<'a> {
     stored: &'a Entry,
     to: BackendConfig,
     region: Option<String>,
-    options: MigrationOptions,
+    options: MoveOptions,
     keeps_history: bool,
 }
 
-/// The migrations that one request begins.
+/// The moves that one request begins.
 struct Beginning {
     write: Transaction,
     moves: Vec<BegunMove>,
@@ -140,10 +140,10 @@ struct Beginning {
     at: String,
 }
 
-impl Migrator {
-    /// Starts to migrate each provider whose store differs from the store in `manifest`. A running migration to the
+impl Mover {
+    /// Starts to move each provider whose store differs from the store in `manifest`. A running move to the
     /// same backend continues, and `options` apply to it from then on. `deploy` contains the components and options of
-    /// the deploy that will follow. No migration starts if that deploy would be rejected.
+    /// the deploy that will follow. No move starts if that deploy would be rejected.
     ///
     /// # Errors
     /// [`BeginError`]; none was started.
@@ -151,7 +151,7 @@ impl Migrator {
         &self,
         manifest: &Manifest,
         deploy: Option<(BTreeMap<String, Digest>, DeployOptions)>,
-        options: MigrationOptions,
+        options: MoveOptions,
         by: &str,
     ) -> Result<Moves, BeginError> {
         let app = &manifest.app.value;
@@ -223,11 +223,11 @@ impl Migrator {
         &self,
         changed: &[Wanted],
         deploy: Option<&DeployOptions>,
-        options: MigrationOptions,
+        options: MoveOptions,
         by: &str,
     ) -> Result<Moves, BeginError> {
         // Two apps must not both find the same database unused.
-        let alone = tokio::time::timeout(BEGIN_WAIT, self.migrations.beginning.lock()).await;
+        let alone = tokio::time::timeout(BEGIN_WAIT, self.reports.beginning.lock()).await;
         let _alone = alone
             .map_err(|_| DeployError::refused("the move of another app is being prepared: try again"))?;
         let (desired, mut notes) = (&*self.deployer.desired().await?, Vec::new());
@@ -263,7 +263,7 @@ impl Migrator {
                 }
                 (options.replace, keeps_history) =
                     (options.replace || prepared.was_empty, prepared.keeps_history);
-                self.migrations
+                self.reports
                     .update(name, |report| report.pending = prepared.pending.into());
             }
             starts.push(Start {
@@ -306,9 +306,9 @@ impl Migrator {
             }
             _ => {}
         }
-        let options = MigrationOptions {
+        let options = MoveOptions {
             replace,
-            ..MigrationOptions::default()
+            ..MoveOptions::default()
         };
         let to = BackendConfig {
             host: Some(host.clone()),
@@ -476,7 +476,7 @@ impl Migrator {
         ))
     }
 
-    /// Writes the records of migrations in one transaction.
+    /// Writes the records of moves in one transaction.
     async fn start(&self, starts: &[Start<'_>], by: &str) -> Result<Vec<BegunMove>, BeginError> {
         let mut write = Transaction::by(by);
         if let Some(start) = starts.first() {
@@ -499,7 +499,7 @@ impl Migrator {
         self.commit(beginning).await
     }
 
-    /// Returns the provider's record, and the commit that the record must still be at when the migration begins.
+    /// Returns the provider's record, and the commit that the record must still be at when the move begins.
     ///
     /// The leader may have recorded the provider's new files during the checks, which leaves the checks valid. After any
     /// other change, this returns the checked record, so the commit fails.
@@ -519,7 +519,7 @@ impl Migrator {
         Ok((start.record.clone(), start.stored.modified))
     }
 
-    /// Adds the start of a migration to `beginning`.
+    /// Adds the start of a move to `beginning`.
     async fn begin_one(
         &self,
         start: &Start<'_>,
@@ -579,11 +579,11 @@ impl Migrator {
         Ok(Beginning { write, moves, at })
     }
 
-    /// Writes the migrations that have begun, if there are any.
+    /// Writes the moves that have begun, if there are any.
     async fn commit(&self, Beginning { write, moves, .. }: Beginning) -> Result<Vec<BegunMove>, BeginError> {
         if !moves.is_empty() {
             let index = self.control.commit(write).await?;
-            // Later requests must see the migration.
+            // Later requests must see the move.
             let mut progress = self.progress.clone();
             let known = progress.wait_for(|progress| progress.desired.index >= index);
             let _ = tokio::time::timeout(READ_TIMEOUT, known).await;
@@ -591,11 +591,11 @@ impl Migrator {
         Ok(moves)
     }
 
-    /// Cancels a migration. The provider keeps its old store, and the data that was already copied stays in the new
+    /// Cancels a move. The provider keeps its old store, and the data that was already copied stays in the new
     /// backend.
     ///
     /// # Errors
-    /// [`BeginError`]; the migration continues.
+    /// [`BeginError`]; the move continues.
     pub async fn cancel(&self, name: &ProviderName, by: &str) -> Result<(), BeginError> {
         until_no_conflict(|| self.try_cancel(name, by)).await
     }
@@ -621,7 +621,7 @@ impl Migrator {
         Ok(())
     }
 
-    /// The record of a migration, decoded, with its entry.
+    /// The record of a move, decoded, with its entry.
     async fn stored(
         &self,
         name: &ProviderName,

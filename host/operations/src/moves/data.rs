@@ -1,4 +1,4 @@
-//! Carries out the steps of a migration that touch data: the check of the new store, the copy, and the final comparison.
+//! Carries out the steps of a move that touch data: the check of the new store, the copy, and the final comparison.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use weft_providers::{Backend, Gate, blob_store, key_value};
 
 use super::same::is_same_store;
 use super::tables::{Databases, Included, TableCopy, counted, first_with_rows, in_use};
-use super::{BACKOFF_MIN, DriveError, Migrator, Pass, schema};
+use super::{BACKOFF_MIN, DriveError, Move, Mover, Pass, schema};
 use crate::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};
 use crate::copy::{ROUNDS_MAX, objects};
 
-/// How long a new backend may take to respond before the migration fails.
+/// How long a new backend may take to respond before the move fails.
 const CHECK_WAIT: Duration = Duration::from_secs(15);
 /// A round with at most this many keys is the last before writes are paused. Copying that many takes milliseconds.
 const PAUSED_KEYS_MAX: usize = 200;
@@ -38,7 +38,14 @@ pub(super) struct Watched {
     began: Instant,
 }
 
-impl Migrator {
+/// How far a copy has come.
+pub(super) enum CopyOutcome {
+    Complete,
+    /// The copy has only created tables, which the record must name before they are filled.
+    CreatedTables,
+}
+
+impl Mover {
     /// The old and the new store, as this host has opened them.
     fn stores(&self, name: &ProviderName) -> Result<Stores, DriveError> {
         let progress = self.progress.borrow();
@@ -93,7 +100,7 @@ impl Migrator {
                 Err(reason) => reason,
                 Ok(()) => match checked.await {
                     Ok(()) => {
-                        self.migrations
+                        self.reports
                             .update(&record.provider, |report| report.scopes = Some(scopes));
                         return Ok(());
                     }
@@ -110,7 +117,7 @@ impl Migrator {
             if started.elapsed() > CHECK_WAIT {
                 return Err(reason);
             }
-            self.migrations.set_waiting(&record.provider, Some(reason));
+            self.reports.set_waiting(&record.provider, Some(reason));
             sleep(BACKOFF_MIN).await;
         }
     }
@@ -162,11 +169,7 @@ impl Migrator {
             Stores::Tables(from, to) => {
                 let databases = databases(&from, &to, record)?;
                 if !self.copies_file(record).await? {
-                    let pending = self
-                        .migrations
-                        .report(&record.provider)
-                        .unwrap_or_default()
-                        .pending;
+                    let pending = self.reports.report(&record.provider).unwrap_or_default().pending;
                     let pending: Vec<_> = pending.iter().map(|file| file.name.as_str()).collect();
                     tables.created = databases.check(replace, &pending, &record.created).await?;
                     return Ok(());
@@ -194,7 +197,7 @@ impl Migrator {
         tables: &mut TableCopy,
     ) -> Result<Vec<Scope>, DriveError> {
         let (name, scopes) = (&record.provider, self.scopes(&record.provider));
-        if let Some(checked) = self.migrations.report(name).and_then(|report| report.scopes) {
+        if let Some(checked) = self.reports.report(name).and_then(|report| report.scopes) {
             let new: Vec<_> = scopes
                 .iter()
                 .filter(|scope| !checked.contains(scope))
@@ -202,7 +205,7 @@ impl Migrator {
                 .collect();
             if !new.is_empty() && self.tracks_writes(name) {
                 self.check_is_unused(record, &new, false, tables).await?;
-                self.migrations
+                self.reports
                     .update(name, |report| report.scopes = Some([checked, new].concat()));
             }
         }
@@ -211,26 +214,35 @@ impl Migrator {
 
     /// Copies all data. If only this host writes keys or objects, it then copies the tracked writes in rounds until few
     /// are left, which keeps the pause short.
-    pub(super) async fn copy(&self, record: &MigrationRecord, pass: &mut Pass) -> Result<(), DriveError> {
+    pub(super) async fn copy(
+        &self,
+        record: &MigrationRecord,
+        state: &mut Move,
+    ) -> Result<CopyOutcome, DriveError> {
         let name = &record.provider;
-        // A leader of an older version may have checked this migration.
+        let pass = &mut state.pass;
+
+        // A leader of an older version may have checked this move.
         self.check_is_another_store(record).await?;
-        self.check_neighbours(record, &mut pass.neighbours).await?;
+        self.check_neighbours(record, &mut state.neighbours).await?;
+
         pass.copies_file = self.copies_file(record).await?;
         if pass.copies_file {
             let is_tracked = self.tracks_writes(name);
             self.fetch_file(record, is_tracked).await?;
             if !is_tracked {
                 pass.compared = vec!["compared the checksums of all blocks of the database file".to_owned()];
-                return Ok(());
+                return Ok(CopyOutcome::Complete);
             }
         }
+
         let scopes = if pass.copies_file {
             self.scopes(name)
         } else {
-            self.checked_scopes(record, &mut pass.tables).await?
+            self.checked_scopes(record, &mut state.tables).await?
         };
-        let report = self.migrations.report(name).unwrap_or_default();
+        let report = self.reports.report(name).unwrap_or_default();
+
         match self.stores(name)? {
             Stores::Keys(from, to) => {
                 let (before, began) = (to.losses().await, Instant::now());
@@ -245,9 +257,10 @@ impl Migrator {
             Stores::Objects(from, to) => {
                 if record.to.is_plain() {
                     let old = from.store();
-                    objects::delete_gone(&*old, &*to, &pass.containers).await?;
+                    objects::delete_gone(&*old, &*to, &state.containers).await?;
                     check_layouts(record, &*old, &scopes).await?;
-                    pass.containers
+                    state
+                        .containers
                         .extend(objects::containers(&*old, &*old, &scopes).await?);
                 }
                 let count =
@@ -259,11 +272,10 @@ impl Migrator {
             }
             Stores::Tables(from, to) => {
                 let databases = databases(&from, &to, record)?;
-                pass.has_only_created = pass.tables.create(databases).await?;
-                if pass.has_only_created {
-                    return Ok(());
+                if state.tables.create(databases).await? {
+                    return Ok(CopyOutcome::CreatedTables);
                 }
-                pass.tables.run(databases, false, &report.copied).await?;
+                state.tables.run(databases, false, &report.copied).await?;
                 if !is_single_host(&record.to.backend) {
                     // A file that passed on empty tables may still fail on the rows.
                     schema::rehearse(databases.to, &[], &report.pending)
@@ -272,19 +284,22 @@ impl Migrator {
                 }
             }
         }
-        Ok(())
+        Ok(CopyOutcome::Complete)
     }
 
     /// Completes the copy and its comparison while writes are paused.
-    pub(super) async fn drain(&self, record: &MigrationRecord, pass: &mut Pass) -> Result<(), DriveError> {
+    pub(super) async fn drain(&self, record: &MigrationRecord, state: &mut Move) -> Result<(), DriveError> {
         let name = &record.provider;
-        self.check_neighbours(record, &mut pass.neighbours).await?;
+        let pass = &mut state.pass;
+
+        self.check_neighbours(record, &mut state.neighbours).await?;
         let (from, to) = match self.stores(name)? {
             Stores::Tables(from, to) => (from, to),
             Stores::Keys(from, to) => return self.check_losses(record, &*from.store(), &*to, pass).await,
             Stores::Objects(..) => return Ok(()),
         };
         let databases = databases(&from, &to, record)?;
+
         // Wait for abandoned statements, which may still write. If the database is on another host, that host already
         // waited for them when it paused writes.
         if self.other_home(&record.from).is_none() {
@@ -293,9 +308,10 @@ impl Migrator {
         if pass.copies_file {
             return self.fetch_file(record, true).await;
         }
-        let report = self.migrations.report(name).unwrap_or_default();
-        pass.tables.run(databases, true, &report.copied).await?;
-        pass.compared = pass.tables.report();
+
+        let report = self.reports.report(name).unwrap_or_default();
+        state.tables.run(databases, true, &report.copied).await?;
+        pass.compared = state.tables.report();
         Ok(())
     }
 

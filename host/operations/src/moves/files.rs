@@ -6,10 +6,10 @@ use weft_api::{FetchFile, StoreFiles};
 use weft_compose::migration::MigrationRecord;
 use weft_compose::release::Feature;
 
-use super::{DriveError, Migrator};
+use super::{DriveError, Mover};
 use crate::backup::PeerJob;
 
-impl Migrator {
+impl Mover {
     /// Returns whether the store is copied as a file. Otherwise, its rows or keys are copied, which older hosts support
     /// and which needs no free space on the old host.
     pub(super) async fn copies_file(&self, record: &MigrationRecord) -> Result<bool, DriveError> {
@@ -49,11 +49,7 @@ impl Migrator {
             pass: record.pass,
             install,
         };
-        let copied = self
-            .migrations
-            .report(&record.provider)
-            .unwrap_or_default()
-            .copied;
+        let copied = self.reports.report(&record.provider).unwrap_or_default().copied;
         let before = copied.bytes.load(Relaxed);
         let progress = |bytes| _ = copied.bytes.fetch_max(before + bytes, Relaxed);
         let host = self.other_home(&record.to);

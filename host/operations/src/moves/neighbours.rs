@@ -1,4 +1,4 @@
-//! Notices a provider that begins to use the new store while a migration runs. The migration would delete its data.
+//! Notices a provider that begins to use the new store while a move runs. The move would delete its data.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use weft_compose::migration::MigrationRecord;
 use weft_compose::{Capability, ProviderName};
 
 use super::same::is_same_store;
-use super::{DriveError, Migrator};
+use super::{DriveError, Mover};
 
 /// The other providers whose data could be in the copied part of the new store, with their revisions.
 pub(super) type Neighbours = BTreeMap<ProviderName, u64>;
 
-impl Migrator {
+impl Mover {
     pub(super) fn neighbours(&self, name: &ProviderName) -> Neighbours {
         let desired = self.progress.borrow().desired.clone();
         let (capability, scopes) = (
@@ -35,7 +35,7 @@ impl Migrator {
     }
 
     /// Asks each provider that is not among `known` whether it uses the new store. The others were asked before the
-    /// migration began.
+    /// move began.
     pub(super) async fn check_neighbours(
         &self,
         record: &MigrationRecord,

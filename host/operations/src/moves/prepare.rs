@@ -1,4 +1,4 @@
-//! Asks the old and the new stores whether a migration may begin, before its record is written.
+//! Asks the old and the new stores whether a move may begin, before its record is written.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use weft_providers::{Backend, Provider};
 use super::same::is_same_store;
 use super::schema::Prepared;
 use super::tables::{Databases, Included};
-use super::{BeginError, Migrator, tables_of};
+use super::{BeginError, Mover, tables_of};
 
 /// A provider for which a manifest has another backend, or other options.
 pub(super) struct Wanted {
@@ -66,7 +66,7 @@ impl Wanted {
     }
 }
 
-impl Migrator {
+impl Mover {
     /// Opens the new store of a provider.
     pub(super) async fn wanted(
         &self,
@@ -129,7 +129,7 @@ impl Migrator {
         from.has_same_data(&wanted.to)
     }
 
-    /// Checks that no other provider reaches the part of the new store that is copied, because a migration deletes what the
+    /// Checks that no other provider reaches the part of the new store that is copied, because a move deletes what the
     /// old store does not contain. Keys and objects belong to their scopes, but tables are shared by all providers that use
     /// their database.
     pub(super) async fn check_not_shared(

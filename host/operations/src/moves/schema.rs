@@ -16,7 +16,7 @@ use weft_compose::release::Feature;
 use weft_control_plane::deploy::schema::{TIME_MAX, migration};
 use weft_control_plane::desired::Desired;
 
-use super::Migrator;
+use super::Mover;
 use super::prepare::Wanted;
 use super::tables::{Creation, Databases, statements};
 
@@ -33,7 +33,7 @@ pub(super) struct Prepared {
     pub pending: Vec<Migration>,
 }
 
-impl Migrator {
+impl Mover {
     /// Checks `files` against both databases. `to` is the new database, or a temporary one if the new one is SQLite.
     ///
     /// # Errors
@@ -50,40 +50,8 @@ impl Migrator {
             .await
             .map_err(|error| error_chain(&error))?;
         let all: Vec<_> = files.iter().map(migration).collect();
-        let lacking = history
-            .names()
-            .filter(|name| files.iter().all(|file| file.name != *name));
-        let lacking: BTreeSet<_> = lacking.collect();
-        let with_copied_history = async {
-            // The files of another dialect may make the same changes under other names, and must not run on the rows again.
-            if from.dialect() != to.dialect()
-                && !lacking.is_empty()
-                && files.iter().any(|file| !history.contains(&file.name))
-            {
-                return Err("the history does not describe the files".to_owned());
-            }
-            let plan = history.plan(&all, skipped == Some(SkippedFiles::Run));
-            let pending: Vec<_> = plan
-                .map_err(|error| error_chain(&error))?
-                .pending
-                .into_iter()
-                .cloned()
-                .collect();
-            let creation = databases.missing().await.map_err(|error| error_chain(&error))?;
-            if from.dialect() != to.dialect()
-                && files_define_tables_better(databases, &creation, &all).await?
-            {
-                return Err("the files define the tables better than a translation".to_owned());
-            }
-            let objects: Vec<_> = creation.objects.iter().collect();
-            let created: Vec<_> = statements(&objects)
-                .into_iter()
-                .map(|(_, statement)| statement)
-                .collect();
-            rehearse(to, &created, &pending).await?;
-            Ok(pending)
-        };
-        match with_copied_history.await {
+
+        match with_copied_history(databases, &history, &all, skipped).await {
             Ok(pending) => {
                 return Ok(Prepared {
                     pending,
@@ -93,38 +61,13 @@ impl Migrator {
             Err(why) if from.dialect() == to.dialect() => return Err(why),
             Err(_) => {}
         }
+
         if let Some(mesh) = &self.mesh {
             mesh.require(Feature::DialectMigrations)?;
         }
-        // A file that has not run in the old database may change rows, so it must run after the copy. If the history
-        // contains none of the names, all files are assumed to describe the existing schema.
-        let known = files.iter().rposition(|file| history.contains(&file.name));
-        let (first, later) = files.split_at(known.map_or(files.len(), |last| last + 1));
-        if let (Some(lacking), Some(next)) = (lacking.first(), later.first()) {
-            return Err(format!(
-                "the schema migration {lacking} has run in the old database but is not among the files for the new \
-                 database, so Weft cannot tell whether {} is new: rename the file that makes the same change to \
-                 {lacking}, or add a file of that name that contains only `SELECT 1;`",
-                next.name
-            ));
-        }
+
+        let first = files_before_copy(files, &history, to.dialect())?;
         let is_first = |name: &str| first.iter().any(|file| file.name == name);
-        // The first file runs on an empty database in every case, unless the tables were made without any file.
-        let mut unknown = first
-            .iter()
-            .enumerate()
-            .filter(|(_, file)| !history.contains(&file.name));
-        let is_doubtful = |(at, file): &(usize, &SchemaFile)| {
-            (*at > 0 || lacking.is_empty()) && changes_rows(&file.sql, to.dialect(), *at > 0)
-        };
-        if let Some((_, file)) = unknown.find(is_doubtful) {
-            return Err(format!(
-                "the schema migration {} changes rows, and would run on empty tables although the old database may lack its \
-                 effect: give each file that has run there the name that it has in the old history, and give new files \
-                 later names, or add them after the copy",
-                file.name
-            ));
-        }
         let request = MigrateSchema {
             provider: wanted.record.name.to_string(),
             is_new: true,
@@ -140,6 +83,7 @@ impl Migrator {
         if let Some(problem) = pending.iter().find_map(|file| file.problem.clone()) {
             return Err(problem);
         }
+
         let in_new = |why: String| format!("in the new database, {why}");
         let there = History::read(to).await.map_err(|error| error_chain(&error))?;
         let unknown: Vec<_> = all
@@ -165,6 +109,90 @@ impl Migrator {
             }),
         }
     }
+}
+
+/// Rehearses the files that would run after a copy that takes the old history along, and returns them.
+async fn with_copied_history(
+    databases: Databases<'_>,
+    history: &History,
+    all: &[Migration],
+    skipped: Option<SkippedFiles>,
+) -> Result<Vec<Migration>, String> {
+    let Databases { from, to, .. } = databases;
+
+    // The files of another dialect may make the same changes under other names, and must not run on the rows again.
+    if from.dialect() != to.dialect()
+        && history
+            .names()
+            .any(|name| all.iter().all(|file| file.name != name))
+        && all.iter().any(|file| !history.contains(&file.name))
+    {
+        return Err("the history does not describe the files".to_owned());
+    }
+
+    let plan = history.plan(all, skipped == Some(SkippedFiles::Run));
+    let pending: Vec<_> = plan
+        .map_err(|error| error_chain(&error))?
+        .pending
+        .into_iter()
+        .cloned()
+        .collect();
+
+    let creation = databases.missing().await.map_err(|error| error_chain(&error))?;
+    if from.dialect() != to.dialect() && files_define_tables_better(databases, &creation, all).await? {
+        return Err("the files define the tables better than a translation".to_owned());
+    }
+
+    let objects: Vec<_> = creation.objects.iter().collect();
+    let created: Vec<_> = statements(&objects)
+        .into_iter()
+        .map(|(_, statement)| statement)
+        .collect();
+    rehearse(to, &created, &pending).await?;
+    Ok(pending)
+}
+
+/// The files that create the tables of a new database with its own history.
+fn files_before_copy<'f>(
+    files: &'f [SchemaFile],
+    history: &History,
+    dialect: Dialect,
+) -> Result<&'f [SchemaFile], String> {
+    let lacking: BTreeSet<_> = history
+        .names()
+        .filter(|name| files.iter().all(|file| file.name != *name))
+        .collect();
+
+    // A file that has not run in the old database may change rows, so it must run after the copy. If the history
+    // contains none of the names, all files are assumed to describe the existing schema.
+    let known = files.iter().rposition(|file| history.contains(&file.name));
+    let (first, later) = files.split_at(known.map_or(files.len(), |last| last + 1));
+    if let (Some(lacking), Some(next)) = (lacking.first(), later.first()) {
+        return Err(format!(
+            "the schema migration {lacking} has run in the old database but is not among the files for the new \
+             database, so Weft cannot tell whether {} is new: rename the file that makes the same change to \
+             {lacking}, or add a file of that name that contains only `SELECT 1;`",
+            next.name
+        ));
+    }
+
+    // The first file runs on an empty database in every case, unless the tables were made without any file.
+    let mut unknown = first
+        .iter()
+        .enumerate()
+        .filter(|(_, file)| !history.contains(&file.name));
+    let is_doubtful = |(at, file): &(usize, &SchemaFile)| {
+        (*at > 0 || lacking.is_empty()) && changes_rows(&file.sql, dialect, *at > 0)
+    };
+    if let Some((_, file)) = unknown.find(is_doubtful) {
+        return Err(format!(
+            "the schema migration {} changes rows, and would run on empty tables although the old database may lack its \
+             effect: give each file that has run there the name that it has in the old history, and give new files \
+             later names, or add them after the copy",
+            file.name
+        ));
+    }
+    Ok(first)
 }
 
 /// Whether `files` should create the tables of another dialect, although the old tables can be translated.

@@ -21,7 +21,7 @@ use weft_http::{HttpClient, Proxies};
 use weft_ingress::triggers;
 use weft_lattice::control::{ControlStore, Index, Replica};
 use weft_operations::backup::Backups;
-use weft_operations::moves::{Migrator, TrackedWriteCopier};
+use weft_operations::moves::{Mover, TrackedWriteCopier};
 use weft_operations::recording::Recordings;
 use weft_operations::recording::replay::Replayer;
 
@@ -93,7 +93,7 @@ pub(super) struct ControlPlane {
     pub(super) reconciling: CancellationToken,
     pub(super) deployer: Deployer,
     pub(super) backups: Backups,
-    pub(super) migrator: Migrator,
+    pub(super) mover: Mover,
     /// Its duties begin when the host serves.
     pub(super) leader: Leader,
 }
@@ -107,13 +107,8 @@ impl ControlPlane {
             shutdown,
             ..
         } = setup;
-        let vault = Vault::open(
-            config.root_key.clone(),
-            config.secret_files.clone(),
-            data,
-            mesh.is_none(),
-        )?;
-        let vault = Arc::new(vault);
+
+        let vault = open_vault(setup)?;
         let commands = provider_processes(setup, &vault)?;
         let replayer = Replayer::new(
             guests.components.clone(),
@@ -121,6 +116,7 @@ impl ControlPlane {
             guests.invoker.slots.clone(),
         );
         let recordings = Recordings::new(data, vault.clone(), replayer);
+
         let (reports, progress) = watch::channel(Progress::default());
         let provenance = match config.purpose {
             Purpose::Service => FolderProvenance::read(data.path(), records.index().0 > 0),
@@ -134,6 +130,7 @@ impl ControlPlane {
             purpose: config.purpose,
         };
         shutdown.spawn_until_end(lattice.clone().settle());
+
         let stores = start_store_checks(setup, records)?;
         let newest_backups = stores.newest_backups.clone();
         let reconciler = reconciler(
@@ -146,6 +143,7 @@ impl ControlPlane {
             recordings.clone(),
         );
         shutdown.spawn_until_end(recordings.clone().run(mesh.clone(), progress.clone()));
+
         let (replacements, to_replace) = mpsc::channel(1);
         let backups = Backups::start(
             data.host_id(),
@@ -157,20 +155,9 @@ impl ControlPlane {
         );
         let reconciling = CancellationToken::new();
         shutdown.spawn_essential("the reconciler", reconciler.run(to_replace, reconciling.clone()));
+
         let view = mesh.clone().map(|mesh| mesh as Arc<dyn LatticeView>);
-        let deployer = Deployer::new(
-            records.control(),
-            guests.components.clone(),
-            setup.metrics().clone(),
-            progress.clone(),
-            view.clone(),
-            guests.invoker.clone(),
-            Clients {
-                http: http_client(setup),
-                vault: vault.clone(),
-                provider_folder: data.providers(),
-            },
-        );
+        let deployer = deployer(setup, guests, &lattice, &vault);
         let leader = Leader {
             host: data.host_id().to_owned(),
             deployer: deployer.clone(),
@@ -180,17 +167,19 @@ impl ControlPlane {
             runs: Arc::default(),
             lattice: Arc::new(lattice),
         };
-        let migrator = Migrator {
+
+        let mover = Mover {
             control: records.control(),
             progress: progress.clone(),
             mesh: leader.mesh.clone(),
-            migrations: Arc::default(),
+            reports: Arc::default(),
             deployer: deployer.clone(),
             backups: backups.clone(),
         };
         if records.store().is_some() {
-            shutdown.spawn_essential("the migrator", migrator.clone().run(shutdown.end.clone()));
+            shutdown.spawn_essential("the mover", mover.clone().run(shutdown.end.clone()));
         }
+
         Ok(Self {
             vault,
             recordings,
@@ -200,10 +189,39 @@ impl ControlPlane {
             reconciling,
             deployer,
             backups,
-            migrator,
+            mover,
             leader,
         })
     }
+}
+
+fn open_vault(setup: &Setup<'_>) -> Result<Arc<Vault>, HostError> {
+    let Setup {
+        config, data, mesh, ..
+    } = setup;
+    let vault = Vault::open(
+        config.root_key.clone(),
+        config.secret_files.clone(),
+        data,
+        mesh.is_none(),
+    )?;
+    Ok(Arc::new(vault))
+}
+
+fn deployer(setup: &Setup<'_>, guests: &Guests, lattice: &LatticeIdentity, vault: &Arc<Vault>) -> Deployer {
+    Deployer::new(
+        lattice.control.clone(),
+        guests.components.clone(),
+        setup.metrics().clone(),
+        lattice.progress.clone(),
+        setup.mesh.clone().map(|mesh| mesh as _),
+        guests.invoker.clone(),
+        Clients {
+            http: http_client(setup),
+            vault: vault.clone(),
+            provider_folder: setup.data.providers(),
+        },
+    )
 }
 
 /// The parts by which the reconciler decides which embedded stores it serves.

@@ -51,7 +51,7 @@ pub(super) fn observe(
             conditions: count(progress.all_conditions().len()),
         }
     });
-    let (guards, moves) = (services.deployer.clone(), services.migrator.migrations.clone());
+    let (guards, moves) = (services.deployer.clone(), services.mover.reports.clone());
     metrics.observe_providers(move || guards.progress().provider_reports(), move || moves.keys());
     let quotas = services.deployer.clone();
     metrics.observe_quotas(move || {

@@ -353,7 +353,7 @@ pub(crate) async fn providers(
             moving: desired
                 .migrations
                 .get(name)
-                .map(|record| migration(record, admin.services.migrator.migrations.report(name))),
+                .map(|record| migration(record, admin.services.mover.reports.report(name))),
         }
     });
     let mut providers: Vec<_> = providers.collect();

@@ -11,7 +11,7 @@ use weft_compose::HostName;
 use weft_compose::manifest::parse;
 use weft_control_plane::deploy::DeployOptions;
 use weft_lattice::control::CommitError;
-use weft_operations::moves::{BeginError, MigrationOptions};
+use weft_operations::moves::{BeginError, MoveOptions};
 
 use crate::admin::Admin;
 use crate::admin::apps::changes::parse_digest;
@@ -54,14 +54,14 @@ pub(crate) async fn begin(
         };
         Ok::<_, Problem>((digests.collect::<Result<_, Problem>>()?, options))
     });
-    let options = MigrationOptions {
+    let options = MoveOptions {
         replace: request.replace,
         force: request.force,
         leave_behind: request.leave_behind,
     };
     let begun = admin
         .services
-        .migrator
+        .mover
         .begin(&manifest, deploy.transpose()?, options, &by)
         .await;
     let begun = begun.map_err(|error| match error {
@@ -92,13 +92,13 @@ pub(crate) async fn to_host(
     let name = scope.complete("provider", &request.provider, desired.providers.keys())?;
     let host = request.to.parse::<HostName>();
     let host = host.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))?;
-    let migrator = &admin.services.migrator;
+    let mover = &admin.services.mover;
     let (moves, index) = if request.no_copy {
-        let moved = migrator.move_without_copy(&name, &host, request.force, &by).await;
+        let moved = mover.move_without_copy(&name, &host, request.force, &by).await;
         let index = moved.map_err(|error| problem(&error))?;
         (Vec::new(), Some(index.of_store().0))
     } else {
-        let begun = migrator.begin_to_host(&name, &host, request.replace, &by).await;
+        let begun = mover.begin_to_host(&name, &host, request.replace, &by).await;
         (begun.map_err(|error| problem(&error))?, None)
     };
     tracing::info!(
@@ -129,7 +129,7 @@ pub(crate) async fn cancel(
     let by = sender.with_note(request.by.as_deref());
     let desired = admin.progress(&scope).desired;
     let name = scope.complete("provider", &request.provider, desired.providers.keys())?;
-    let cancelled = admin.services.migrator.cancel(&name, &by).await;
+    let cancelled = admin.services.mover.cancel(&name, &by).await;
     cancelled.map_err(|error| problem(&error))?;
     tracing::info!(by, provider = name.as_str(), "data move cancelled");
     Ok(Json(CancelledMove {

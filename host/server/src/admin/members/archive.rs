@@ -216,7 +216,7 @@ pub(crate) async fn import(
     })??;
     let (mesh, store) = store_of(&admin).await?;
     let (replaced, wanted) = plan(mesh, store, &import).await?;
-    let files = homes::ask_hosts(mesh, &admin.services.migrator.backups).await;
+    let files = homes::ask_hosts(mesh, &admin.services.mover.backups).await;
     let now = admin.services.deployer.progress().desired;
     let archived = Desired::of_entries(&entries, Index(import.index));
     let adapted = homes::adapt(entries, Index(import.index), &mesh.name, &now, &files);

@@ -24,7 +24,7 @@ pub(crate) async fn list(
     Checked(Query(filter)): Checked<Query<ByName>>,
 ) -> Answer<Tokens> {
     // The reconciler's view is behind while components compile, and a revocation of a member relies on this list.
-    let control = &*admin.services.migrator.control;
+    let control = &*admin.services.mover.control;
     let _ = tokio::time::timeout(SYNC_WAIT, control.sync()).await;
     let desired = Desired::read(control)
         .await
@@ -84,7 +84,7 @@ pub(crate) async fn put(
         stores: request.stores,
         digest,
         by: by.clone(),
-        member: sender.member(&headers, &*admin.services.migrator.control).await,
+        member: sender.member(&headers, &*admin.services.mover.control).await,
         at: jiff::Timestamp::now().to_string(),
     };
     let changed = admin.services.deployer.put_token(&request.name, &token).await;

@@ -56,7 +56,7 @@ pub fn is_for_another_host(problem: &[u8]) -> bool {
 
 /// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.
 pub(crate) async fn handle_locally(admin: &Admin, request: Request, next: Next) -> Response {
-    let control = &*admin.services.migrator.control;
+    let control = &*admin.services.mover.control;
     if let Err(problem) = revocation::check_on_leader(control, request.headers()).await {
         return problem.into_response();
     }
