@@ -287,7 +287,7 @@ impl Deployer {
                 let manifest = &canary.manifest;
                 // Check the manifest again, because other apps may have changed since the rollout began.
                 let components = self.load(manifest, BTreeMap::new(), &BTreeMap::new()).await?;
-                self.check(manifest, &components, &desired, &DeployOptions::default())
+                self.check_manifest(manifest, &components, &desired, &DeployOptions::default())
                     .await?;
                 let homes = self.new_homes(manifest, &desired).await?;
                 let plan = |current: &CurrentApp, foreign: &Claims| {

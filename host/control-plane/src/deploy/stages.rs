@@ -1,0 +1,341 @@
+//! Deploys an app in three stages. Each takes the result of the one before, so they cannot run in another order.
+//!
+//! 1. **Check** compares the manifest with its components, the other apps, the hosts and the servers. It changes nothing.
+//! 2. **Prepare** has the effects outside the control store, which are not undone if the deploy fails later. It creates
+//!    replicated stores, and runs schema migrations.
+//! 3. **Commit** plans the change from the newest records, writes it in one transaction, and waits until this host has
+//!    applied it. That transaction either replaces the revision, or starts a rollout that the leader completes.
+//!
+//! A dry run passes through all three stages, but only reports what the last two would do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard};
+use tokio::time::{sleep, timeout};
+use weft_capabilities::sql::replication::LAG_MAX;
+use weft_compose::deploy::revision::NewRevision;
+use weft_compose::deploy::rollout::Canary;
+use weft_compose::deploy::{Change, Claims, CurrentApp, Stored, difference};
+use weft_compose::{AppName, HostName, Manifest};
+use weft_runtime::artifact::lazy::LazyComponent;
+
+use super::outcome::app_index;
+use super::review::{Proposal, Review, Revision};
+use super::schema::Migrated;
+use super::{
+    DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, artifacts, placements, size,
+};
+use crate::desired::Desired;
+
+/// A deploy whose components are loaded.
+pub(super) struct Request<'a> {
+    /// The manifest as its sender wrote it.
+    pub declared: &'a Manifest,
+    /// The manifest as it is stored, without the paths of its sources.
+    pub manifest: Manifest,
+    /// The components by actor. They stay loaded until the reconciler has loaded them too.
+    pub components: BTreeMap<String, Arc<LazyComponent>>,
+    pub options: DeployOptions,
+    pub by: &'a str,
+}
+
+/// A deploy that has passed its checks.
+struct Checked<'a> {
+    draft: Draft<'a>,
+    proposal: Proposal<'a>,
+    /// The effects of `proposal` on callers and stored jobs.
+    review: Review,
+    bucket_warnings: Vec<String>,
+}
+
+/// A deploy whose stores are ready for the new revision.
+struct Prepared<'a> {
+    checked: Checked<'a>,
+    /// Keeps other deploys from claiming the same room on the lattice's servers until this one is committed.
+    room: Option<OwnedMutexGuard<()>>,
+    migrated: Migrated,
+    warnings: Vec<String>,
+}
+
+/// The decisions from which each attempt to commit plans its change.
+struct Draft<'a> {
+    request: &'a Request<'a>,
+    /// The records that the deploy was checked against.
+    desired: Arc<Desired>,
+    /// The digests of the components, by actor.
+    digests: BTreeMap<String, String>,
+    /// The homes of new embedded stores, by provider.
+    homes: BTreeMap<String, HostName>,
+    needs_rollout: bool,
+    at: String,
+}
+
+impl Deployer {
+    pub(super) async fn run_stages(&self, request: Request<'_>) -> Result<Deployed, DeployError> {
+        let _lock = if request.options.dry_run {
+            None
+        } else {
+            Some(self.exclude_new_moves(&request.manifest.app.value).await?)
+        };
+
+        let checked = self.check_deploy(&request).await?;
+        let prepared = self.prepare_deploy(checked).await?;
+        self.commit_deploy(prepared).await
+    }
+
+    /// Holds back the start of a move in `app` until the result is dropped. Other deploys may run meanwhile.
+    async fn exclude_new_moves(&self, app: &AppName) -> Result<OwnedRwLockReadGuard<()>, DeployError> {
+        let locked = timeout(LOCK_WAIT, self.locks.get(app).read_owned()).await;
+        locked.map_err(|_| {
+            DeployError::refused(
+                "a move of this app's data is being prepared: try again when the move has started",
+            )
+        })
+    }
+
+    async fn check_deploy<'a>(&self, request: &'a Request<'a>) -> Result<Checked<'a>, DeployError> {
+        let Request {
+            declared,
+            manifest,
+            components,
+            options,
+            by,
+        } = request;
+        let desired = self.desired().await?;
+
+        self.check_manifest(declared, components, &desired, options)
+            .await?;
+        if !options.immediate && !options.dry_run {
+            self.check_new_keys(manifest, &desired).await?;
+        }
+        let homes = self.new_homes(manifest, &desired).await?;
+        self.check_versions(manifest, components, options)?;
+
+        let digests = components
+            .iter()
+            .map(|(actor, component)| (actor.clone(), component.digest.to_string()))
+            .collect();
+        let canary = Canary::of(manifest.resolved(&digests), 0, by, String::new());
+        let proposal = Proposal {
+            app: &manifest.app.value,
+            after: canary.map(|canary| Revision::of_deploy(&canary, options)),
+            breaks_callers: options.break_callers,
+            lists_changes: options.dry_run,
+            by,
+        };
+        let review = self.review(&proposal, desired.clone()).await?;
+
+        let needs_rollout = self.must_separate_revisions(&review, options)?
+            || self.needs_rollout(manifest, components, &desired, options).await;
+        let draft = Draft {
+            request,
+            desired,
+            digests,
+            homes,
+            needs_rollout,
+            at: Timestamp::now().to_string(),
+        };
+        if !options.migrations.is_empty() {
+            // A deploy that the commit would refuse must not change the schema.
+            self.planned(proposal.app, |current, foreign| {
+                self.plan_change(&draft, current, foreign)
+            })
+            .await?;
+        }
+
+        self.check_standbys(manifest, &draft.desired).await?;
+        let bucket_warnings = self.check_buckets(manifest, &draft.desired).await?;
+        Ok(Checked {
+            draft,
+            proposal,
+            review,
+            bucket_warnings,
+        })
+    }
+
+    async fn prepare_deploy<'a>(&self, mut checked: Checked<'a>) -> Result<Prepared<'a>, DeployError> {
+        let Draft {
+            request,
+            desired,
+            homes,
+            ..
+        } = &checked.draft;
+        let manifest = &request.manifest;
+
+        let providers = Vec::from_iter(manifest.providers.values().map(|provider| provider.record()));
+        let store_warnings = self
+            .prepare_lattice_stores(&providers, desired, request.options.dry_run)
+            .await?;
+        let room = self.reserve_room(&providers, desired).await?;
+
+        // A schema migration creates the file of its database, so missing files must be found first.
+        let mut warnings = self.missing_files(manifest, homes, desired).await;
+        warnings.extend(self.file_warnings(manifest, &request.components, desired).await);
+        warnings.append(&mut checked.bucket_warnings);
+        warnings.extend(store_warnings);
+
+        let migrated = self
+            .migrate_schemas(request.declared, homes, &request.options, request.by)
+            .await?;
+        Ok(Prepared {
+            checked,
+            room,
+            migrated,
+            warnings,
+        })
+    }
+
+    async fn commit_deploy(&self, prepared: Prepared<'_>) -> Result<Deployed, DeployError> {
+        let Checked {
+            draft,
+            proposal,
+            review,
+            ..
+        } = prepared.checked;
+
+        let mut deployed = if draft.request.options.dry_run {
+            self.describe_change(&draft, &review).await?
+        } else {
+            // If a caller or a callee changes meanwhile, this reviews the proposal again.
+            let plan = |current: &CurrentApp, foreign: &Claims| self.plan_change(&draft, current, foreign);
+            self.write_reviewed(&proposal, review, true, plan).await?
+        };
+        drop(prepared.room);
+
+        let migrated = prepared.migrated;
+        if migrated.affects_standbys && !deployed.changed {
+            // No new revision tells the hosts to check their standbys. After this wait, a standby has the schema or is not used.
+            sleep(LAG_MAX).await;
+        }
+        deployed.changed |= !migrated.summary.is_empty();
+        deployed.summary.splice(..0, migrated.summary);
+
+        deployed.warnings.extend(migrated.warnings);
+        deployed.warnings.extend(prepared.warnings);
+        deployed.warnings.extend(self.final_warnings(&draft).await);
+        Ok(deployed)
+    }
+
+    /// Plans the writes that turn `current` into the new revision. `foreign` has the routes that other apps claim.
+    fn plan_change(
+        &self,
+        draft: &Draft<'_>,
+        current: &CurrentApp,
+        foreign: &Claims,
+    ) -> Result<Change, DeployError> {
+        let Draft { desired, homes, .. } = draft;
+        let Request {
+            manifest,
+            options,
+            by,
+            ..
+        } = draft.request;
+
+        if options
+            .expect
+            .is_some_and(|expected| expected != app_index(current))
+        {
+            return Err(DeployError::outdated(current));
+        }
+        refuse_after_switch(manifest, desired, current)?;
+
+        let revision = NewRevision {
+            manifest,
+            digests: &draft.digests,
+            homes,
+            original_digest: options.digest.as_deref(),
+            needs_rollout: draft.needs_rollout,
+            is_paused: options.paused,
+            canary: desired
+                .canaries
+                .get(&manifest.app.value)
+                .map(|canary| &canary.manifest),
+            follows_moves: !options.copied.is_empty(),
+            by,
+            described_by: &weft_api::describe_sender(by),
+            at: &draft.at,
+        };
+        let mut change = revision.plan(current, foreign)?;
+        self.add_plans(manifest, homes, desired, &mut change)?;
+        // A retained manifest has no host selectors, so a rollback keeps the labels.
+        if options.digest.is_none() && change.rollout.is_none() {
+            placements::add_home_labels(manifest, desired, &mut change);
+        }
+        size::check(&change, by)?;
+
+        if change.rollout.is_some() {
+            // The promotion writes the records that a deploy without a rollout would write, and must fit too.
+            let promoted = NewRevision {
+                needs_rollout: false,
+                is_paused: false,
+                ..revision
+            };
+            if let Ok(mut promotion) = promoted.plan(current, foreign) {
+                self.add_plans(manifest, homes, desired, &mut promotion)?;
+                size::check(&promotion, by)?;
+            }
+        }
+        Ok(change)
+    }
+
+    /// Returns the result of a dry run.
+    async fn describe_change(&self, draft: &Draft<'_>, review: &Review) -> Result<Deployed, DeployError> {
+        let manifest = &draft.request.manifest;
+        let describe = |current: &CurrentApp, foreign: &Claims| {
+            let mut change = self.plan_change(draft, current, foreign)?;
+            change.warnings.extend(review.warnings.iter().cloned());
+            let planned = Planned {
+                app_index: app_index(current),
+                difference: difference(current, manifest, &draft.digests),
+                interfaces: review.changes.clone(),
+            };
+            Ok((change, planned))
+        };
+
+        let ((change, planned), index) = self.planned(&manifest.app.value, describe).await?;
+        Ok(Deployed {
+            planned: Some(planned),
+            ..Deployed::new(index, &change, Vec::new())
+        })
+    }
+
+    async fn final_warnings(&self, draft: &Draft<'_>) -> Vec<String> {
+        let manifest = &draft.request.manifest;
+        let mut warnings = Vec::from_iter(self.ineffective_parameters(manifest, &draft.desired).await);
+        warnings.extend(artifacts::initialization_warnings(
+            manifest,
+            &draft.request.components,
+        ));
+        warnings.extend(self.warnings(manifest, &draft.homes, &draft.desired));
+        warnings
+    }
+}
+
+/// Rejects a deploy if one of its providers got another store after the deploy was checked, for example through a move. The
+/// deploy would switch the provider back to the old store, which lacks the newest writes.
+fn refuse_after_switch(
+    manifest: &Manifest,
+    checked: &Desired,
+    current: &CurrentApp,
+) -> Result<(), DeployError> {
+    for Stored { record: now, .. } in current.providers.values() {
+        let (before, wanted) = (
+            checked.providers.get(&now.name),
+            manifest.providers.get(now.name.name()),
+        );
+        let store = (&now.backend, &now.config);
+        if now.capability.is_store()
+            && before.is_some_and(|before| (&before.backend, &before.config) != store)
+            && wanted.is_none_or(|wanted| (&wanted.backend.value, &wanted.config) != store)
+        {
+            return Err(DeployError::refused(format!(
+                "{} was switched to a store on {} during this deploy: see `weft get providers`, and deploy a manifest that \
+                 specifies the store with the data",
+                now.name, now.backend
+            )));
+        }
+    }
+    Ok(())
+}
