@@ -50,6 +50,7 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
     script
         .arg(root.join("actors/examples/shop/app.yaml"))
         .arg(folder.path());
+    script.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
     script.env("WEFT_HTTP_PORT", first.to_string());
     script.env(
         "WEFT_ROUTE_PORTS",
@@ -58,10 +59,11 @@ async fn the_shop_is_spread_over_three_hosts_and_served_by_each() {
     script
         .stdin(Stdio::null())
         .stderr(std::fs::File::create(&log).unwrap());
-    let script = Script(script.spawn().unwrap());
+    let mut script = Script(script.spawn().unwrap());
     let said = || std::fs::read_to_string(&log).unwrap();
-    for _ in 0..600 {
-        if said().contains("The shop is at") {
+    // With an empty cache, the hosts compile the whole shop at a low priority.
+    for _ in 0..2_400 {
+        if said().contains("The shop is at") || script.0.try_wait().unwrap().is_some() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
