@@ -362,7 +362,7 @@ impl Backups {
     pub fn restore(&self, name: &ProviderName, backup: Option<String>, force: bool) -> io::Result<Transfer> {
         let (this, record) = (self.clone(), self.deployed(name)?);
         let (as_file, path) = self.as_file(&record)?;
-        weft_control_plane::reconcile::refuse_during_migration(&self.desired(), name).map_err(refused)?;
+        weft_control_plane::reconcile::refuse_during_move(&self.desired(), name).map_err(refused)?;
         let (was_home, is_stored) = (self.is_home(&record), backup.is_some());
         let stored = backup
             .map(|backup| self.blob_store(&record).map(|(store, _)| (store, backup)))

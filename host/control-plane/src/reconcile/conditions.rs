@@ -18,9 +18,8 @@ use weft_providers::lattice_store::LatticeStore;
 use weft_runtime::artifact::Components;
 use weft_runtime::snapshot::Snapshot;
 
-use super::abandoned::Abandoned;
-use super::server_checks::ServerChecks;
-use super::{RecordingStore, link_subject, store_conditions};
+use super::stores::{Abandoned, OpenStores, ServerChecks};
+use super::{Parts, RecordingStore, link_subject, store_conditions};
 use crate::command::ProviderProcesses;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
@@ -29,22 +28,39 @@ use crate::progress::{ConditionSource, NewestBackups, Progress};
 
 /// The parts of a host whose faults are conditions.
 pub(super) struct LiveConditions {
-    pub(super) commands: Option<Arc<ProviderProcesses>>,
-    pub(super) mesh: Option<Weak<dyn Participation>>,
-    pub(super) components: Weak<Components>,
-    pub(super) schedules: Arc<ScheduleState>,
-    pub(super) push: Arc<Hub>,
-    pub(super) recordings: Arc<dyn RecordingStore>,
-    pub(super) state: Arc<ArcSwap<Snapshot>>,
+    commands: Option<Arc<ProviderProcesses>>,
+    mesh: Option<Weak<dyn Participation>>,
+    components: Weak<Components>,
+    schedules: Arc<ScheduleState>,
+    push: Arc<Hub>,
+    recordings: Arc<dyn RecordingStore>,
+    state: Arc<ArcSwap<Snapshot>>,
     /// When this host started, in seconds since 1970.
-    pub(super) started: u64,
-    pub(super) confirmer: Option<Arc<Confirmer>>,
-    pub(super) abandoned: Abandoned,
-    pub(super) server_checks: ServerChecks,
-    pub(super) newest_backups: NewestBackups,
+    started: u64,
+    confirmer: Option<Arc<Confirmer>>,
+    abandoned: Abandoned,
+    server_checks: ServerChecks,
+    newest_backups: NewestBackups,
 }
 
 impl LiveConditions {
+    pub(super) fn new(parts: &Parts, stores: &OpenStores, started: u64) -> Self {
+        Self {
+            commands: parts.commands.clone(),
+            mesh: parts.mesh.as_ref().map(Arc::downgrade),
+            components: Arc::downgrade(&parts.components),
+            schedules: parts.invoker.schedules.clone(),
+            push: parts.invoker.push.clone(),
+            recordings: parts.recordings.clone(),
+            state: parts.invoker.state.clone(),
+            started,
+            confirmer: stores.confirmer().cloned(),
+            abandoned: stores.abandoned().clone(),
+            server_checks: stores.server_checks().clone(),
+            newest_backups: parts.newest_backups.clone(),
+        }
+    }
+
     fn lost_home(
         &self,
         mesh: &dyn Participation,
@@ -110,7 +126,7 @@ impl LiveConditions {
         }
         conditions.extend(faults_of_replicas(mesh, desired));
         if let Some(components) = self.components.upgrade() {
-            let found = super::link_types::on_older_hosts(mesh, &components, desired);
+            let found = super::actors::link_types::on_older_hosts(mesh, &components, desired);
             conditions.extend(found.into_iter().map(|condition| condition.since(self.started)));
         }
         for (name, since) in mesh.unstarted_providers(desired) {
@@ -190,17 +206,17 @@ impl ConditionSource for LiveConditions {
         let (desired, state) = (&progress.desired, self.state.load());
         let mesh = self.mesh.as_ref().and_then(Weak::upgrade);
         let mut conditions = Vec::from_iter(self.recordings.condition());
-        conditions.extend(mesh.iter().flat_map(|mesh| self.of_lattice(mesh, desired)));
+        conditions.extend(mesh.iter().flat_map(|mesh| self.of_lattice(&**mesh, desired)));
         conditions.extend(blocked_schedules(&self.schedules, desired));
         conditions.extend(self.unplaced(progress));
         conditions.extend(backup_conditions(progress));
-        conditions.extend(super::web::conditions(&state));
+        conditions.extend(super::routes::conditions(&state));
         conditions.extend(failed_loads(&state));
         conditions.extend(self.push.failures().map(|PushFailure { app, reason, since }| {
             let reason = format!("push failed within the last minute: {reason}");
             Condition::in_app(ConditionKind::Push, app.clone(), app, reason).since(since)
         }));
-        conditions.extend(super::handling::conditions(&state));
+        conditions.extend(super::snapshot::handling::conditions(&state));
         for (name, pending) in &*progress.pending_hosts {
             let reason = format!(
                 "the actor is placed on {}, but does not run there yet: calls go to the hosts that already run \

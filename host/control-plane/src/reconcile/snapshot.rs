@@ -1,5 +1,8 @@
 //! Builds a snapshot of what the reconciler has opened and loaded: links, routes, and the revisions of rollouts.
 
+pub(super) mod handling;
+mod recorders;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -8,6 +11,7 @@ use weft_compose::{
     ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, Trigger,
 };
 use weft_providers::Provider;
+use weft_providers::quota::Quotas;
 use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::call::command;
@@ -17,17 +21,28 @@ use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
 
-use super::placing::Hosts;
-use super::recorders::Recorders;
-use super::rollouts::SideRevision;
+use self::recorders::Recorders;
+pub use self::recorders::RecordingStore;
+use super::actors::{Hosts, SideRevision};
 use super::scope::allowed_links;
-use super::{Reconciler, link_subject};
+use super::{LoadedActors, LoadedRoutes, OpenStores, Parts, link_subject};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
+use crate::secret::opened::OpenSecrets;
 
-impl Reconciler {
+/// The parts that a snapshot is built from.
+pub(super) struct SnapshotBuilder<'a> {
+    pub parts: &'a Parts,
+    pub stores: &'a OpenStores,
+    pub actors: &'a LoadedActors,
+    pub routes: &'a LoadedRoutes,
+    pub secrets: &'a OpenSecrets,
+    pub quotas: &'a Quotas,
+}
+
+impl SnapshotBuilder<'_> {
     /// Links everything that is open and loaded. The providers in `replaced` take the place of those with the same names.
-    pub(super) fn snapshot(
+    pub(super) fn build(
         &self,
         desired: &Desired,
         replaced: &BTreeMap<ProviderName, Arc<Provider>>,
@@ -38,42 +53,43 @@ impl Reconciler {
             self.remote(
                 (record, app_revision(desired, name)),
                 here,
-                self.placing.hosts(name),
+                self.actors.placing().hosts(name),
                 revision_to_name(desired, &name.app_name()),
             )
         };
-        let elsewhere = desired
-            .actors
-            .iter()
-            .filter(|(name, _)| !self.actors.contains_key(*name) || self.has_left(desired, name));
+        let elsewhere = desired.actors.iter().filter(|(name, _)| {
+            !self.actors.current().contains_key(*name) || self.actors.has_left(desired, name)
+        });
         let remotes: BTreeMap<_, _> = elsewhere
             .filter_map(|(name, record)| Some((name, remote(record, None)?)))
             .collect();
-        let (index, remote_index) = (
-            indices(self.actors.keys()),
-            remote_indices(remotes.keys().copied()),
-        );
+        let index = indices(self.actors.current().keys());
+        let remote_index = remote_indices(remotes.keys().copied());
+
         let actors = self
             .actors
+            .current()
             .iter()
             .filter(|(name, _)| !remote_index.contains_key(*name))
             .map(|(name, (_, actor))| (name.clone(), (index[name], &actor.component.description)))
             .collect();
         let providers = self
-            .providers
+            .stores
+            .in_use()
             .iter()
             .map(|(name, (_, provider))| (name.clone(), provider.clone()))
             .chain(replaced.clone())
             .collect();
         let targets = Targets {
-            http: &self.http,
+            http: &self.parts.http,
             providers: &providers,
             actors: &actors,
             remotes: &remote_index,
-            quotas: &self.quotas,
+            quotas: self.quotas,
         };
+
         let recorders = Recorders::new(self, desired);
-        let states = self.actors.iter().map(|(name, (record, actor))| {
+        let states = self.actors.current().iter().map(|(name, (record, actor))| {
             let links = desired.links_of(name);
             let state = ActorState {
                 elsewhere: remote(record, Some(actor)),
@@ -82,15 +98,16 @@ impl Reconciler {
             recorders.add_to(state, record, links, &targets)
         });
         let states = states.collect();
-        let routes = self.routes(
+        let routes = self.routes.table(
             desired,
             desired.triggers.values().map(|trigger| &**trigger),
             &callees(&targets),
             found,
         );
+
         let mut state = Snapshot::new(states, remotes.into_values().collect(), routes);
         self.add_rollouts(&mut state, desired, &targets, found);
-        state.apps_with_standbys = super::regions::apps_with_standbys(desired);
+        state.apps_with_standbys = super::stores::apps_with_standbys(desired);
         self.add_handling(&mut state, desired, &providers);
         state
     }
@@ -105,15 +122,15 @@ impl Reconciler {
     ) {
         for (app, record) in &desired.apps {
             // Other hosts may know of a rollout before this one does.
-            if self.mesh.is_some() || desired.rollouts.contains_key(app) {
+            if self.parts.mesh.is_some() || desired.rollouts.contains_key(app) {
                 state.revisions_mut(app).current = record.revision;
             }
         }
-        for (_, revision) in &self.rollouts.ended {
+        for (_, revision) in &self.actors.rollouts().ended {
             // Discard the conditions, because anything that an ended revision lacks was removed on purpose.
             self.add_revision(state, desired, revision, current, &mut Vec::new());
         }
-        for (app, running) in &self.rollouts.canaries {
+        for (app, running) in &self.actors.rollouts().canaries {
             let Some(record) = desired.rollouts.get(app) else {
                 continue;
             };
@@ -140,7 +157,7 @@ impl Reconciler {
                 revision: record.revision,
                 share: record.share(),
                 affinity: record.strategy.affinity.clone(),
-                routes: self.routes(desired, declared(), &callees, &mut faults),
+                routes: self.routes.table(desired, declared(), &callees, &mut faults),
                 changed_triggers: changed.filter_map(|trigger| trigger.actor().cloned()).collect(),
                 callees,
                 stats: running.status.stats.clone(),
@@ -172,7 +189,11 @@ impl Reconciler {
         let index = state.next_indices(here().map(|(own, _)| &own.record.name));
         let (mut actors, mut remotes) = (HashMap::new(), HashMap::new());
         for (name, own) in &revision.actors {
-            if let Some(actor) = own.loaded.as_ref().filter(|_| !self.has_left(desired, name)) {
+            if let Some(actor) = own
+                .loaded
+                .as_ref()
+                .filter(|_| !self.actors.has_left(desired, name))
+            {
                 actors.insert(name.clone(), (index[name], &actor.component.description));
             } else if let Some(remote) = self.remote(
                 (&own.record, revision.number),
@@ -286,26 +307,28 @@ impl Reconciler {
         revision: Option<u64>,
     ) -> Option<Arc<RemoteActor>> {
         let name = &record.name;
-        let mesh = self.mesh.as_ref()?;
+        let mesh = self.parts.mesh.as_ref()?;
         let info = || {
             ActorInfo::new(
                 name.clone(),
                 record.limits.clone(),
-                self.metrics.actor(name.as_str()),
+                self.parts.metrics.actor(name.as_str()),
             )
         };
         let info = here.map_or_else(info, |actor| actor.info.clone());
         let in_region = |region: Option<&str>| RemoteActor {
             hosts: mesh.group_in(name.namespace(), hosts.clone(), region),
             idempotent: record.idempotent.clone().into(),
-            description: self.descriptions.get(record).cloned(),
+            description: self.actors.descriptions().get(record).cloned(),
             info: info.clone(),
             revision,
             app_revision,
             near: None,
         };
         Some(Arc::new(RemoteActor {
-            near: self.near_database(record, |region| in_region(Some(region))),
+            near: self
+                .stores
+                .near_database(record, |region| in_region(Some(region))),
             ..in_region(None)
         }))
     }

@@ -1,293 +1,251 @@
-//! Opens an embedded store only if its file is the right one, and gives it up when it no longer is.
+//! Owns the providers that are open on this host. Nothing else opens, replaces or closes the files that actors use.
 //!
-//! | the file | its [`StoreRecord`](weft_compose::store::StoreRecord) | outcome |
-//! | --- | --- | --- |
-//! | is missing | says that it exists | withheld |
-//! | has another id or a lower epoch | binds this host | withheld |
-//! | was deleted or replaced while it was last open | binds this host | withheld |
-//! | continues the record | binds this host | gets the next epoch, and is served |
-//! | has no identity | any | gets the next identity, and is served |
-//! | any | does not bind this host | gets the next identity, and is served |
+//! An open provider is in one of three states. It is *in use* from its [`opening`] on. It is a *target* while one of the
+//! [`moves`] fills it. It is *retiring* from the moment it is no longer desired until its last invocation ends.
 //!
-//! Each opening raises the epoch, so that a snapshot from before it is recognized as outdated.
-//! Nothing is opened while the host is unconfirmed. The hosts of `weft dev` and `weft test` make none of these checks.
+//! For embedded stores, [`custody`] decides whether a file may be served, [`files`] replaces files, and [`abandoned`] reports
+//! those that were left behind.
 
-use std::io;
-use std::path::Path;
+mod abandoned;
+mod connections;
+mod custody;
+mod files;
+mod moves;
+mod opening;
+mod regions;
+mod server_checks;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio::task::{JoinError, spawn_blocking};
-use weft_capabilities::error_chain;
-use weft_compose::capability::is_single_host;
+use weft_compose::ProviderName;
+use weft_compose::migration::Step;
 use weft_compose::record::ProviderRecord;
-use weft_compose::store::StoreIdentity;
-use weft_compose::{Capability, ProviderName};
-use weft_providers::custody::{Custody, OpenFile, incomplete_marker, may_be_incomplete};
-use weft_providers::{Provider, ProviderError, data_path, has_data, identity};
+use weft_providers::{Guard, LatticeContext, Provider, data_path};
 
-use super::{Reconciler, is_same_store, migrations};
+pub(super) use self::abandoned::Abandoned;
+pub use self::custody::StoreChecks;
+pub use self::files::{Replacement, refuse_during_move};
+pub use self::moves::CopyTrackedWrites;
+pub(super) use self::opening::Opening;
+pub(super) use self::regions::apps_with_standbys;
+pub(super) use self::server_checks::ServerChecks;
+use super::Parts;
 use crate::desired::Desired;
-use crate::mesh::Confirmer;
+use crate::mesh::{LatticeView, Participation, ServedProvider, store_name};
 use crate::progress::Withheld;
 
-/// The state of the checks on a host that makes them.
-pub struct StoreChecks {
-    /// This host's name.
-    pub host: String,
-    /// `None` on a host without a lattice, which is always confirmed.
-    pub confirmer: Option<Arc<Confirmer>>,
+/// A provider with the record that it was opened for.
+type OpenProvider = (ProviderRecord, Arc<Provider>);
+
+/// The open providers of this host.
+pub(super) struct OpenStores {
+    mesh: Option<Arc<dyn Participation>>,
+    provider_folder: PathBuf,
+    /// `None` on the host of `weft dev` or `weft test`.
+    checks: Option<StoreChecks>,
+    copier: Arc<dyn CopyTrackedWrites>,
+    providers: HashMap<ProviderName, OpenProvider>,
+    /// Providers that are no longer desired, until their last invocation has ended. Their files can't be opened twice.
+    retiring: Vec<OpenProvider>,
+    /// The backend that each provider had on this host before its last move.
+    former_backends: HashMap<ProviderName, String>,
+    /// The targets of moves.
+    targets: BTreeMap<ProviderName, OpenProvider>,
+    /// Files whose data is also in another store, because they are the source of a finished move or the target of
+    /// a running move.
+    copied_files: BTreeSet<PathBuf>,
+    /// The pass of each move for which writes are tracked.
+    passes: BTreeMap<ProviderName, u64>,
+    withheld: Withheld,
+    abandoned: Abandoned,
+    server_checks: ServerChecks,
+    /// Whether the regions of all stores are known.
+    knows_homes: bool,
 }
 
-/// The reason why a file is not served.
-enum Refusal {
-    /// It has this identity, which does not continue the record.
-    Outdated(StoreIdentity),
-    /// It was deleted or replaced while it was last open.
-    Incomplete,
-    /// It could not be opened.
-    Failed(ProviderError),
-}
-
-impl Reconciler {
-    /// Revokes the open stores that this host must no longer serve, and then confirms the host if `desired` is current. The
-    /// order matters, because waiting operations continue as soon as the host is confirmed.
-    pub(super) fn check_custody(&mut self, desired: &Desired) {
-        self.withheld = Withheld::default();
-        let names = self.providers.iter().filter_map(|(name, (open, provider))| {
-            let custody = provider.guard.health.custody()?;
-            self.must_give_up(desired, open, provider, &custody)
-                .then(|| (name.clone(), custody))
-        });
-        for (name, custody) in names.collect::<Vec<_>>() {
-            custody.revoke();
-            if let Some(open) = self.providers.remove(&name) {
-                self.retire(open);
-            }
-        }
-        if let Some(confirmer) = self.confirmer()
-            && let Some(proof) = &*confirmer.proofs.borrow()
-            && proof.store == self.source().origin().store
-            && proof.index <= desired.index.of_store()
-        {
-            confirmer.confirmation.confirm(proof.stretch);
+impl OpenStores {
+    pub(super) fn new(parts: &Parts) -> Self {
+        Self {
+            mesh: parts.mesh.clone(),
+            provider_folder: parts.provider_folder.clone(),
+            checks: parts.checks.clone(),
+            copier: parts.copier.clone(),
+            providers: HashMap::new(),
+            retiring: Vec::new(),
+            former_backends: HashMap::new(),
+            targets: BTreeMap::new(),
+            copied_files: BTreeSet::new(),
+            passes: BTreeMap::new(),
+            withheld: Withheld::default(),
+            abandoned: Arc::default(),
+            server_checks: BTreeMap::new(),
+            knows_homes: false,
         }
     }
 
-    pub(super) fn confirmer(&self) -> Option<&Arc<Confirmer>> {
-        self.checks.as_ref()?.confirmer.as_ref()
+    /// The providers that actors use.
+    pub(super) fn in_use(&self) -> &HashMap<ProviderName, OpenProvider> {
+        &self.providers
     }
 
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.confirmer()
-            .is_none_or(|confirmer| confirmer.confirmation.is_confirmed())
+    pub(super) fn folder(&self) -> &Path {
+        &self.provider_folder
     }
 
-    fn must_give_up(
-        &self,
-        desired: &Desired,
-        open: &ProviderRecord,
-        provider: &Provider,
-        custody: &Custody,
-    ) -> bool {
-        let Some(record) = desired.providers.get(&open.name) else {
-            return false;
+    pub(super) fn withheld(&self) -> &Withheld {
+        &self.withheld
+    }
+
+    pub(super) fn abandoned(&self) -> &Abandoned {
+        &self.abandoned
+    }
+
+    pub(super) fn server_checks(&self) -> &ServerChecks {
+        &self.server_checks
+    }
+
+    pub(super) fn guards(&self) -> BTreeMap<ProviderName, Guard> {
+        self.providers.values().map(named_guard).collect()
+    }
+
+    pub(super) fn target_guards(&self) -> BTreeMap<ProviderName, Guard> {
+        self.targets.values().map(named_guard).collect()
+    }
+
+    /// Whether no store needs another round.
+    pub(super) fn is_settled(&self) -> bool {
+        self.knows_homes && self.retiring.is_empty()
+    }
+
+    /// Whether this host has ever had the files of a provider.
+    pub(super) fn has_files(&self) -> bool {
+        self.provider_folder.exists()
+    }
+
+    pub(super) fn lattice_context(&self) -> LatticeContext {
+        let view = self.mesh.clone().map(|mesh| mesh as Arc<dyn LatticeView>);
+        view.map(|view| view.context()).unwrap_or_default()
+    }
+
+    /// Serves the open providers to other hosts.
+    pub(super) fn serve_providers(&self, desired: &Desired) {
+        let Some(mesh) = &self.mesh else { return };
+        let served = |(name, (open, provider)): (&ProviderName, &(ProviderRecord, Arc<Provider>))| {
+            let provided = provider.provided.clone()?;
+            // The desired record decides who may use it, even while the backend of the previous record is open.
+            let record = desired.providers.get(name).cloned();
+            let record = record.unwrap_or_else(|| Arc::new(open.clone()));
+            let store = store_name(name.as_str(), &open.backend);
+            Some((
+                name.as_str().to_owned(),
+                store,
+                ServedProvider { provided, record },
+            ))
         };
-        let target = self.targets.get(&open.name).map(|(target, _)| target);
-        if migrations::is_switch(desired, open, record, provider, target) {
-            return false;
-        }
-        let mesh = self.mesh.as_deref();
-        if is_single_host(&record.backend)
-            && mesh.is_some_and(|mesh| mesh.homes().is_home(record) == Some(false))
-        {
-            return true;
-        }
-        let Some(file) = custody.file().filter(|_| is_same_store(mesh, open, record)) else {
-            return false;
-        };
-        let is_outdated = self.binding(desired, record).zip(file.identity);
-        // `weft provider move --no-copy` accepts whatever the host has now.
-        let is_given_up = !record.has_files && record.revision != open.revision && file.is_deleted();
-        is_given_up || is_outdated.is_some_and(|(recorded, own)| !own.continues(recorded))
-    }
 
-    /// The identity that this host's file of `record` must continue.
-    fn binding(&self, desired: &Desired, record: &ProviderRecord) -> Option<StoreIdentity> {
-        let (known, checks) = (desired.stores.get(&record.name)?, self.checks.as_ref()?);
-        known.binds(record, &checks.host).then_some(known.identity)
-    }
-
-    /// Opens the embedded store of `record` on this host, with its custody.
-    pub(super) async fn open_store(
-        &mut self,
-        desired: &Desired,
-        record: &ProviderRecord,
-    ) -> Result<Result<Provider, ProviderError>, JoinError> {
-        let (name, folder) = (&record.name, self.provider_folder.clone());
-        let (path, opened) = (data_path(record, &folder), record.clone());
-        let refused = |reason| Ok(Err(ProviderError::refused(record, reason)));
-        if path.as_deref().is_some_and(|path| self.has_open_file(path)) {
-            self.withheld.waits_for_close = true;
-            return refused("the previous store on this host is still being read".to_owned());
-        }
-        let Some(checks) = &self.checks else {
-            return spawn_blocking(move || Provider::open(&opened, &folder)).await;
-        };
-        if let Some(confirmer) = checks.confirmer.as_ref().filter(|_| !self.is_confirmed()) {
-            self.withheld.unconfirmed.insert(name.clone());
-            return refused(confirmer.explanation(&checks.host));
-        }
-        let confirmation = checks
-            .confirmer
-            .as_ref()
-            .map(|confirmer| confirmer.confirmation.clone());
-        let Some(path) = path else {
-            let provider = spawn_blocking(move || Provider::open(&opened, &folder)).await?;
-            return Ok(provider.inspect(|provider| {
-                provider
-                    .guard
-                    .health
-                    .set_custody(Some(Custody::new(confirmation, None)))
-            }));
-        };
-        if record.has_files && !has_data(&path) {
-            self.withheld.lost.insert(name.clone());
-            return refused(self.missing_file(record, &path));
-        }
-        let (binding, recorded) = (
-            self.binding(desired, record),
-            desired.stores.get(name).map(|known| known.identity),
-        );
-        let shown = path.clone();
-        let open = move || {
-            let (provider, file) = open_file(&opened, &folder, &path, binding, recorded)?;
-            provider
-                .guard
-                .health
-                .set_custody(Some(Custody::new(confirmation, Some(file))));
-            Ok(provider)
-        };
-        match spawn_blocking(open).await? {
-            Ok(provider) => Ok(Ok(provider)),
-            Err(Refusal::Failed(error)) => Ok(Err(error)),
-            Err(Refusal::Incomplete) => {
-                self.withheld.lost.insert(name.clone());
-                refused(format!(
-                    "{} may lack acknowledged writes, because it was deleted or replaced while it was last open: put the \
-                     right file back if you have it, or restore a backup with `weft provider restore {name} --from FILE`; \
-                     to serve the file that is there, delete {}",
-                    shown.display(),
-                    incomplete_marker(&shown).display()
-                ))
-            }
-            Err(Refusal::Outdated(found)) => {
-                self.withheld.lost.insert(name.clone());
-                let expected = binding.map(|binding| binding.to_string()).unwrap_or_default();
-                refused(format!(
-                    "{} is not the provider's current data, because it is {found}, and the records expect {expected}. If the \
-                     disk comes from an older snapshot, put the current file back, or restore a backup with `weft \
-                     provider restore {name} --from FILE`. To serve this file as it is, which is also right after a restore \
-                     by Weft 0.3, {}",
-                    shown.display(),
-                    self.how_to_accept(name)
-                ))
-            }
-        }
-    }
-
-    fn missing_file(&self, record: &ProviderRecord, path: &Path) -> String {
-        let (path, name) = (path.display(), &record.name);
-        let place = match (&self.mesh, &record.host) {
-            (Some(mesh), _) => format!(" on {}", mesh.name()),
-            (None, Some(host))
-                if self
-                    .checks
-                    .as_ref()
-                    .is_some_and(|checks| checks.host != host.as_str()) =>
+        let mut all = HashMap::new();
+        for (name, store, open) in self.providers.iter().filter_map(served) {
+            // Hosts that have switched to this store keep calling it by the name that it had as a move target.
+            all.insert(store, open.clone());
+            // They also continue their uploads under that name after the next move, unless a new target needs it.
+            let provider = &open.record.name;
+            let migration = desired
+                .migrations
+                .get(provider)
+                .filter(|migration| migration.is_active());
+            if let Some(former) = self.former_backends.get(provider)
+                && migration.is_none_or(|migration| {
+                    migration.to.backend != *former || migration.step == Step::Switched
+                })
             {
-                return format!(
-                    "the provider's data is on the host {host}, but this host is not in a lattice"
-                );
+                all.insert(store_name(&name, former), open.clone());
             }
-            (None, _) => String::new(),
-        };
-        format!(
-            "the provider's data is missing{place} ({path}), and the host does not create an empty store automatically: put \
-             the file back, or restore a backup with `weft provider restore {name} --from FILE`; if the data exists nowhere \
-             and you want an empty store, {}",
-            self.how_to_accept(name)
-        )
+            all.insert(name, open);
+        }
+
+        for (_, store, target) in self.targets.iter().filter_map(served) {
+            all.insert(store, target);
+        }
+        mesh.serve_providers(all);
     }
 
-    /// How an operator makes this host serve whatever it has for a provider.
-    fn how_to_accept(&self, name: &ProviderName) -> String {
-        match &self.mesh {
-            Some(mesh) => format!("run `weft provider move {name} --to {} --no-copy`", mesh.name()),
-            None => format!(
-                "run `weft delete app {}` and deploy the app again",
-                name.app_name()
-            ),
+    /// Retires the providers that are no longer desired, closes those that nothing uses, and looks for files that they leave.
+    pub(super) async fn clean_up(&mut self, desired: &Desired) {
+        let gone = self
+            .providers
+            .extract_if(|name, _| !desired.providers.contains_key(name));
+        for (_, provider) in gone.collect::<Vec<_>>() {
+            self.retire(provider);
+        }
+
+        self.check_servers(desired);
+        self.close_unused(desired).await;
+        self.find_abandoned_files(desired).await;
+    }
+
+    /// Closes all providers. No invocation may run any more.
+    pub(super) async fn close(&self) {
+        for (_, provider) in self.all() {
+            // The last export of metrics still asks for the store's health.
+            let custody = provider.guard.health.custody();
+            if let Some(file) = custody.as_deref().and_then(|custody| custody.file()) {
+                file.note_closing();
+            }
+            provider.close().await;
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &OpenProvider> {
+        self.providers
+            .values()
+            .chain(&self.retiring)
+            .chain(self.targets.values())
+    }
+
+    /// Whether a backend on this host has the store at `path` open.
+    fn has_open_file(&self, path: &Path) -> bool {
+        self.all().any(|open| self.is_file_of(open, path))
+    }
+
+    fn is_file_of(&self, (record, provider): &OpenProvider, path: &Path) -> bool {
+        !provider.is_remote() && data_path(record, &self.provider_folder).is_some_and(|own| own == path)
+    }
+
+    /// Retains a provider that is no longer desired until its last invocation has ended.
+    fn retire(&mut self, (record, provider): OpenProvider) {
+        if let Some(gate) = &provider.guard.gate {
+            // A move of this provider is obsolete.
+            gate.end_migration();
+        }
+        self.retiring.push((record, provider));
+    }
+
+    /// Closes the retiring providers whose last invocation has ended.
+    async fn close_unused(&mut self, desired: &Desired) {
+        let retiring = std::mem::take(&mut self.retiring).into_iter();
+        let (used, unused): (Vec<_>, Vec<_>) = retiring.partition(|(_, provider)| provider.is_used());
+        self.retiring = used;
+        for (record, provider) in unused {
+            let path = data_path(&record, &self.provider_folder)
+                .filter(|path| path.is_file() && !provider.is_remote());
+            let written = path.as_deref().and_then(abandoned::last_write);
+            provider.close().await;
+            if !provider.is_remote() {
+                self.leave_files(&record, desired, written);
+            }
         }
     }
 }
 
-/// Gives the closed store at `path` the identity that follows both `known` and its own. Blocks.
-pub(super) fn advance_identity(
-    capability: Capability,
-    path: &Path,
-    known: impl IntoIterator<Item = StoreIdentity>,
-) -> io::Result<StoreIdentity> {
-    let own = has_data(path)
-        .then(|| identity::read(capability, path))
-        .transpose()?
-        .flatten();
-    let next = StoreIdentity::after(known.into_iter().chain(own), rand::random());
-    identity::write(capability, path, next)?;
-    Ok(next)
+fn named_guard((record, provider): &OpenProvider) -> (ProviderName, Guard) {
+    (record.name.clone(), provider.guard.clone())
 }
 
-/// Checks or sets the identity of the store at `path`, and opens it. Blocks.
-fn open_file(
-    record: &ProviderRecord,
-    folder: &Path,
-    path: &Path,
-    binding: Option<StoreIdentity>,
-    recorded: Option<StoreIdentity>,
-) -> Result<(Provider, OpenFile), Refusal> {
-    let found = match binding {
-        Some(_) => identity::read(record.capability, path),
-        None => Ok(None),
-    };
-    let identity = match (&found, binding) {
-        (Ok(Some(found)), Some(binding)) if !found.continues(binding) => {
-            return Err(Refusal::Outdated(*found));
-        }
-        (Ok(found), Some(_)) if may_be_incomplete(path, *found) => return Err(Refusal::Incomplete),
-        (Ok(Some(found)), _) => {
-            identity::write(record.capability, path, found.reopened()).map(|()| Some(found.reopened()))
-        }
-        (Ok(None), _) => advance_identity(record.capability, path, recorded).map(Some),
-        (Err(_), _) => Ok(None),
-    };
-    // If the file is damaged, the backend explains that best.
-    let provider = Provider::open(record, folder).map_err(Refusal::Failed)?;
-    let unreadable = |error: io::Error| {
-        let reason = format!(
-            "failed to read the identity of {}: {}",
-            path.display(),
-            error_chain(&error)
-        );
-        Refusal::Failed(ProviderError::refused(record, reason))
-    };
-    let found = found.map_err(unreadable)?;
-    // A store on a full disk must still be readable, so that it can be moved away.
-    let identity = identity.unwrap_or_else(|error| {
-        let (path, error) = (path.display(), error_chain(&error));
-        tracing::warn!(%path, error, "failed to give a store its identity: the host tries again at its next start");
-        found
-    });
-    Ok((
-        provider,
-        OpenFile::of(record.capability, path, identity).map_err(unreadable)?,
-    ))
+/// Whether two records mean the same store, as far as their backends' names tell.
+fn is_same_store(mesh: Option<&dyn Participation>, a: &ProviderRecord, b: &ProviderRecord) -> bool {
+    (&a.name, a.capability, &a.backend) == (&b.name, b.capability, &b.backend)
+        && mesh
+            .is_none_or(|mesh| mesh.homes().home_of(a.host.as_ref()) == mesh.homes().home_of(b.host.as_ref()))
 }

@@ -1,61 +1,55 @@
-//! Starts and stops the subscriptions and watches of the actors that run on this host.
+//! Finds the subscriptions and watches of the actors that run on this host.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use weft_compose::{ActorName, FaultKind, ProviderName, Trigger};
 use weft_ingress::triggers;
 use weft_providers::Provider;
-use weft_runtime::snapshot::Snapshot;
 
-use super::Reconciler;
+use super::{LoadedActors, OpenStores};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 
-impl Reconciler {
-    /// Applies the desired event triggers. `before` is the previous snapshot.
-    pub(super) async fn run_triggers(
-        &mut self,
-        desired: &Desired,
-        before: &Arc<Snapshot>,
-        found: &mut Vec<Condition>,
-    ) {
-        let mut listeners = BTreeMap::new();
-        for (key, trigger) in &desired.triggers {
-            let (Some(name), Some(provider)) = (trigger.actor(), trigger.provider()) else {
-                continue;
-            };
-            let Some((_, actor)) = self.actors.get(name) else {
-                if !desired.actors.contains_key(name) {
-                    found.push(failed(trigger, format!("{name} is not deployed")));
-                }
-                continue;
-            };
-            let provider = self.open_provider_of(desired, name, provider);
-            match provider.and_then(|provider| triggers::listener(trigger, actor, provider)) {
-                Ok(listener) => drop(listeners.insert(key.clone(), listener)),
-                Err(reason) => found.push(failed(trigger, reason)),
+/// The listeners for the desired subscriptions and watches, by the keys of their records.
+pub(super) fn listeners(
+    desired: &Desired,
+    actors: &LoadedActors,
+    stores: &OpenStores,
+    found: &mut Vec<Condition>,
+) -> BTreeMap<String, triggers::Listener> {
+    let mut listeners = BTreeMap::new();
+    for (key, trigger) in &desired.triggers {
+        let (Some(name), Some(provider)) = (trigger.actor(), trigger.provider()) else {
+            continue;
+        };
+        let Some((_, actor)) = actors.current().get(name) else {
+            if !desired.actors.contains_key(name) {
+                found.push(failed(trigger, format!("{name} is not deployed")));
             }
+            continue;
+        };
+        let provider = open_provider_of(stores, desired, name, provider);
+        match provider.and_then(|provider| triggers::listener(trigger, actor, provider)) {
+            Ok(listener) => drop(listeners.insert(key.clone(), listener)),
+            Err(reason) => found.push(failed(trigger, reason)),
         }
-        let not_opened = self.triggers.apply(listeners, before).await.into_iter();
-        found
-            .extend(not_opened.filter_map(|(key, reason)| Some(failed(desired.triggers.get(&key)?, reason))));
     }
+    listeners
+}
 
-    /// The provider, if it is open here and allows the actor's app.
-    fn open_provider_of(
-        &self,
-        desired: &Desired,
-        actor: &ActorName,
-        provider: &ProviderName,
-    ) -> Result<&Provider, String> {
-        let known = desired.providers.get(provider);
-        if known.is_some_and(|known| !known.allows(&actor.app_name())) {
-            return Err(FaultKind::not_allowed(actor, provider.as_str()).to_string());
-        }
-        let open = self.providers.get(provider).map(|(_, open)| &**open);
-        open.ok_or_else(|| format!("the provider {provider} is not open"))
+/// The provider, if it is open here and allows the actor's app.
+fn open_provider_of<'s>(
+    stores: &'s OpenStores,
+    desired: &Desired,
+    actor: &ActorName,
+    provider: &ProviderName,
+) -> Result<&'s Provider, String> {
+    let known = desired.providers.get(provider);
+    if known.is_some_and(|known| !known.allows(&actor.app_name())) {
+        return Err(FaultKind::not_allowed(actor, provider.as_str()).to_string());
     }
+    let open = stores.in_use().get(provider).map(|(_, open)| &**open);
+    open.ok_or_else(|| format!("the provider {provider} is not open"))
 }
 
 /// The condition of a trigger that can't run.

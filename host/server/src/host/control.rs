@@ -311,10 +311,8 @@ fn reconciler(
         newest_backups: stores.newest_backups,
         components: guests.components.clone(),
         metrics: setup.metrics().clone(),
-        pool_slots: invoker.slots.clone(),
         reusable_slots: guests.reusable_slots.clone(),
         provider_folder: setup.data.providers(),
-        state: invoker.state.clone(),
         triggers: Arc::new(triggers::Context {
             state: invoker.state.clone(),
             tasks: invoker.tasks.clone(),

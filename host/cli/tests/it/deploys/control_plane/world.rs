@@ -261,10 +261,8 @@ impl World {
             newest_backups: Arc::default(),
             components: components.clone(),
             metrics: HostMetrics::default(),
-            pool_slots: invoker.slots.clone(),
             reusable_slots: ReusableSlots::of_pool(SLOTS),
             provider_folder: data.providers(),
-            state: invoker.state.clone(),
             triggers: Arc::new(Context {
                 state: invoker.state.clone(),
                 tasks: invoker.tasks.clone(),

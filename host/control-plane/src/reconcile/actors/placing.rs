@@ -32,10 +32,10 @@ const RETRY_MAX: Timer = Timer::from_secs(1);
 const ASKED_MAX: usize = 64;
 
 /// Hosts by name; `None` for all hosts.
-pub(super) type Hosts = Option<Arc<BTreeSet<HostName>>>;
+pub(crate) type Hosts = Option<Arc<BTreeSet<HostName>>>;
 
 /// Where placed actors run, as far as this host knows.
-pub(super) struct PlacementTracker {
+pub(crate) struct PlacementTracker {
     actors: BTreeMap<ActorName, TrackedActor>,
     /// The pauses between requests to hosts that do not run their actors yet.
     backoff: Backoff,
@@ -115,7 +115,7 @@ impl PlacementTracker {
     }
 
     /// The hosts that get an actor's calls.
-    pub(super) fn hosts(&self, actor: &ActorName) -> Hosts {
+    pub(crate) fn hosts(&self, actor: &ActorName) -> Hosts {
         self.actors.get(actor).and_then(|placed| placed.hosts.clone())
     }
 
@@ -138,7 +138,7 @@ impl PlacementTracker {
     }
 
     /// The actors that are placed on a running host that does not run them yet.
-    pub(super) fn pending_hosts(&self) -> BTreeMap<ActorName, PendingHosts> {
+    pub(crate) fn pending_hosts(&self) -> BTreeMap<ActorName, PendingHosts> {
         let pending_hosts = self
             .actors
             .iter()

@@ -5,7 +5,7 @@ use weft_compose::{ActorRecord, HostName, LinkTarget};
 use weft_runtime::artifact::Components;
 use weft_runtime::link::check::InterfaceFit;
 
-use super::Reconciler;
+use super::LoadedActors;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::link_fit::{Caller, Descriptions, Target};
@@ -13,11 +13,11 @@ use crate::mesh::Participation;
 
 const REMEDY: &str = "deploy a version of one side that fits the other side";
 
-impl Reconciler {
+impl LoadedActors {
     /// Describes each caller on this host, and each revision of its callees. Must be called before a snapshot is built.
-    pub(super) async fn compare_links(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
+    pub(crate) async fn compare_links(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
         let mut links = Vec::new();
-        for (name, (actor, _)) in &self.actors {
+        for (name, (actor, _)) in &self.current {
             links.extend(Caller::of_actor(actor, desired.links_of(name)).map(|caller| (caller, None)));
         }
         let canaries = self.rollouts.canaries.values().map(|running| &running.revision);
@@ -66,7 +66,7 @@ impl Reconciler {
 }
 
 /// Reports the links between different types that have an end on an older host, which neither converts nor reports them.
-pub(super) fn on_older_hosts(
+pub(crate) fn on_older_hosts(
     mesh: &dyn Participation,
     components: &Components,
     desired: &Desired,

@@ -1,6 +1,6 @@
-//! A host's part in migrating a provider's data to another backend.
+//! A host's part in moving a provider's data to another backend.
 //!
-//! Every provider is wrapped in a *gate*. This module applies the current step of a migration's record
+//! Every provider is wrapped in a *gate*. This module applies the current step of a move's record
 //! ([`weft_compose::migration`]) to that gate: it tracks writes, pauses them, copies the tracked writes, and switches
 //! to the new store. The leader advances when every host reports the step as applied, so a host must not report a step
 //! before it has completed it. If the store is on another host, that host does the tracking, pausing and copying, and
@@ -17,12 +17,12 @@ use weft_compose::migration::{BackendConfig, MigrationRecord, PAUSE_TIMEOUT, Ste
 use weft_compose::record::ProviderRecord;
 use weft_providers::{Gate, Provider, blob_store, data_path, key_value};
 
-use super::{Reconciler, is_same_store};
+use super::{OpenStores, is_same_store};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
-use crate::secret::opened::redacted;
+use crate::secret::opened::{OpenSecrets, redacted};
 
-/// The reason if data can't be migrated.
+/// The reason if data can't be moved.
 const UNSUPPORTED: &str = "only the data of key-value, SQL and blob stores can be moved, and only to a backend of the same capability";
 
 /// Copies the writes that a gate has tracked into the target of a move. After a failure they stay tracked, and the error is the
@@ -43,8 +43,8 @@ pub trait CopyTrackedWrites: Send + Sync {
     ) -> BoxFuture<'a, Result<(), String>>;
 }
 
-/// Whether the change from `open` to `record` is the switch of a migration, which is handled differently from an
-/// ordinary change. `target` is the migration's target, if it is open on this host.
+/// Whether the change from `open` to `record` is the switch of a move, which is handled differently from an
+/// ordinary change. `target` is the move's target, if it is open on this host.
 pub(super) fn is_switch(
     desired: &Desired,
     open: &ProviderRecord,
@@ -60,18 +60,18 @@ pub(super) fn is_switch(
     let Some(gate) = provider.guard.gate.as_ref().filter(|_| !provider.is_remote()) else {
         return false;
     };
-    // The migration may have ended before this host saw that. Writes that its gate has paused must still go to the new
+    // The move may have ended before this host saw that. Writes that its gate has paused must still go to the new
     // backend.
     let is_late = || {
         let is_available =
             target.is_some_and(|target| BackendConfig::of(target) == BackendConfig::of(record));
-        !is_migrating(desired, &record.name) && gate.is_paused() && is_available
+        !is_moving(desired, &record.name) && gate.is_paused() && is_available
     };
     desired.migrations.get(&record.name).is_some_and(is_it) || is_late()
 }
 
-/// Whether a provider must stay open as it is, because its gate has the tracked writes of a migration.
-pub(super) fn is_migrating(desired: &Desired, name: &ProviderName) -> bool {
+/// Whether a provider must stay open as it is, because its gate has the tracked writes of a move.
+pub(super) fn is_moving(desired: &Desired, name: &ProviderName) -> bool {
     desired
         .migrations
         .get(name)
@@ -90,12 +90,17 @@ async fn end_orphans(database: &dyn Sql) -> Result<(), String> {
     }
 }
 
-impl Reconciler {
-    /// Applies the current step of each migration. `false` if one could not be applied yet.
-    pub(super) async fn apply_migrations(&mut self, desired: &Desired, found: &mut Vec<Condition>) -> bool {
+impl OpenStores {
+    /// Applies the current step of each move. `false` if one could not be applied yet.
+    pub(crate) async fn apply_moves(
+        &mut self,
+        desired: &Desired,
+        secrets: &OpenSecrets,
+        found: &mut Vec<Condition>,
+    ) -> bool {
         let mut all = true;
         for (name, record) in desired.migrations.iter().filter(|(_, record)| record.is_active()) {
-            if let Err(reason) = self.apply_step(desired, name, record).await {
+            if let Err(reason) = self.apply_step(desired, secrets, name, record).await {
                 found.push(Condition::in_app(
                     ConditionKind::Move,
                     name.app_name(),
@@ -105,7 +110,15 @@ impl Reconciler {
                 all = false;
             }
         }
-        let is_active = |name: &ProviderName| is_migrating(desired, name);
+
+        self.switch_late(desired, found);
+        self.end_moves(desired);
+        all
+    }
+
+    /// Switches the providers whose move has ended before this host saw its last step.
+    fn switch_late(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
+        let is_active = |name: &ProviderName| is_moving(desired, name);
         let targets: Vec<_> = self.targets.iter().filter(|(name, _)| !is_active(name)).collect();
         let late = targets.into_iter().filter_map(|(name, (target, place))| {
             let (open, provider) = self.providers.get(name)?;
@@ -113,6 +126,7 @@ impl Reconciler {
             let is_switch = open != &**wanted && is_switch(desired, open, wanted, provider, Some(target));
             is_switch.then(|| (open.clone(), wanted.clone(), place.clone()))
         });
+
         for (open, wanted, target) in late.collect::<Vec<_>>() {
             if let Err(reason) = self.switch(&open, &wanted, &target) {
                 found.push(Condition::in_app(
@@ -123,6 +137,11 @@ impl Reconciler {
                 ));
             }
         }
+    }
+
+    /// Resumes the writes of providers that no longer move, and retires targets that were not switched to.
+    fn end_moves(&mut self, desired: &Desired) {
+        let is_active = |name: &ProviderName| is_moving(desired, name);
         for (name, (_, provider)) in self.providers.iter().filter(|(name, _)| !is_active(name)) {
             if let Some(gate) = provider.guard.gate.as_ref().filter(|gate| gate.is_migrating()) {
                 gate.end_migration();
@@ -131,6 +150,7 @@ impl Reconciler {
         }
         self.former_backends
             .retain(|name, _| desired.providers.contains_key(name));
+
         let over: Vec<_> = self
             .targets
             .keys()
@@ -142,12 +162,12 @@ impl Reconciler {
                 self.retire(target);
             }
         }
-        all
     }
 
     async fn apply_step(
         &mut self,
         desired: &Desired,
+        secrets: &OpenSecrets,
         name: &ProviderName,
         record: &MigrationRecord,
     ) -> Result<(), String> {
@@ -155,17 +175,22 @@ impl Reconciler {
             // This host does not write to it.
             return Ok(());
         };
-        let (open, provider) = (open.clone(), provider.clone());
+        let open = open.clone();
+        let provider = provider.clone();
         let Some(gate) = &provider.guard.gate else {
             return Err(UNSUPPORTED.to_owned());
         };
+
         let writes_running = || "some writes to the old backend have not finished yet".to_owned();
         let writes_here = !provider.is_remote();
         match record.step {
             Step::Failed => {}
-            Step::Checking => self.open_target(desired, &open, record).await.map(drop)?,
+            Step::Checking => self
+                .open_target(desired, secrets, &open, record)
+                .await
+                .map(drop)?,
             Step::Copying => {
-                self.open_target(desired, &open, record).await?;
+                self.open_target(desired, secrets, &open, record).await?;
                 if writes_here && self.passes.get(name) != Some(&record.pass) {
                     if !gate.track_writes().await {
                         return Err(writes_running());
@@ -188,7 +213,7 @@ impl Reconciler {
                 if !gate.pause_writes().await {
                     return Err(writes_running());
                 }
-                let target = self.open_target(desired, &open, record).await?;
+                let target = self.open_target(desired, secrets, &open, record).await?;
                 match (gate, &target.guard.gate) {
                     (Gate::KeyValue(gate), Some(Gate::KeyValue(target))) => {
                         self.copier.keys(gate, target).await?
@@ -196,7 +221,7 @@ impl Reconciler {
                     (Gate::BlobStore(gate), Some(Gate::BlobStore(target))) => {
                         self.copier.objects(gate, target).await?;
                     }
-                    // Writes to tables are not tracked: the host that drives the migration compares them.
+                    // Writes to tables are not tracked: the host that drives the move compares them.
                     (Gate::Sql(_), Some(Gate::Sql(_))) => {}
                     _ => return Err(UNSUPPORTED.to_owned()),
                 }
@@ -208,7 +233,7 @@ impl Reconciler {
                 if let Some(wanted) = desired.providers.get(name)
                     && is_switch(desired, &open, wanted, &provider, None)
                 {
-                    let target = self.open_target(desired, &open, record).await?;
+                    let target = self.open_target(desired, secrets, &open, record).await?;
                     self.switch(&open, wanted, &target)?;
                 }
             }
@@ -216,10 +241,11 @@ impl Reconciler {
         Ok(())
     }
 
-    /// The backend that data is migrated to. Opens it if necessary.
+    /// The backend that data is moved to. Opens it if necessary.
     async fn open_target(
         &mut self,
         desired: &Desired,
+        secrets: &OpenSecrets,
         open: &ProviderRecord,
         migration: &MigrationRecord,
     ) -> Result<Arc<Provider>, String> {
@@ -232,6 +258,7 @@ impl Reconciler {
             database: None,
             ..open.clone()
         };
+
         match self.targets.get(name) {
             Some((record, target)) if BackendConfig::of(record) == migration.to => return Ok(target.clone()),
             Some(_) => {
@@ -241,18 +268,21 @@ impl Reconciler {
             }
             None => {}
         }
+
         let is_it = |(open, _): &(ProviderRecord, Arc<Provider>)| {
             has_files(&wanted.backend) && is_same_store(self.mesh.as_deref(), open, &wanted)
         };
         if self.retiring.iter().any(is_it) {
             return Err("the previous store on this host is still being read".to_owned());
         }
-        let used = self.secrets.of_provider(&wanted)?;
+
+        let used = secrets.of_provider(&wanted)?;
         let new_path = data_path(&wanted, &self.provider_folder).filter(|path| !path.exists());
         let opened = self.open_provider(desired, &wanted, &used, true).await;
         if let Some(path) = new_path.filter(|path| path.exists()) {
             self.set_copied(path, true);
         }
+
         let opened = opened.map_err(|error| redacted(error_chain(&error), &used))?;
         let mut target = opened.map_err(|error| redacted(error_chain(&error), &used))?;
         target.secrets = used;
@@ -281,6 +311,7 @@ impl Reconciler {
         {
             switched = switched.served_by(|backend| mesh.provided(backend));
         }
+
         let old_record = std::mem::replace(record, wanted.clone());
         *provider = Arc::new(switched);
         if let Some(path) = data_path(wanted, &self.provider_folder) {
@@ -289,6 +320,7 @@ impl Reconciler {
         if let Some(path) = data_path(&old_record, &self.provider_folder) {
             self.set_copied(path, true);
         }
+
         self.former_backends
             .insert(open.name.clone(), open.backend.clone());
         self.retiring.push((old_record, Arc::new(old)));

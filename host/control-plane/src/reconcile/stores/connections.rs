@@ -6,15 +6,16 @@
 use weft_compose::ProviderName;
 use weft_compose::record::ProviderRecord;
 use weft_providers::connections;
+use weft_providers::quota::Quotas;
 
-use super::Reconciler;
+use super::OpenStores;
 use crate::condition::{Condition, ConditionKind};
 
-impl Reconciler {
+impl OpenStores {
     /// Returns the reason if opening the provider would exceed its namespace's quota of connections.
-    pub(super) fn too_many_connections(&self, record: &ProviderRecord) -> Option<String> {
+    pub(super) fn too_many_connections(&self, record: &ProviderRecord, quotas: &Quotas) -> Option<String> {
         let namespace = record.name.namespace();
-        let max = self.quotas.get(namespace)?.record().connections?;
+        let max = quotas.get(namespace)?.record().connections?;
         let own = connections(record);
         let others = self.connections_of(namespace, Some(&record.name));
         (own > 0 && others + own > max).then(|| {
@@ -36,8 +37,8 @@ impl Reconciler {
     }
 
     /// Reports namespaces that have more connections than their quota allows. Open ones stay open.
-    pub(super) fn check_connections(&self, found: &mut Vec<Condition>) {
-        for (namespace, quota) in &*self.quotas {
+    pub(super) fn check_connections(&self, quotas: &Quotas, found: &mut Vec<Condition>) {
+        for (namespace, quota) in quotas {
             let Some(max) = quota.record().connections else {
                 continue;
             };

@@ -19,10 +19,11 @@ use weft_providers::Provider;
 use weft_providers::bucket::{compare, has_bucket};
 use weft_runtime::link::scope_of;
 
-use super::{Reconciler, link_subject};
+use super::OpenStores;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::mesh::seconds_now;
+use crate::reconcile::link_subject;
 use crate::secret::opened::Expanded;
 
 /// The pause before the first attempt, in which a new provider creates its bucket. It doubles up to [`PAUSE_MAX`].
@@ -30,10 +31,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The running checks, by the subject of their conditions.
-pub(super) type ServerChecks = BTreeMap<String, Arc<ServerCheck>>;
+pub(crate) type ServerChecks = BTreeMap<String, Arc<ServerCheck>>;
 
 /// A check that repeats until it finds nothing wrong.
-pub(super) struct ServerCheck {
+pub(crate) struct ServerCheck {
     /// The settings of the provider that is checked.
     record: ProviderRecord,
     found: Arc<Mutex<Option<Condition>>>,
@@ -77,12 +78,12 @@ impl ServerCheck {
         })
     }
 
-    pub(super) fn condition(&self) -> Option<Condition> {
+    pub(crate) fn condition(&self) -> Option<Condition> {
         self.found.lock().clone()
     }
 }
 
-impl Reconciler {
+impl OpenStores {
     /// Starts the checks of new and changed providers and links, and ends the others.
     pub(super) fn check_servers(&mut self, desired: &Desired) {
         let mut before = std::mem::take(&mut self.server_checks);

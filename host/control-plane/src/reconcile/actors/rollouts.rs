@@ -13,12 +13,13 @@ use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::error_chain;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::journal::GroupRecord;
-use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderRecord};
+use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderName, ProviderRecord};
 use weft_ingress::invoker::Invoker;
+use weft_providers::Provider;
 use weft_runtime::actor::Actor;
 use weft_runtime::snapshot::Snapshot;
 
-use super::Reconciler;
+use super::LoadedActors;
 use super::placing::Hosts;
 use super::probes::probe;
 use super::servers::NewServers;
@@ -26,6 +27,8 @@ use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::groups::{self, OpenGroup};
 use crate::progress::CanaryStatus;
+use crate::reconcile::{LoadedRoutes, OpenStores, RecordingStore};
+use crate::secret::opened::OpenSecrets;
 
 /// How long a revision that has ended stays beyond the longest timeout of its actors: by then all hosts know of its end.
 const ENDED_GRACE: Duration = Duration::from_secs(5);
@@ -34,17 +37,17 @@ const ENDED_MAX: usize = 8;
 
 /// The revisions that run beside the current ones.
 #[derive(Default)]
-pub(super) struct Rollouts {
-    pub(super) canaries: BTreeMap<AppName, RunningCanary>,
+pub(crate) struct Rollouts {
+    pub(crate) canaries: BTreeMap<AppName, RunningCanary>,
     /// Each with the time until which it stays, oldest first.
-    pub(super) ended: Vec<(Instant, SideRevision)>,
+    pub(crate) ended: Vec<(Instant, SideRevision)>,
 }
 
 /// A revision that is being rolled out.
-pub(super) struct RunningCanary {
-    pub(super) canary: Arc<Canary>,
-    pub(super) revision: SideRevision,
-    pub(super) status: Arc<CanaryStatus>,
+pub(crate) struct RunningCanary {
+    pub(crate) canary: Arc<Canary>,
+    pub(crate) revision: SideRevision,
+    pub(crate) status: Arc<CanaryStatus>,
     /// Whether all its actors that are placed here are loaded.
     is_loaded: bool,
     probes: Option<AbortOnDropHandle<()>>,
@@ -57,24 +60,24 @@ pub(super) struct RunningCanary {
 }
 
 /// A revision of an app that is not the current one.
-pub(super) struct SideRevision {
-    pub(super) app: AppName,
-    pub(super) number: u64,
-    pub(super) actors: BTreeMap<ActorName, SideActor>,
+pub(crate) struct SideRevision {
+    pub(crate) app: AppName,
+    pub(crate) number: u64,
+    pub(crate) actors: BTreeMap<ActorName, SideActor>,
 }
 
-pub(super) struct SideActor {
-    pub(super) record: ActorRecord,
-    pub(super) links: Vec<LinkRecord>,
+pub(crate) struct SideActor {
+    pub(crate) record: ActorRecord,
+    pub(crate) links: Vec<LinkRecord>,
     /// The hosts that get its calls.
-    pub(super) hosts: Hosts,
+    pub(crate) hosts: Hosts,
     /// `None` if it does not run here.
-    pub(super) loaded: Option<Arc<Actor>>,
+    pub(crate) loaded: Option<Arc<Actor>>,
 }
 
 impl Rollouts {
     /// The records of their actors.
-    pub(super) fn records(&self) -> Vec<&ActorRecord> {
+    pub(crate) fn records(&self) -> Vec<&ActorRecord> {
         let canaries = self.canaries.values().map(|running| &running.revision);
         let all = canaries.chain(self.ended.iter().map(|(_, revision)| revision));
         all.flat_map(|revision| revision.actors.values())
@@ -82,7 +85,7 @@ impl Rollouts {
             .collect()
     }
 
-    pub(super) fn statuses(&self) -> BTreeMap<AppName, Arc<CanaryStatus>> {
+    pub(crate) fn statuses(&self) -> BTreeMap<AppName, Arc<CanaryStatus>> {
         self.canaries
             .iter()
             .map(|(app, running)| (app.clone(), running.status.clone()))
@@ -90,7 +93,7 @@ impl Rollouts {
     }
 
     /// Waits until the time of an ended revision is over.
-    pub(super) async fn expired(&self) {
+    pub(crate) async fn expired(&self) {
         match self.ended.iter().map(|(until, _)| *until).min() {
             Some(until) => tokio::time::sleep_until(until).await,
             None => std::future::pending().await,
@@ -114,13 +117,14 @@ impl Rollouts {
     }
 }
 
-impl Reconciler {
+impl LoadedActors {
     /// Notes which rollouts have begun and ended. Must be called before the current actors are replaced.
-    pub(super) fn follow_rollouts(&mut self, desired: &Desired) {
+    pub(crate) fn follow_rollouts(&mut self, applied: &Desired, desired: &Desired) {
         let now = Instant::now();
         self.rollouts
             .ended
             .retain(|(until, revision)| *until > now && desired.rollouts.contains_key(&revision.app));
+
         let ended = self.rollouts.canaries.extract_if(.., |app, running| {
             desired.canaries.get(app) != Some(&running.canary)
         });
@@ -129,7 +133,7 @@ impl Reconciler {
                 continue;
             };
             if let Some(replaced) = self
-                .applied_revision(&app)
+                .applied_revision(applied, &app)
                 .filter(|applied| applied.number != current.revision)
             {
                 self.rollouts.retain(replaced);
@@ -138,6 +142,7 @@ impl Reconciler {
                 self.rollouts.retain(running.revision);
             }
         }
+
         for (app, canary) in &desired.canaries {
             let Some(record) = desired.rollouts.get(app) else {
                 continue;
@@ -168,21 +173,20 @@ impl Reconciler {
                     probes: None,
                     servers: None,
                     lacks_servers: false,
-                    probed: Arc::new(ArcSwap::new(self.state.load_full())),
+                    probed: Arc::new(ArcSwap::new(self.invoker.state.load_full())),
                 });
         }
     }
 
     /// The revision of an app that the last round has applied.
-    fn applied_revision(&self, app: &AppName) -> Option<SideRevision> {
-        let applied = self.progress.borrow().desired.clone();
+    fn applied_revision(&self, applied: &Desired, app: &AppName) -> Option<SideRevision> {
         let of_app = applied.actors.iter().filter(|(name, _)| name.app_name() == *app);
         let actors = of_app.map(|(name, record)| {
             let actor = SideActor {
                 record: ActorRecord::clone(record),
                 links: applied.links_of(name).to_vec(),
                 hosts: self.placing.hosts(name),
-                loaded: self.actors.get(name).map(|(_, actor)| actor.clone()),
+                loaded: self.current.get(name).map(|(_, actor)| actor.clone()),
             };
             (name.clone(), actor)
         });
@@ -194,32 +198,40 @@ impl Reconciler {
     }
 
     /// Loads the actors of new revisions wherever the current ones run.
-    pub(super) async fn load_canaries(&mut self, desired: &Desired, found: &mut Vec<Condition>) {
+    pub(crate) async fn load_canaries(
+        &mut self,
+        desired: &Desired,
+        stores: &OpenStores,
+        routes: &LoadedRoutes,
+        found: &mut Vec<Condition>,
+    ) {
         let mut canaries = std::mem::take(&mut self.rollouts.canaries);
         for (app, running) in &mut canaries {
             running.is_loaded = running
                 .canary
                 .manifest
                 .static_files()
-                .all(|(files, _)| self.web.site(&files.source).is_some());
+                .all(|(files, _)| routes.site(&files.source).is_some());
             if !running.is_loaded {
                 running
                     .status
                     .set_waiting("the static files of the new revision are not loaded".to_owned());
             }
-            if let Err(reason) = self.create_upcoming_groups(app, desired).await {
+
+            if let Err(reason) = create_upcoming_groups(app, desired, stores).await {
                 (running.is_loaded, running.probes) = (false, None);
                 running.status.set_waiting(reason.clone());
                 let condition = Condition::in_app(ConditionKind::Subscription, app.clone(), app, reason);
                 found.push(condition.in_revision(running.canary.revision));
             }
+
             for (name, actor) in &mut running.revision.actors {
                 actor.hosts = if desired.actors.contains_key(name) {
                     self.placing.hosts(name)
                 } else {
                     desired.placements.get(name).cloned()
                 };
-                if !self.actors.contains_key(name) && !self.is_placed(desired, name) {
+                if !self.current.contains_key(name) && !self.is_placed(desired, name) {
                     actor.loaded = None;
                 } else if actor.loaded.is_none() {
                     match self.load(&actor.record).await {
@@ -243,29 +255,16 @@ impl Reconciler {
         self.rollouts.canaries = canaries;
     }
 
-    /// Makes new providers store the messages that the new revision of `app` publishes for its own subscriptions.
-    async fn create_upcoming_groups(&self, app: &AppName, desired: &Desired) -> Result<(), String> {
-        for GroupRecord { subscription, .. } in groups::upcoming(app, desired) {
-            let open = self.providers.get(&subscription.provider);
-            let broker = open.and_then(|(_, open)| open.guard.broker.clone());
-            let broker =
-                broker.ok_or_else(|| format!("the provider {} is not open", subscription.provider))?;
-            let group = OpenGroup::new(&subscription, broker);
-            if let Some(stored) = group.groups() {
-                let created = stored.create(&group.scope, &group.listen).await;
-                created.map_err(|error| {
-                    format!("failed to prepare the {subscription}: {}", error_chain(&error))
-                })?;
-            }
-        }
-        Ok(())
-    }
-
     /// Connects to the servers that new revisions use and the current ones do not.
-    pub(super) async fn open_new_servers(&mut self, desired: &Desired) {
+    pub(crate) async fn open_new_servers(
+        &mut self,
+        desired: &Desired,
+        stores: &OpenStores,
+        secrets: &OpenSecrets,
+    ) {
         // Backends for objects clean their folder when they are opened, so they must not share the current one.
-        let folder = self.provider_folder.join("_rollouts");
-        let lattice = self.lattice_context();
+        let folder = stores.folder().join("_rollouts");
+        let lattice = stores.lattice_context();
         for (app, running) in &mut self.rollouts.canaries {
             let is_new = |new: &&ProviderRecord| {
                 let rollout = desired.rollouts.get(app);
@@ -276,7 +275,7 @@ impl Reconciler {
                         .is_none_or(|current| !current.has_backend_of(new))
             };
             let new = running.canary.servers.iter().filter(is_new);
-            let new = new.map(|record| Ok((record.clone(), self.secrets.of_provider(record)?)));
+            let new = new.map(|record| Ok((record.clone(), secrets.of_provider(record)?)));
             let opened = match new.collect::<Result<Vec<_>, String>>() {
                 Ok(new) if new.is_empty() => continue,
                 Ok(new)
@@ -307,14 +306,21 @@ impl Reconciler {
         }
     }
 
-    /// Starts the probes of new revisions. The current snapshot must have them.
-    pub(super) fn probe_canaries(&mut self, desired: &Arc<Desired>) {
+    /// Gives the probes their snapshots. `with_servers` builds one in which new servers replace the current ones.
+    pub(crate) fn link_probes(
+        &self,
+        with_servers: impl Fn(&BTreeMap<ProviderName, Arc<Provider>>) -> Snapshot,
+    ) {
         for running in self.rollouts.canaries.values() {
             running.probed.store(match &running.servers {
-                Some(servers) => Arc::new(self.snapshot(desired, &servers.providers, &mut Vec::new())),
-                None => self.state.load_full(),
+                Some(servers) => Arc::new(with_servers(&servers.providers)),
+                None => self.invoker.state.load_full(),
             });
         }
+    }
+
+    /// Starts the probes of the new revisions that are loaded.
+    pub(crate) fn probe_canaries(&mut self, desired: &Arc<Desired>, recordings: &Arc<dyn RecordingStore>) {
         let canaries = self.rollouts.canaries.values_mut();
         for running in canaries.filter(|running| running.is_loaded && !running.lacks_servers) {
             running.probes.get_or_insert_with(|| {
@@ -327,7 +333,7 @@ impl Reconciler {
                 };
                 let rollout = desired.rollouts.get(&running.revision.app);
                 let rehearsal = rollout.filter(|rollout| rollout.awaits_rehearsal()).map(|_| {
-                    self.recordings
+                    recordings
                         .clone()
                         .rehearse(running.canary.clone(), desired.clone())
                 });
@@ -336,4 +342,20 @@ impl Reconciler {
             });
         }
     }
+}
+
+/// Makes new providers store the messages that the new revision of `app` publishes for its own subscriptions.
+async fn create_upcoming_groups(app: &AppName, desired: &Desired, stores: &OpenStores) -> Result<(), String> {
+    for GroupRecord { subscription, .. } in groups::upcoming(app, desired) {
+        let open = stores.in_use().get(&subscription.provider);
+        let broker = open.and_then(|(_, open)| open.guard.broker.clone());
+        let broker = broker.ok_or_else(|| format!("the provider {} is not open", subscription.provider))?;
+        let group = OpenGroup::new(&subscription, broker);
+        if let Some(stored) = group.groups() {
+            let created = stored.create(&group.scope, &group.listen).await;
+            created
+                .map_err(|error| format!("failed to prepare the {subscription}: {}", error_chain(&error)))?;
+        }
+    }
+    Ok(())
 }

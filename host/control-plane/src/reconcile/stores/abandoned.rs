@@ -17,7 +17,7 @@ use weft_compose::capability::is_single_host;
 use weft_compose::{HostName, ProviderName};
 use weft_providers::{has_data, room};
 
-use super::Reconciler;
+use super::OpenStores;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 use crate::mesh::seconds_now;
@@ -26,7 +26,7 @@ use crate::mesh::seconds_now;
 const EXTENSIONS: [&str; 3] = ["redb", "sqlite3", "blobs"];
 
 /// The conditions of abandoned files, by path.
-pub(super) type Abandoned = Arc<BTreeMap<PathBuf, Condition>>;
+pub(crate) type Abandoned = Arc<BTreeMap<PathBuf, Condition>>;
 
 /// Notes that all data of the store at `path` is also somewhere else, or that it may no longer be.
 pub(super) fn mark_as_copy(path: &Path, is_copy: bool) {
@@ -51,7 +51,7 @@ pub(super) fn last_write(path: &Path) -> Option<SystemTime> {
         .max()
 }
 
-impl Reconciler {
+impl OpenStores {
     /// Updates the list of abandoned files. A host that is unconfirmed does not know yet whose files it has.
     pub(super) async fn find_abandoned_files(&mut self, desired: &Desired) {
         let Some(mesh) = self

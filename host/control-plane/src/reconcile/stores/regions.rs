@@ -10,13 +10,13 @@ use weft_observability::metrics::CallPath;
 use weft_providers::usage::peer_of;
 use weft_runtime::group::{NearDatabase, RemoteActor};
 
-use super::Reconciler;
+use super::OpenStores;
 use crate::desired::Desired;
 
-impl Reconciler {
-    /// Sets the distance of each provider. Returns whether the regions of all stores are known.
-    pub(super) fn locate_providers(&self, desired: &Desired) -> bool {
-        let (applied, mut are_known) = (self.progress.borrow().desired.clone(), true);
+impl OpenStores {
+    /// Sets the distance of each provider, and notes whether the regions of all stores are known.
+    pub(crate) fn locate_providers(&mut self, applied: &Desired, desired: &Desired) {
+        let mut are_known = true;
         for (record, provider) in self.providers.values() {
             let distance = self.distance(record, desired);
             are_known &= distance.is_some() || !is_single_host(&record.backend) || self.mesh.is_none();
@@ -36,11 +36,11 @@ impl Reconciler {
             replication.set_regions(&mesh.place().region, record.region.as_deref());
             // The schema migrations of a deploy have run before any of its records was written.
             let mut users = desired.apps.keys().filter(|app| record.allows(app));
-            if users.any(|app| newest_revision(desired, app) != newest_revision(&applied, app)) {
+            if users.any(|app| newest_revision(desired, app) != newest_revision(applied, app)) {
                 replication.require_present_state();
             }
         }
-        are_known
+        self.knows_homes = are_known;
     }
 
     fn distance(&self, record: &ProviderRecord, desired: &Desired) -> Option<CallPath> {
@@ -69,7 +69,7 @@ impl Reconciler {
     }
 
     /// The hosts of `actor` by region, if it is placed near a database with standbys.
-    pub(super) fn near_database(
+    pub(crate) fn near_database(
         &self,
         actor: &ActorRecord,
         in_region: impl Fn(&str) -> RemoteActor,
@@ -103,7 +103,7 @@ fn newest_revision(desired: &Desired, app: &AppName) -> Option<u64> {
 }
 
 /// The apps that use a database with standbys, or call an app that does, as `NAMESPACE/APP/`.
-pub(super) fn apps_with_standbys(desired: &Desired) -> BTreeSet<String> {
+pub(crate) fn apps_with_standbys(desired: &Desired) -> BTreeSet<String> {
     let databases = desired.providers.values().filter(|record| record.has_standbys());
     let mut apps = BTreeSet::from_iter(databases.map(|record| format!("{}/", record.name.app_name())));
     let mut known = 0;

@@ -15,10 +15,10 @@ use weft_runtime::tape::format::Setup;
 use weft_runtime::tape::{Recorder, Sink};
 use weft_secrets::Secret;
 
-use super::Reconciler;
-use super::scope::allowed_links;
+use super::SnapshotBuilder;
 use crate::condition::Condition;
 use crate::desired::Desired;
+use crate::reconcile::scope::allowed_links;
 use crate::secret::opened::{secret_name, sources_of, sources_of_actor};
 
 type Secrets = Arc<[(String, Secret)]>;
@@ -38,7 +38,7 @@ pub trait RecordingStore: Sink {
 
 /// Creates the recorders of one snapshot.
 pub(super) struct Recorders<'a> {
-    reconciler: &'a Reconciler,
+    builder: &'a SnapshotBuilder<'a>,
     desired: &'a Desired,
     /// The apps that record, by the prefix of their actors' names.
     policies: BTreeMap<String, RecordPolicy>,
@@ -54,7 +54,7 @@ struct AllApps {
 }
 
 impl<'a> Recorders<'a> {
-    pub(super) fn new(reconciler: &'a Reconciler, desired: &'a Desired) -> Self {
+    pub(super) fn new(builder: &'a SnapshotBuilder<'a>, desired: &'a Desired) -> Self {
         let current = desired.apps.iter().map(|(app, record)| (app, record.record));
         // The failures of a rollout are wanted even if only its new revision sets `record`.
         let all = desired
@@ -68,7 +68,7 @@ impl<'a> Recorders<'a> {
                 .map(|policy| (format!("{app}/"), policy))
         });
         Self {
-            reconciler,
+            builder,
             desired,
             policies: policies.collect(),
             all: OnceCell::new(),
@@ -126,7 +126,7 @@ impl<'a> Recorders<'a> {
                 .get(&record.name.app_name())
                 .and_then(|app| app.record_since.clone()),
             secrets,
-            self.reconciler.recordings.clone(),
+            self.builder.parts.recordings.clone(),
         ));
         state
     }
@@ -157,7 +157,7 @@ impl<'a> Recorders<'a> {
             .actors
             .values()
             .map(Arc::as_ref)
-            .chain(self.reconciler.rollouts.records());
+            .chain(self.builder.actors.rollouts().records());
         let of_actors =
             actors.flat_map(|actor| sources_of_actor(actor).map(|source| (actor.name.app_name(), source)));
         let of_providers = desired
@@ -165,7 +165,7 @@ impl<'a> Recorders<'a> {
             .values()
             .flat_map(|provider| sources_of(provider).map(|source| (provider.name.app_name(), source)));
         for (app, source) in of_actors.chain(of_providers) {
-            if let Ok(value) = self.reconciler.secrets.get(&app, &source) {
+            if let Ok(value) = self.builder.secrets.get(&app, &source) {
                 all.secrets
                     .entry(app.clone())
                     .or_default()

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use weft_capabilities::sql::jobs::{Exposure, JobsTable};
+use weft_capabilities::sql::jobs::Exposure;
 use weft_compose::{ActorName, ActorRecord, LinkKey, LinkRecord, LinkTarget, ProviderName};
 use weft_ingress::actor_http::ActorRequests;
 use weft_providers::breaker::FAILURES_TO_OPEN;
@@ -17,15 +17,12 @@ use weft_runtime::link::handling::{Handling, LinkState};
 use weft_runtime::link::queue::{FormerTable, QueueLink, QueueLinks, QueueName, QueueState};
 use weft_runtime::snapshot::Snapshot;
 
-use super::Reconciler;
-use super::rollouts::SideRevision;
+use super::SideRevision;
+use super::SnapshotBuilder;
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
 
-/// How long the reconciler waits for a database in [`hand_over_jobs`].
-const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
-
-impl Reconciler {
+impl SnapshotBuilder<'_> {
     /// Completes `state`, whose links lead to `providers`.
     pub(super) fn add_handling(
         &self,
@@ -33,7 +30,7 @@ impl Reconciler {
         desired: &Desired,
         providers: &HashMap<ProviderName, Arc<Provider>>,
     ) {
-        let before = self.state.load();
+        let before = self.parts.invoker.state.load();
         let faults = faults(desired, &before);
         let queues = self.queues(desired, providers, &before);
         let known: HashMap<_, _> = before
@@ -101,17 +98,22 @@ impl Reconciler {
         }
         state.link_states = link_states.into_values().collect();
         (state.faults, state.queues) = (faults, queues);
-        state.older_hosts = self.lattice_context().older_hosts;
+        state.older_hosts = self.stores.lattice_context().older_hosts;
         state.actor_http = Some(Arc::new(ActorRequests {
-            tasks: self.invoker.tasks.clone(),
-            limits: self.invoker.limits.clone(),
+            tasks: self.parts.invoker.tasks.clone(),
+            limits: self.parts.invoker.limits.clone(),
         }));
     }
 
     /// The revisions that run beside the current ones.
     fn side_revisions(&self) -> impl Iterator<Item = &SideRevision> {
-        let canaries = self.rollouts.canaries.values().map(|running| &running.revision);
-        canaries.chain(self.rollouts.ended.iter().map(|(_, revision)| revision))
+        let canaries = self
+            .actors
+            .rollouts()
+            .canaries
+            .values()
+            .map(|running| &running.revision);
+        canaries.chain(self.actors.rollouts().ended.iter().map(|(_, revision)| revision))
     }
 
     /// The queues of all links, including the links of actors on other hosts.
@@ -151,7 +153,8 @@ impl Reconciler {
             add(link, |links| &mut links.current);
         }
         for link in self
-            .rollouts
+            .actors
+            .rollouts()
             .canaries
             .values()
             .flat_map(|running| links_of(&running.revision))
@@ -159,7 +162,8 @@ impl Reconciler {
             add(link, |links| &mut links.new);
         }
         for link in self
-            .rollouts
+            .actors
+            .rollouts()
             .ended
             .iter()
             .flat_map(|(_, revision)| links_of(revision))
@@ -183,25 +187,6 @@ impl Reconciler {
             .into_iter()
             .map(|(name, queue)| (name, Arc::new(queue)))
             .collect()
-    }
-}
-
-/// Lets a Postgres provider that is reopened with another user keep its jobs. This must happen before the `new` provider is
-/// used, because that would create a second table.
-pub(super) async fn hand_over_jobs(state: Arc<Snapshot>, old: &Provider, new: &Provider) {
-    let (Backend::Sql(from), Backend::Sql(to)) = (&old.backend, &new.backend) else {
-        return;
-    };
-    if state.queues.keys().any(|queue| queue.provider == new.name) {
-        let app = new.name.app_name();
-        let handed =
-            tokio::time::timeout(HAND_OVER_WAIT, JobsTable::hand_over(&**from, &**to, app.as_str())).await;
-        if !matches!(handed, Ok(Ok(()))) {
-            tracing::info!(
-                provider = new.name.as_str(),
-                "failed to check that the provider's new settings can use its table of jobs"
-            );
-        }
     }
 }
 
@@ -255,7 +240,7 @@ fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
 }
 
 /// Reports open circuits, injected faults, queues that can't be used, are exposed or have another owner, and jobs that are dead or have no link.
-pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
+pub(crate) fn conditions(state: &Snapshot) -> Vec<Condition> {
     let mut found = Vec::new();
     for link in &state.link_states {
         found.extend(link.breaker.open_circuits(Instant::now()).into_iter().map(|open| {
@@ -268,6 +253,7 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
             condition.named(format!("circuit {} {}", link.actor, link.link)).since(open.since)
         }));
     }
+
     for record in state
         .faults
         .iter()
@@ -292,76 +278,91 @@ pub(super) fn conditions(state: &Snapshot) -> Vec<Condition> {
         );
         found.push(condition.named(record.subject()).since(record.since));
     }
+
     for link in state.queues.values() {
-        let (queue, counts) = (&link.state, link.state.counts.lock().unwrap_or_default());
-        let (app, actor) = (&queue.app, &queue.name.actor);
-        let condition = |reason, since| {
-            let condition = Condition::in_app(ConditionKind::Queue, app.clone(), actor, reason);
-            condition.named(queue.name.to_string()).since(since)
-        };
-        if let Some((error, since)) = queue.error.lock().clone() {
-            let reason = format!("jobs do not run, because the table of jobs can't be used: {error}");
-            found.push(condition(reason, since));
-        }
-        if let Some((owner, since)) = queue.other_owner.lock().clone() {
-            let reason = format!(
-                "this lattice runs none of these jobs, because the workers of {owner} use the same database and run them: give \
-                 each lattice a database of its own; if the other lattice has stopped, or was this lattice before a recovery, \
-                 this one takes the queue over after five minutes"
-            );
-            found.push(condition(reason, since));
-        }
-        if let Some((remedy, since)) = queue.unguarded.lock().clone() {
-            let reason = format!(
-                "these jobs run, but another lattice on the same database could run them too, because the database's user can't \
-                 use the table of owners: as an admin of the database, run `{remedy}`"
-            );
-            found.push(condition(reason, since));
-        }
-        if let Some((
-            Exposure {
-                roles,
-                revoke,
-                accept,
-            },
-            since,
-        )) = queue.exposure.lock().clone()
-        {
-            let reason = format!(
-                "default privileges give {roles} access to these jobs and their arguments: if no app stores jobs through that \
-                 access, run `{revoke}` as an admin of the database; if the access is intended, run `{accept}`"
-            );
-            found.push(condition(reason, since));
-        }
-        if let Some(FormerTable {
-            name,
-            successor,
-            since,
-        }) = queue.former_table.lock().clone()
-        {
-            let reason = format!(
-                "the app now stores its jobs in {successor}, and any jobs that it stored in {name} with another database user do \
-                 not run: as an admin of the database, run `WITH moved AS (DELETE FROM {name} WHERE app = '{app}' RETURNING *) \
-                 INSERT INTO {successor} SELECT * FROM moved ON CONFLICT DO NOTHING` once nothing uses the other user, and then \
-                 `COMMENT ON TABLE {name} IS 'Jobs of:'`"
-            );
-            found.push(condition(reason, since));
-        }
-        if link.links.is_empty() && !counts.is_empty() {
-            let reason = format!(
-                "stored jobs do not run, because no link with this queue leads to their actor any more: deploy the link again, \
-                 restore this app in the target's `allowFrom` if it was removed, \
-                 or list the jobs with `weft get jobs {actor}` and delete them with `weft jobs cancel`"
-            );
-            found.push(condition(reason, queue.attention_since.load(Relaxed)));
-        } else if counts.dead > 0 {
-            let reason = format!(
-                "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why, \
-                 if you are an admin or may see payloads; after you have \
-                 fixed the cause, run `weft jobs retry {actor} --dead`"
-            );
-            found.push(condition(reason, queue.attention_since.load(Relaxed)));
-        }
+        found.extend(queue_conditions(link));
+    }
+    found
+}
+
+fn queue_conditions(link: &QueueLink) -> Vec<Condition> {
+    let queue = &link.state;
+    let counts = queue.counts.lock().unwrap_or_default();
+    let app = &queue.app;
+    let actor = &queue.name.actor;
+    let mut found = Vec::new();
+    let condition = |reason, since| {
+        let condition = Condition::in_app(ConditionKind::Queue, app.clone(), actor, reason);
+        condition.named(queue.name.to_string()).since(since)
+    };
+
+    if let Some((error, since)) = queue.error.lock().clone() {
+        let reason = format!("jobs do not run, because the table of jobs can't be used: {error}");
+        found.push(condition(reason, since));
+    }
+
+    if let Some((owner, since)) = queue.other_owner.lock().clone() {
+        let reason = format!(
+            "this lattice runs none of these jobs, because the workers of {owner} use the same database and run them: give \
+             each lattice a database of its own; if the other lattice has stopped, or was this lattice before a recovery, \
+             this one takes the queue over after five minutes"
+        );
+        found.push(condition(reason, since));
+    }
+
+    if let Some((remedy, since)) = queue.unguarded.lock().clone() {
+        let reason = format!(
+            "these jobs run, but another lattice on the same database could run them too, because the database's user can't \
+             use the table of owners: as an admin of the database, run `{remedy}`"
+        );
+        found.push(condition(reason, since));
+    }
+
+    if let Some((
+        Exposure {
+            roles,
+            revoke,
+            accept,
+        },
+        since,
+    )) = queue.exposure.lock().clone()
+    {
+        let reason = format!(
+            "default privileges give {roles} access to these jobs and their arguments: if no app stores jobs through that \
+             access, run `{revoke}` as an admin of the database; if the access is intended, run `{accept}`"
+        );
+        found.push(condition(reason, since));
+    }
+
+    if let Some(FormerTable {
+        name,
+        successor,
+        since,
+    }) = queue.former_table.lock().clone()
+    {
+        let reason = format!(
+            "the app now stores its jobs in {successor}, and any jobs that it stored in {name} with another database user do \
+             not run: as an admin of the database, run `WITH moved AS (DELETE FROM {name} WHERE app = '{app}' RETURNING *) \
+             INSERT INTO {successor} SELECT * FROM moved ON CONFLICT DO NOTHING` once nothing uses the other user, and then \
+             `COMMENT ON TABLE {name} IS 'Jobs of:'`"
+        );
+        found.push(condition(reason, since));
+    }
+
+    if link.links.is_empty() && !counts.is_empty() {
+        let reason = format!(
+            "stored jobs do not run, because no link with this queue leads to their actor any more: deploy the link again, \
+             restore this app in the target's `allowFrom` if it was removed, \
+             or list the jobs with `weft get jobs {actor}` and delete them with `weft jobs cancel`"
+        );
+        found.push(condition(reason, queue.attention_since.load(Relaxed)));
+    } else if counts.dead > 0 {
+        let reason = format!(
+            "some jobs are dead, because they failed too often: `weft get jobs {actor} --dead --payloads` shows why, \
+             if you are an admin or may see payloads; after you have \
+             fixed the cause, run `weft jobs retry {actor} --dead`"
+        );
+        found.push(condition(reason, queue.attention_since.load(Relaxed)));
     }
     found
 }
