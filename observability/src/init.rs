@@ -73,8 +73,6 @@ pub enum InitError {
         variable: String,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("failed to set up the OTLP exporter")]
-    Exporter(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("exporting telemetry needs a Tokio runtime, but telemetry was initialized outside a runtime")]
     NoRuntime,
     #[error("a log subscriber is already installed in this process")]

@@ -1,10 +1,8 @@
 //! Exports spans, log lines and metrics over OTLP.
 //!
-//! The host's own spans and lines go through `opentelemetry-otlp` (`exporter.rs`). Metrics, and the spans and lines of
-//! actors, go through `sender.rs`. One task exports each queue, and recording never waits for these tasks. If a queue
+//! All signals go through `sender.rs`. One task exports each queue, and recording never waits for these tasks. If a queue
 //! is full, the item is dropped and counted.
 
-mod exporter;
 mod ledger;
 mod logs;
 mod queue;
@@ -17,7 +15,6 @@ mod spans;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use opentelemetry_otlp::ExporterBuildError;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
@@ -26,11 +23,10 @@ use serde_json::Value as Json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::exporter::Exporter;
 use self::ledger::Ledger;
 pub(crate) use self::logs::LogQueues;
 pub(crate) use self::queue::Queue;
-use self::queue::{Item, QueueSettings, Sink};
+use self::queue::{Item, QueueSettings};
 use self::receiver::Receiver;
 use self::report::Report;
 pub(crate) use self::resource::Source;
@@ -43,11 +39,6 @@ use crate::metrics::{HostMetrics, Value};
 use crate::trace::SpanRecord;
 
 const METRICS_INTERVAL: Duration = Duration::from_secs(60);
-/// A failed request is sent again this often, after pauses that double. Together, the pauses give a receiver about
-/// 15 s to restart.
-const RETRIES_MAX: usize = 4;
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The tasks that export. Dropping it stops them without a last export.
 pub(crate) struct Exporters {
@@ -102,14 +93,10 @@ impl Exporters {
         }))
     }
 
-    fn queue<T: Item>(
-        &mut self,
-        settings: QueueSettings,
-        report: Arc<Report>,
-        sink: impl Sink<T> + Send + 'static,
-    ) -> Arc<Queue<T>> {
-        let queue = Queue::new(settings, report);
-        self.tasks.spawn(queue.clone().export(sink, self.stop.clone()));
+    fn queue<T: Item>(&mut self, settings: QueueSettings, sender: &Sender) -> Arc<Queue<T>> {
+        let queue = Queue::new(settings, sender.report.clone());
+        self.tasks
+            .spawn(queue.clone().export(sender.clone(), self.stop.clone()));
         queue
     }
 
@@ -122,10 +109,9 @@ impl Exporters {
             return Ok(None);
         };
         let settings = QueueSettings::read("BSP", environment)?;
-        let exporter = Exporter::of_spans(&sender.receiver, &self.source.of_host()).map_err(unbuilt)?;
         Ok(Some(SpanQueues {
-            steps: self.queue(settings, sender.report.clone(), exporter),
-            requests: self.queue(settings, sender.report.clone(), sender),
+            steps: self.queue(settings, &sender),
+            requests: self.queue(settings, &sender),
         }))
     }
 
@@ -138,10 +124,9 @@ impl Exporters {
             return Ok(None);
         };
         let settings = QueueSettings::read("BLRP", environment)?;
-        let exporter = Exporter::of_logs(&sender.receiver, &self.source.of_host()).map_err(unbuilt)?;
         Ok(Some(LogQueues {
-            host: self.queue(settings, sender.report.clone(), exporter),
-            actors: self.queue(settings, sender.report.clone(), sender),
+            host: self.queue(settings, &sender),
+            actors: self.queue(settings, &sender),
         }))
     }
 
@@ -241,16 +226,11 @@ pub(crate) async fn export_once(
     resource: &opentelemetry_sdk::Resource,
     environment: Environment<'_>,
 ) {
-    let receiver = Receiver::of("traces", environment).ok().flatten();
-    if let Some(exporter) = receiver.and_then(|receiver| Exporter::of_spans(&receiver, resource).ok()) {
-        let stop = CancellationToken::new();
-        stop.cancel();
-        let _ = exporter.send(vec![span], &stop).await;
+    if let Ok(Some(receiver)) = Receiver::of("traces", environment) {
+        let _ = receiver
+            .attempt(spans::encode_sdk_spans(vec![span], resource))
+            .await;
     }
-}
-
-fn unbuilt(error: ExporterBuildError) -> InitError {
-    InitError::Exporter(error.into())
 }
 
 pub(crate) fn attributes<'k>(pairs: impl IntoIterator<Item = (&'k str, Value)>) -> Vec<KeyValue> {

@@ -13,14 +13,15 @@ use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value;
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::transform::logs::tonic::group_logs_by_resource_and_scope;
 use opentelemetry_sdk::error::OTelSdkResult;
-use opentelemetry_sdk::logs::{LogProcessor, SdkLogRecord, SdkLoggerProvider};
+use opentelemetry_sdk::logs::{LogBatch, LogProcessor, SdkLogRecord, SdkLoggerProvider};
 use prost::Message as _;
 use tracing_subscriber::{Layer, Registry};
 
 use super::Source;
 use super::queue::{Item, Queue};
-use super::sender::{Encode, Export};
+use super::sender::Export;
 use crate::attributes::WEFT_ACTOR;
 use crate::logs::FIELD_LEN_MAX;
 use crate::trace::current;
@@ -94,6 +95,18 @@ impl Item for SdkLogRecord {
         // The constant covers the key and the encoding.
         values.map(|value| len(value) + 64).sum()
     }
+
+    fn encode(batch: &[Self], source: &Source) -> Export {
+        // Each line's target becomes the name of its scope.
+        let scope = InstrumentationScope::default();
+        let lines: Vec<_> = batch.iter().map(|line| (line, &scope)).collect();
+        Export::Logs(ExportLogsServiceRequest {
+            resource_logs: group_logs_by_resource_and_scope(
+                &LogBatch::new(&lines),
+                &(&source.of_host()).into(),
+            ),
+        })
+    }
 }
 
 impl ActorLine {
@@ -125,9 +138,7 @@ impl Item for ActorLine {
     fn bytes(&self) -> usize {
         self.record.encoded_len()
     }
-}
 
-impl Encode for ActorLine {
     fn encode(batch: &[Self], source: &Source) -> Export {
         let mut by_actor = BTreeMap::<_, Vec<LogRecord>>::new();
         for line in batch {

@@ -9,7 +9,9 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::report::{Delivery, Report};
+use super::Source;
+use super::report::Report;
+use super::sender::{Export, Sender};
 use crate::InitError;
 use crate::environment::Environment;
 
@@ -21,15 +23,12 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 const LEN_MAX: usize = 1 << 24;
 
 /// A span or a log line.
-pub(crate) trait Item: Send + Sync + 'static {
+pub(crate) trait Item: Sized + Send + Sync + 'static {
     /// Its approximate size in a request.
     fn bytes(&self) -> usize;
-}
 
-/// Sends batches to a receiver.
-pub(super) trait Sink<T> {
-    /// Sends a batch, and retries after temporary failures. `stop` ends a pause, and allows one last attempt.
-    fn send(&self, batch: Vec<T>, stop: &CancellationToken) -> impl Future<Output = Delivery> + Send;
+    /// Builds the request for a batch.
+    fn encode(batch: &[Self], source: &Source) -> Export;
 }
 
 #[derive(Clone, Copy)]
@@ -102,16 +101,19 @@ impl<T: Item> Queue<T> {
     }
 
     /// Sends batches until `stop`, and then what is left.
-    pub(super) async fn export(self: Arc<Self>, sink: impl Sink<T>, stop: CancellationToken) {
+    pub(super) async fn export(self: Arc<Self>, sender: Sender, stop: CancellationToken) {
         loop {
             stop.run_until_cancelled(self.due()).await;
             let batch = self.take_batch();
             if batch.is_empty() {
                 return;
             }
-            let len = batch.len() as u64;
-            let delivery = sink.send(batch, &stop).await;
-            self.report.finished(len, &delivery);
+
+            let delivery = sender
+                .deliver(|| T::encode(&batch, &sender.source), &stop)
+                .await
+                .map_err(|error| error.reason);
+            self.report.finished(batch.len() as u64, &delivery);
             if delivery.is_err() {
                 stop.run_until_cancelled(sleep(FAILURE_PAUSE)).await;
             }

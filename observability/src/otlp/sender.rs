@@ -1,7 +1,4 @@
-//! Sends requests that contain several resources: metrics, and the spans and log lines of actors.
-//!
-//! An exporter of `opentelemetry-otlp` has one resource, and each actor is a resource. That crate would therefore need
-//! one request for each actor in a batch. Retries follow the OTLP specification.
+//! Sends the requests of all three signals over gRPC or HTTP. Retries follow the OTLP specification.
 
 use std::error::Error as _;
 use std::io::Write as _;
@@ -28,11 +25,15 @@ use tonic::transport::Channel;
 use tonic_types::StatusExt as _;
 use weft_util::{Backoff, error_chain};
 
-use super::queue::Sink;
+use super::Source;
 use super::receiver::{Receiver, Transport};
-use super::report::{Accepted, Delivery, Report};
-use super::{RETRIES_MAX, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, Source};
+use super::report::{Accepted, Report};
 
+/// A failed request is sent again this often, after pauses that double. Together, the pauses give a receiver about
+/// 15 s to restart.
+const RETRIES_MAX: usize = 4;
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// The longest pause that a receiver can request.
 const THROTTLE_MAX: Duration = Duration::from_mins(5);
 
@@ -43,13 +44,8 @@ pub(crate) enum Export {
     Logs(ExportLogsServiceRequest),
 }
 
-/// A span or a log line of an actor.
-pub(super) trait Encode: Sized + Send + Sync {
-    /// Builds the request for a batch.
-    fn encode(batch: &[Self], source: &Source) -> Export;
-}
-
 /// Sends the requests of one signal.
+#[derive(Clone)]
 pub(super) struct Sender {
     pub(super) receiver: Receiver,
     pub(super) report: Arc<Report>,
@@ -77,13 +73,6 @@ impl SendError {
     }
 }
 
-impl<T: Encode> Sink<T> for Sender {
-    async fn send(&self, batch: Vec<T>, stop: &CancellationToken) -> Delivery {
-        let sent = self.deliver(|| T::encode(&batch, &self.source), stop).await;
-        sent.map_err(|error| error.reason)
-    }
-}
-
 impl Sender {
     /// Sends the request that `export` builds, and retries after temporary failures. `stop` ends a pause, and allows one last attempt.
     pub(super) async fn deliver(
@@ -95,7 +84,7 @@ impl Sender {
         let mut retries = 0;
         loop {
             let is_last = stop.is_cancelled() || retries == RETRIES_MAX;
-            let error = match self.attempt(export()).await {
+            let error = match self.receiver.attempt(export()).await {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => error,
             };
@@ -108,12 +97,15 @@ impl Sender {
             retries += 1;
         }
     }
+}
 
-    async fn attempt(&self, export: Export) -> Result<Accepted, SendError> {
-        match &self.receiver.transport {
-            Transport::Grpc(channel) => timeout(self.receiver.timeout, self.grpc(channel.clone(), export))
+impl Receiver {
+    /// Sends a request once.
+    pub(super) async fn attempt(&self, export: Export) -> Result<Accepted, SendError> {
+        match &self.transport {
+            Transport::Grpc(channel) => timeout(self.timeout, self.grpc(channel.clone(), export))
                 .await
-                .unwrap_or_else(|_| Err(SendError::temporary(self.receiver.late()))),
+                .unwrap_or_else(|_| Err(SendError::temporary(self.late()))),
             Transport::Http(_) => self.http(export).await,
         }
     }
@@ -122,11 +114,11 @@ impl Sender {
         macro_rules! send {
             ($client:ident, $message:ident, $rejected:ident) => {{
                 let mut client = $client::new(channel).accept_compressed(CompressionEncoding::Gzip);
-                if self.receiver.gzip {
+                if self.gzip {
                     client = client.send_compressed(CompressionEncoding::Gzip);
                 }
                 let mut request = tonic::Request::new($message);
-                *request.metadata_mut() = MetadataMap::from_headers(self.receiver.headers.clone());
+                *request.metadata_mut() = MetadataMap::from_headers(self.headers.clone());
                 let response = client.export(request).await?.into_inner();
                 let partial = response.partial_success.unwrap_or_default();
                 Ok(accepted(partial.$rejected, partial.error_message))
@@ -146,16 +138,15 @@ impl Sender {
             Export::Metrics(message) => message.encode_to_vec(),
             Export::Logs(message) => message.encode_to_vec(),
         };
-        let mut request =
-            http::Request::post(&self.receiver.uri).header(CONTENT_TYPE, "application/x-protobuf");
-        if self.receiver.gzip {
+        let mut request = http::Request::post(&self.uri).header(CONTENT_TYPE, "application/x-protobuf");
+        if self.gzip {
             let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
             let compressed = encoder.write_all(&body).and_then(|()| encoder.finish());
             body = compressed.map_err(|error| failed(&error))?;
             request = request.header(CONTENT_ENCODING, "gzip");
         }
         let request = request.body(body.into()).map_err(|error| failed(&error))?;
-        let response = self.receiver.post(request).await.map_err(SendError::temporary)?;
+        let response = self.post(request).await.map_err(SendError::temporary)?;
         let (head, body) = response.into_parts();
         if !head.status.is_success() {
             let requested = head

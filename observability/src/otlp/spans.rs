@@ -7,10 +7,11 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_scope;
 use opentelemetry_sdk::trace::SpanData;
 
 use super::queue::Item;
-use super::sender::{Encode, Export};
+use super::sender::Export;
 use super::{Source, attributes, unix_nanos};
 use crate::trace::{Kind, SpanRecord};
 
@@ -21,15 +22,24 @@ impl Item for SpanData {
     fn bytes(&self) -> usize {
         SPAN_BYTES
     }
+
+    fn encode(batch: &[Self], source: &Source) -> Export {
+        encode_sdk_spans(batch.to_vec(), &source.of_host())
+    }
+}
+
+/// Builds the request for the spans of the control plane or of a command.
+pub(super) fn encode_sdk_spans(spans: Vec<SpanData>, resource: &opentelemetry_sdk::Resource) -> Export {
+    Export::Traces(ExportTraceServiceRequest {
+        resource_spans: group_spans_by_resource_and_scope(spans, &resource.into()),
+    })
 }
 
 impl Item for SpanRecord {
     fn bytes(&self) -> usize {
         SPAN_BYTES
     }
-}
 
-impl Encode for SpanRecord {
     fn encode(batch: &[Self], source: &Source) -> Export {
         let now = (Instant::now(), SystemTime::now());
         let mut by_actor = BTreeMap::<(&str, u32), Vec<Span>>::new();
