@@ -1,7 +1,7 @@
 //! The metrics of a host: recording and export.
 //!
-//! `catalog.rs` describes every metric in one row each. `host.rs`, `actor.rs` and `details.rs` record them; `readings.rs`, `mesh.rs`,
-//! `provider.rs`, `lifecycle.rs` and `quota.rs` take numbers that the host counts elsewhere. `operation.rs` and
+//! `catalog.rs` describes every metric in one row each. `host.rs`, `actor.rs` and `details.rs` record them; `readings.rs`
+//! takes numbers that the host counts elsewhere. `operation.rs` and
 //! `outcome.rs` define the values of attributes, `instrument.rs` the counters and histograms in memory. `snapshot.rs` and
 //! `text.rs` convert them for export. Must not know Wasm, HTTP servers or the lattice.
 
@@ -14,14 +14,10 @@ mod host;
 mod http_series;
 mod instrument;
 mod latency;
-mod lifecycle;
-mod mesh;
 mod operation;
 mod outcome;
 #[cfg(test)]
 mod page;
-mod provider;
-mod quota;
 mod readings;
 pub(crate) mod snapshot;
 mod table;
@@ -32,19 +28,15 @@ use std::time::Duration;
 pub use actor::{ActorMetrics, InvocationRecord};
 pub(crate) use buckets::CALL_NANOS;
 pub use details::{Details, EndpointRecord, StatementRecord, UNLISTED, Wait};
-pub use host::{AppSlotsReport, HostMetrics, PoolState, StateReport};
+pub use host::HostMetrics;
 pub use http_series::{HttpRequest, NO_STATUS, method_name};
 pub(crate) use instrument::BUCKETS_MAX;
 pub use instrument::Timing;
 pub use latency::Latency;
-pub use lifecycle::{LifecycleReport, RolloutReport};
-pub use mesh::{ConnectionReport, MeshReport};
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{
     CacheResult, CallResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, ShedReason,
 };
-pub use provider::{ProcessReport, ProviderReport};
-pub use quota::QuotaReport;
 pub use readings::Readings;
 pub use snapshot::Value;
 
@@ -92,6 +84,65 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &RECORDINGS,
         &RECORDINGS_SIZE,
         &REHEARSED,
+        &TASK_COUNT,
+        &HTTP_ACTIVE_REQUESTS,
+        &HTTP_CONNECTIONS,
+        &MOVE_KEYS,
+        &SCHEDULE_RUNS,
+        &TLS_CERTIFICATE_EXPIRY,
+        &CAPACITY_HOSTS_WANTED,
+        &CONTROL_INDEX,
+        &ACTOR_COUNT,
+        &PROVIDER_COUNT,
+        &LINK_COUNT,
+        &SECRET_COUNT,
+        &CONDITION_COUNT,
+        &PLACEMENT_UNMET,
+        &QUOTA_REFUSED,
+        &PROVIDER_UP,
+        &PROVIDER_CIRCUIT_OPEN,
+        &PROVIDER_HELD,
+        &PROVIDER_DOWNS,
+        &PROVIDER_REFUSED,
+        &ROLLOUT_STEP,
+        &ROLLOUT_CALLS,
+        &ARTIFACT_KEPT,
+        &ARTIFACT_SIZE,
+        &COMPONENT_LOADED,
+        &POOL_SLOTS,
+        &MEMORIES_WARM,
+        &MEMORIES_WARM_SIZE,
+        &APP_SLOTS,
+        &CONTROLLER_LEADER,
+        &CONTROLLER_VOTERS,
+        &CONTROLLER_TERM,
+        &ARTIFACT_SINGLE,
+        &FRONT_CALLS,
+        &FRONT_REQUESTS,
+        &FRONT_ANSWERS_KEPT,
+        &LATTICE_CONNECTED,
+        &LATTICE_DISCONNECTS,
+        &LATTICE_REFUSED,
+        &LATTICE_SLOW_CONSUMERS,
+        &LATTICE_DENIED,
+        &LATTICE_STRAYS,
+        &LATTICE_BATCHES,
+        &LATTICE_BATCHED,
+        &LATTICE_ROUND_TRIP,
+        &LATTICE_HOSTS,
+        &LATTICE_BLIND,
+        &RPC_CALLS,
+        &RPC_RETRIES,
+        &RPC_EJECTIONS,
+        &RPC_SERVED,
+        &RPC_RUNNING,
+        &STREAM_OPEN,
+        &STREAM_RECEIVED,
+        &STREAM_RESETS,
+        &ARTIFACT_FETCHES,
+        &ARTIFACT_SENT,
+        &PROVIDER_PROCESS_UP,
+        &PROVIDER_PROCESS_ENDS,
     ];
     metrics.into_iter().map(|metric| metric.name)
 }
@@ -114,7 +165,6 @@ pub fn nanos(duration: Duration) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
-    use std::time::SystemTime;
 
     use super::actor::tests::invocation;
     use super::page::page;
@@ -228,116 +278,14 @@ mod tests {
         Eviction::ALL
             .into_iter()
             .for_each(|why| metrics.component_evicted(why));
-        metrics.observe_components_loaded(|| 4);
-        metrics.observe_artifacts(|| (2, 4096));
         metrics.artifact_dropped();
         metrics.connection_refused();
         metrics.request_rejected("no-route");
         [false, true].into_iter().for_each(|ok| metrics.tls_reloaded(ok));
-        metrics.observe_active_requests(|| 7);
-        metrics.observe_pool(|| PoolState {
-            limit: 1000,
-            live: 3,
-            warm_memories: 50,
-            warm_bytes: 4096,
-            kept: 5,
-            restored: 2,
-        });
-        metrics.observe_app_slots(|| {
-            vec![AppSlotsReport {
-                app: "default/hello".into(),
-                root_reserved: 3,
-                root_used: 1,
-                nested_reserved: 1,
-                nested_used: 0,
-            }]
-        });
-        metrics.observe_providers(
-            || {
-                vec![ProviderReport {
-                    provider: "default/shop/carts".into(),
-                    up: true,
-                    circuit_open: false,
-                    writes_paused: false,
-                    downs: 1,
-                    refused: 2,
-                }]
-            },
-            || 3,
-        );
-        metrics.observe_processes(|| {
-            vec![ProcessReport {
-                provider: "default/shop/carts".into(),
-                runs: true,
-                ends: 2,
-            }]
-        });
-        metrics.observe_quotas(|| {
-            vec![QuotaReport {
-                namespace: "press".into(),
-                refused: [("messages", 3), ("object-bytes", 1)],
-            }]
-        });
-        metrics.observe_lifecycle(|| LifecycleReport {
-            rollouts: vec![RolloutReport {
-                app: "default/shop".into(),
-                step: 1,
-                calls: [("ok", 9), ("failed", 1)],
-            }],
-            unmet_placements: 1,
-            schedule_runs: [("ok", 2), ("failed", 1), ("missed", 0)],
-            hosts_wanted: vec![("eu".into(), 3)],
-        });
-        metrics.observe_tasks(|| 40);
-        metrics.observe_connections(|| 12);
-        metrics.observe_certificates(|each| {
-            each("example.com", SystemTime::UNIX_EPOCH + Duration::from_secs(99))
-        });
         for ok in [false, true] {
             metrics.reconciled(ok, Duration::from_millis(3));
             metrics.committed(ok, Duration::from_millis(1));
         }
-        metrics.observe_state(|| StateReport {
-            desired_index: 9,
-            applied_index: 8,
-            actors: 5,
-            providers: 2,
-            links: 6,
-            secrets: 3,
-            conditions: 1,
-        });
-        metrics.observe_mesh(|| {
-            Some(MeshReport {
-                connections: vec![ConnectionReport {
-                    name: "calls",
-                    connected: true,
-                    lost: 1,
-                    refused: 2,
-                    slow: 0,
-                    denied: 1,
-                    strays: 2,
-                    round_trip: Some(Duration::from_micros(250)),
-                    batches: 1,
-                    batched: 9,
-                }],
-                controller: Some((true, 3, 2)),
-                members: [("alive", 3), ("suspect", 0), ("leaving", 1)],
-                served: [
-                    "started",
-                    "repeated",
-                    "late",
-                    "shed",
-                    "cancelled",
-                    "malformed",
-                    "draining",
-                ]
-                .map(|outcome| (outcome, 4)),
-                fetched: [("ok", 2), ("failed", 0)],
-                client_calls: [("ok", 1), ("failed", 0)],
-                admin_requests: [("ok", 1), ("failed", 0)],
-                ..MeshReport::default()
-            })
-        });
         (metrics, actor)
     }
 
@@ -367,7 +315,9 @@ mod tests {
     /// A metric whose name says seconds must not show the nanoseconds in which it is recorded.
     #[test]
     fn numbers_are_shown_in_the_unit_of_their_name() {
-        let text = prometheus_text(&everything().0.snapshot(), &[]);
+        let metrics = HostMetrics::default();
+        metrics.observe(|readings| readings.add(&catalog::LATTICE_ROUND_TRIP, ["calls"], 250_000));
+        let text = prometheus_text(&metrics.snapshot(), &[]);
         assert!(
             text.contains("weft_lattice_round_trip_seconds{weft_lattice_connection=\"calls\"} 0.00025\n"),
             "{text}"

@@ -33,7 +33,8 @@ use weft_compose::credentials::nats_server;
 use weft_compose::record::{CommandRecord, ProviderRecord};
 use weft_compose::{HostName, ProviderName};
 use weft_lattice::transport::nats::Auth;
-use weft_observability::metrics::ProcessReport;
+use weft_observability::metrics::Readings;
+use weft_observability::metrics::catalog::{PROVIDER_PROCESS_ENDS, PROVIDER_PROCESS_UP};
 
 use self::child::STOP_WAIT;
 use self::secrets::Records;
@@ -400,18 +401,13 @@ impl ProviderProcesses {
         self.processes.lock().by_provider.get(name).map(Process::describe)
     }
 
-    /// The numbers for metrics.
-    pub fn reports(&self) -> Vec<ProcessReport> {
-        let processes = self.processes.lock();
-        let reports = processes.by_provider.iter().map(|(name, process)| {
+    /// Reports the metrics of the processes.
+    pub fn report(&self, readings: &mut Readings) {
+        for (name, process) in &self.processes.lock().by_provider {
             let details = process.describe();
-            ProcessReport {
-                provider: name.as_str().into(),
-                runs: details.serves(),
-                ends: details.ends,
-            }
-        });
-        reports.collect()
+            readings.add(&PROVIDER_PROCESS_UP, [name.as_str()], details.serves().into());
+            readings.add(&PROVIDER_PROCESS_ENDS, [name.as_str()], details.ends);
+        }
     }
 
     /// Returns the path of `program` and the folder of allowed programs that contains it.

@@ -8,7 +8,6 @@ use weft_api::{BaselineCalls, RolloutHost};
 use weft_compose::rollout::{Counts, Strategy};
 use weft_compose::{ActorName, AppName, HostName, ProviderName};
 use weft_lattice::control::Index;
-use weft_observability::metrics::ProviderReport;
 use weft_providers::Guard;
 use weft_providers::quota::Quotas;
 use weft_runtime::rollout::CanaryStats;
@@ -121,35 +120,6 @@ impl Progress {
     /// The conditions of actors that have fewer hosts than requested, or whose hosts are all unavailable.
     pub(crate) fn unplaced(&self) -> Vec<Condition> {
         self.live.iter().flat_map(|live| live.unplaced(self)).collect()
-    }
-
-    /// The numbers of each provider, for metrics. A provider that this host could not open is reported as down.
-    pub fn provider_reports(&self) -> Vec<ProviderReport> {
-        let reports = self.guards.iter().map(|(name, guard)| {
-            let stats = guard.health.stats();
-            ProviderReport {
-                provider: name.as_str().into(),
-                up: guard.health.state().as_str() != "down",
-                circuit_open: guard.health.is_open(),
-                writes_paused: guard.gate.as_ref().is_some_and(|gate| gate.is_paused()),
-                downs: stats.downs,
-                refused: stats.refused,
-            }
-        });
-        let unopened = self
-            .desired
-            .providers
-            .keys()
-            .filter(|name| !self.guards.contains_key(*name));
-        let unopened = unopened.map(|name| ProviderReport {
-            provider: name.as_str().into(),
-            up: false,
-            circuit_open: false,
-            writes_paused: false,
-            downs: 0,
-            refused: 0,
-        });
-        reports.chain(unopened).collect()
     }
 }
 

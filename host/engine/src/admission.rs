@@ -32,7 +32,7 @@ use weft_observability::metrics::ShedReason;
 use self::queues::Answer;
 use self::share::{ActorSlots, Taken};
 use self::slots::AppSlots;
-pub use self::slots::PoolSlots;
+pub use self::slots::{AppSlotsReport, PoolSlots};
 use crate::memory::guests;
 
 /// One actor's slots and queue, which last across its revisions.

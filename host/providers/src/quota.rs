@@ -19,7 +19,6 @@ use weft_capabilities::blob_store::{
     ObjectPage,
 };
 use weft_compose::QuotaRecord;
-use weft_observability::metrics::QuotaReport;
 use weft_os::clock::unix_seconds;
 
 /// The size of a burst: one second's worth of a rate can be used at once.
@@ -181,15 +180,12 @@ impl Quota {
         refusals.collect()
     }
 
-    /// The metrics of the quota.
-    pub fn report(&self) -> QuotaReport {
-        QuotaReport {
-            namespace: self.record.namespace.as_str().into(),
-            refused: [
-                ("messages", self.messages.refused.load(Ordering::Relaxed)),
-                ("object-bytes", self.object_bytes.refused.load(Ordering::Relaxed)),
-            ],
-        }
+    /// The refused operations since the quota was set, by what it limits.
+    pub fn refused_counts(&self) -> [(&'static str, u64); 2] {
+        [
+            ("messages", self.messages.refused.load(Ordering::Relaxed)),
+            ("object-bytes", self.object_bytes.refused.load(Ordering::Relaxed)),
+        ]
     }
 }
 
@@ -359,7 +355,7 @@ mod tests {
         let tight = quota(Some(2), None);
         let refused = (0..100).filter(|_| tight.try_message().is_err()).count();
         assert!(refused > 90, "{refused}");
-        assert_eq!(tight.report().refused[0], ("messages", refused as u64));
+        assert_eq!(tight.refused_counts()[0], ("messages", refused as u64));
         let told = tight.refusals();
         assert!(
             told.len() == 1 && told[0].0.contains("2 messages a second"),
@@ -382,7 +378,7 @@ mod tests {
         assert!(matches!(store.write(None).await, Err(BlobError::Overloaded)));
         let copied = store.copy_object(&object, &container.object("p").unwrap()).await;
         assert!(matches!(copied, Err(BlobError::Overloaded)));
-        assert_eq!(quota.report().refused[1], ("object-bytes", 2));
+        assert_eq!(quota.refused_counts()[1], ("object-bytes", 2));
         assert_eq!(store.object_info(&object).await.unwrap().size, 5_000);
     }
 

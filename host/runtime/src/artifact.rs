@@ -243,12 +243,6 @@ impl Components {
             this: this.clone(),
         });
         components.recount();
-        let observed = Arc::downgrade(&components);
-        components.metrics.observe_artifacts(move || {
-            observed
-                .upgrade()
-                .map_or((0, 0), |components| components.stored())
-        });
         Ok(components)
     }
 

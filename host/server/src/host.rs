@@ -447,7 +447,7 @@ fn start_services(
         monitoring: Arc::new(monitoring),
         commands: plane.commands.clone(),
     });
-    metrics::observe(setup.metrics(), status, &services, guests, plane.progress.clone());
+    metrics::observe(setup.metrics(), status, &services, guests);
     services
 }
 

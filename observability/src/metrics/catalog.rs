@@ -6,11 +6,17 @@
 //! To add a metric, add a row, record it or report it to [`super::Readings`], and run the tests of this crate twice: the
 //! first run writes the page. Tests check that each metric is emitted, with exactly the attributes of its row.
 
+use super::readings::SERIES_MAX;
 use super::snapshot::{Description, Kind, Unit};
 use crate::attributes::*;
 
 /// Recorded as nanoseconds, shown as seconds.
 const SECONDS: Unit = Unit::SecondsOfNanos;
+
+/// The number of apps, providers or namespaces that have series of a metric: the first ones by name.
+const OBJECTS_MAX: usize = 1024;
+/// The same for rollouts and for regions.
+const FEW_OBJECTS_MAX: usize = 256;
 
 const fn count(things: &'static str) -> Unit {
     Unit::Count(things)
@@ -18,7 +24,7 @@ const fn count(things: &'static str) -> Unit {
 
 macro_rules! catalog {
     ($($section:literal {
-        $($id:ident: $kind:ident, $unit:expr, $name:literal, [$($attribute:expr),*], $help:literal;)+
+        $($id:ident: $kind:ident, $unit:expr, $name:literal, [$($attribute:expr),*] $(up to $series_max:expr)?, $help:literal;)+
     })+) => {
         $($(pub static $id: Description = Description {
             name: $name,
@@ -26,6 +32,7 @@ macro_rules! catalog {
             unit: $unit,
             attributes: &[$($attribute),*],
             help: $help,
+            series_max: [$($series_max,)? SERIES_MAX][0],
         };)+)+
 
         /// All metrics by the headings of `docs/reference/metrics.md`.
@@ -58,7 +65,7 @@ catalog! {
             "Open client connections.";
         HTTP_CONNECTIONS_REFUSED: Counter, count("{connection}"), "weft.http.connections.refused", [],
             "Client connections that were closed at once because the limit was reached.";
-        TLS_CERTIFICATE_EXPIRY: Gauge, Unit::Seconds, "weft.tls.certificate.expiry", [WEFT_TLS_SERVER_NAME],
+        TLS_CERTIFICATE_EXPIRY: Gauge, Unit::Seconds, "weft.tls.certificate.expiry", [WEFT_TLS_SERVER_NAME] up to usize::MAX,
             "Expiry of the certificate of a server name, as a Unix time.";
         TLS_RELOAD: Counter, count("{reload}"), "weft.tls.reload", [WEFT_OUTCOME],
             "Reloads of certificates: `ok`, or `failed`, after which the previous ones stay in use.";
@@ -133,9 +140,9 @@ catalog! {
              or its actor had too many series.";
     }
     "Rollouts, placements and schedules" {
-        ROLLOUT_STEP: Gauge, count("{step}"), "weft.rollout.step", [WEFT_APP],
+        ROLLOUT_STEP: Gauge, count("{step}"), "weft.rollout.step", [WEFT_APP] up to FEW_OBJECTS_MAX,
             "Step of a rollout in progress, from 1; 0 while the new revision is probed. At most 256 rollouts have series.";
-        ROLLOUT_CALLS: Counter, count("{call}"), "weft.rollout.calls", [WEFT_APP, WEFT_OUTCOME],
+        ROLLOUT_CALLS: Counter, count("{call}"), "weft.rollout.calls", [WEFT_APP, WEFT_OUTCOME] up to 2 * FEW_OBJECTS_MAX,
             "Calls that this host gave to the new revision of a rollout in progress: `ok`, `failed`.";
         PLACEMENT_UNMET: Gauge, count("{actor}"), "weft.placement.unmet", [],
             "Actors with fewer hosts than their placement requests. Each host reports the same number.";
@@ -150,7 +157,7 @@ catalog! {
              only.";
         SCHEDULE_RUNS: Counter, count("{run}"), "weft.schedule.runs", [WEFT_OUTCOME],
             "Runs of schedules while this host led the controllers: `ok`, `failed`, `missed`.";
-        CAPACITY_HOSTS_WANTED: Gauge, count("{host}"), "weft.capacity.hosts.wanted", [WEFT_REGION],
+        CAPACITY_HOSTS_WANTED: Gauge, count("{host}"), "weft.capacity.hosts.wanted", [WEFT_REGION] up to FEW_OBJECTS_MAX,
             "Hosts that a region needs for its utilization to be at `--capacity-target`. Each host reports all regions, and none while it is cut off.";
     }
     "Capabilities and providers" {
@@ -167,7 +174,7 @@ catalog! {
             "Bytes of objects that the actor read (`read`) and wrote (`write`) in a `blob-store`.";
         PROVIDER_COUNT: Gauge, count("{provider}"), "weft.provider.count", [],
             "Providers that are open on this host.";
-        PROVIDER_UP: Gauge, count("{provider}"), "weft.provider.up", [WEFT_PROVIDER],
+        PROVIDER_UP: Gauge, count("{provider}"), "weft.provider.up", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "1 while the provider answers this host, and 0 if it does not answer or cannot be opened. At most 1,024 providers have series.";
         PROVIDER_DURATION: Histogram, SECONDS, "weft.provider.duration", [WEFT_PROVIDER, WEFT_OUTCOME],
             "Time of an operation of the provider: `ok`, or `failed` because of a backend error. An operation on \
@@ -184,25 +191,25 @@ catalog! {
             "Time since the last successful scheduled backup of the provider began.";
         BACKUP_SIZE: Gauge, Unit::Bytes, "weft.backup.size", [WEFT_PROVIDER],
             "Size of the last successful scheduled backup of the provider.";
-        PROVIDER_CIRCUIT_OPEN: Gauge, count("{provider}"), "weft.provider.circuit.open", [WEFT_PROVIDER],
+        PROVIDER_CIRCUIT_OPEN: Gauge, count("{provider}"), "weft.provider.circuit.open", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "1 while the provider's circuit breaker is open: calls fail immediately, and only the host's health check \
              contacts the provider.";
-        PROVIDER_DOWNS: Counter, count("{event}"), "weft.provider.downs", [WEFT_PROVIDER],
+        PROVIDER_DOWNS: Counter, count("{event}"), "weft.provider.downs", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "Times that the provider stopped answering.";
-        PROVIDER_REFUSED: Counter, count("{call}"), "weft.provider.refused", [WEFT_PROVIDER],
+        PROVIDER_REFUSED: Counter, count("{call}"), "weft.provider.refused", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "Calls that failed at once because the circuit was open.";
-        PROVIDER_HELD: Gauge, count("{provider}"), "weft.provider.held", [WEFT_PROVIDER],
+        PROVIDER_HELD: Gauge, count("{provider}"), "weft.provider.held", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "1 while writes wait for the switch of a move: some milliseconds, at most 10 s.";
         MOVE_KEYS: Gauge, count("{key}"), "weft.move.keys", [],
             "Keys, rows and objects that the moves in progress have read. On the controller only.";
-        PROVIDER_PROCESS_UP: Gauge, count("{process}"), "weft.provider.process.up", [WEFT_PROVIDER],
+        PROVIDER_PROCESS_UP: Gauge, count("{process}"), "weft.provider.process.up", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "1 while the process of an external provider is running and healthy. Reported by the hosts that start the process. At \
              most 1,024 providers have series.";
-        PROVIDER_PROCESS_ENDS: Counter, count("{process}"), "weft.provider.process.ends", [WEFT_PROVIDER],
+        PROVIDER_PROCESS_ENDS: Counter, count("{process}"), "weft.provider.process.ends", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "Times that the process of an external provider ended since it was assigned to this host.";
         POLICY_REFUSED: Counter, count("{change}"), "weft.policy.refused", [],
             "Changes of deployers that this host rejected because of a namespace's policy. The host's log names the namespace.";
-        QUOTA_REFUSED: Counter, count("{operation}"), "weft.quota.refused", [WEFT_NAMESPACE, WEFT_QUOTA],
+        QUOTA_REFUSED: Counter, count("{operation}"), "weft.quota.refused", [WEFT_NAMESPACE, WEFT_QUOTA] up to 2 * OBJECTS_MAX,
             "Operations refused by the quota of their namespace, since it was set: `messages` published, `object-bytes` written. At most 1,024 namespaces have series.";
     }
     "Links and jobs" {
@@ -223,7 +230,7 @@ catalog! {
     "Instances and components" {
         POOL_SLOTS: Gauge, count("{slot}"), "weft.pool.slots", [WEFT_POOL_STATE],
             "Slots of the instance pool: `limit` (all), `live` (in use), `kept` (held by instances that are reused), `restored` (held by restored instances until a call needs them).";
-        APP_SLOTS: Gauge, count("{place}"), "weft.app.places", [WEFT_APP, WEFT_CALL_KIND, WEFT_SLOT_STATE],
+        APP_SLOTS: Gauge, count("{place}"), "weft.app.places", [WEFT_APP, WEFT_CALL_KIND, WEFT_SLOT_STATE] up to 4 * OBJECTS_MAX,
             "Slots of the pool by app, for calls from outside (`root`) and for calls between actors (`nested`): `reserved` for the app, `used` by it. At most 1,024 apps have series.";
         INSTANCE_START_DURATION: Histogram, SECONDS, "weft.instance.start.duration", [WEFT_ACTOR],
             "Time to instantiate the component.";

@@ -4,6 +4,7 @@
 //! snapshot.
 
 use std::collections::BTreeMap;
+use std::iter::zip;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -14,73 +15,14 @@ use super::buckets::*;
 use super::catalog::*;
 use super::guest::export::GuestSeries;
 use super::instrument::{Counter, Histogram};
-use super::lifecycle::LifecycleReport;
-use super::mesh::MeshReport;
 use super::nanos;
 use super::outcome::{CacheResult, CompileOutcome, Eviction};
-use super::provider::{self, ProcessReport, ProviderReport};
-use super::quota::{self, QuotaReport};
 use super::readings::Readings;
-use super::snapshot::{Attributes, Family, Point, PointValue, Value};
-use crate::attributes::*;
+use super::snapshot::Family;
 use crate::stats::{Series, Total};
 
 /// The maximum number of actors with separate series. Further actors share the overflow series.
 pub(crate) const ACTORS_MAX: usize = 4096;
-
-/// The number of apps that have series of their slots: the first ones by name.
-pub(crate) const APPS_MAX: usize = 1024;
-
-/// The current state of the instance pool.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PoolState {
-    /// All slots.
-    pub limit: u64,
-    /// Slots in use.
-    pub live: u64,
-    /// Linear memories that stay resident for the next instance.
-    pub warm_memories: u64,
-    /// Bytes of those memories.
-    pub warm_bytes: u64,
-    /// Instances that are reused, including those that serve an invocation.
-    pub kept: u64,
-    /// Restored instances that wait for an invocation. They are not among the live ones.
-    pub restored: u64,
-}
-
-/// An app's current slots in the pool, for root calls and for nested calls.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AppSlotsReport {
-    /// `namespace/app`.
-    pub app: Arc<str>,
-    /// Reserved for root calls.
-    pub root_reserved: u64,
-    /// Used by root calls.
-    pub root_used: u64,
-    /// Reserved for nested calls.
-    pub nested_reserved: u64,
-    /// Used by nested calls.
-    pub nested_used: u64,
-}
-
-/// How far a host has applied the desired state.
-#[derive(Debug, Clone, Default)]
-pub struct StateReport {
-    /// The last transaction of the control store that this host knows.
-    pub desired_index: u64,
-    /// The last transaction that it applied; less than `desired_index` while it reconciles.
-    pub applied_index: u64,
-    /// Actors that it serves.
-    pub actors: u64,
-    /// Providers that are open on it.
-    pub providers: u64,
-    /// Links that it applied.
-    pub links: u64,
-    /// Sealed secrets in the control store.
-    pub secrets: u64,
-    /// Parts of the desired state that it could not apply, and retries.
-    pub conditions: u64,
-}
 
 /// All metrics of a host. Cheap to clone; created by [`crate::Telemetry`].
 #[derive(Clone)]
@@ -109,44 +51,42 @@ struct Host {
     commit_duration: [Histogram; FAILED_OR_OK.len()],
     sync_duration: Histogram,
     readers: Mutex<Vec<Box<ReadFn>>>,
-    active_requests: Observer<dyn Fn() -> u64 + Send>,
-    pool: Observer<dyn Fn() -> PoolState + Send>,
-    components_loaded: Observer<dyn Fn() -> u64 + Send>,
-    artifacts: Observer<dyn Fn() -> (u64, u64) + Send>,
-    app_slots: Observer<dyn Fn() -> Vec<AppSlotsReport> + Send>,
-    providers: Observer<dyn Fn() -> (Vec<ProviderReport>, u64) + Send>,
-    processes: Observer<dyn Fn() -> Vec<ProcessReport> + Send>,
-    lifecycle: Observer<dyn Fn() -> LifecycleReport + Send>,
-    quotas: Observer<dyn Fn() -> Vec<QuotaReport> + Send>,
-    tasks: Observer<dyn Fn() -> u64 + Send>,
-    connections: Observer<dyn Fn() -> u64 + Send>,
-    certificates: Observer<CertificatesFn>,
-    state: Observer<dyn Fn() -> StateReport + Send>,
-    mesh: Observer<dyn Fn() -> Option<MeshReport> + Send>,
 }
 
 /// The values of `weft.outcome` for success and failure, indexed by `usize::from(ok)`.
 const FAILED_OR_OK: [&str; 2] = ["failed", "ok"];
 
 type ReadFn = dyn Fn(&mut Readings) + Send;
-type CertificatesFn = dyn Fn(&mut dyn FnMut(&str, SystemTime)) + Send;
 
-/// A closure that the host registered. It is called at each collection, on the thread that collects.
-struct Observer<F: ?Sized>(Mutex<Option<Box<F>>>);
+impl Host {
+    /// Reports the host's own counters and histograms.
+    fn report(&self, readings: &mut Readings) {
+        for (outcome, duration) in zip(CompileOutcome::ALL, &self.compile_duration) {
+            readings.add_histogram(&COMPONENT_COMPILE_DURATION, [outcome.as_str()], duration);
+        }
+        for (reason, count) in zip(Eviction::ALL, &self.evictions) {
+            readings.add(&COMPONENT_EVICTIONS, [reason.as_str()], count.value());
+        }
+        for (result, count) in zip(CacheResult::ALL, &self.artifact_cache) {
+            readings.add(&ARTIFACT_CACHE, [result.as_str()], count.value());
+        }
+        for (reason, count) in &*self.requests_rejected.lock() {
+            readings.add(&HTTP_REQUESTS_REJECTED, [reason], *count);
+        }
 
-impl<F: ?Sized> Default for Observer<F> {
-    fn default() -> Self {
-        Self(Mutex::new(None))
-    }
-}
+        for (at, outcome) in FAILED_OR_OK.into_iter().enumerate() {
+            readings.add(&COMPONENT_LOADS, [outcome], self.loads[at].value());
+            readings.add(&TLS_RELOAD, [outcome], self.tls_reload[at].value());
+            readings.add_histogram(&RECONCILE_DURATION, [outcome], &self.reconcile_duration[at]);
+            readings.add_histogram(&CONTROL_COMMIT_DURATION, [outcome], &self.commit_duration[at]);
+        }
 
-impl<F: ?Sized> Observer<F> {
-    fn set(&self, f: Box<F>) {
-        *self.0.lock() = Some(f);
-    }
-
-    fn ask<T>(&self, ask: impl FnOnce(&F) -> T) -> Option<T> {
-        self.0.lock().as_deref().map(ask)
+        readings.add_histogram(&COMPONENT_LOAD_DURATION, [], &self.load_duration);
+        readings.add_histogram(&CONTROLLER_SYNC_DURATION, [], &self.sync_duration);
+        readings.add(&ARTIFACT_DROPPED, [], self.artifacts_dropped.value());
+        readings.add(&HTTP_CONNECTIONS_REFUSED, [], self.connections_refused.value());
+        readings.add(&POLICY_REFUSED, [], self.policy_refusals.value());
+        readings.add(&PANICS, [], self.panics.value());
     }
 }
 
@@ -174,20 +114,6 @@ impl Default for HostMetrics {
             commit_duration: [const { Histogram::new(CALL_NANOS) }; FAILED_OR_OK.len()],
             sync_duration: Histogram::new(CALL_NANOS),
             readers: Mutex::default(),
-            active_requests: Observer::default(),
-            pool: Observer::default(),
-            components_loaded: Observer::default(),
-            artifacts: Observer::default(),
-            app_slots: Observer::default(),
-            providers: Observer::default(),
-            processes: Observer::default(),
-            lifecycle: Observer::default(),
-            quotas: Observer::default(),
-            tasks: Observer::default(),
-            connections: Observer::default(),
-            certificates: Observer::default(),
-            state: Observer::default(),
-            mesh: Observer::default(),
         }))
     }
 }
@@ -294,7 +220,8 @@ impl HostMetrics {
         self.0.sync_duration.record(nanos(duration));
     }
 
-    /// Adds a closure that reports numbers at each collection, on the thread that collects.
+    /// Adds a closure that reports numbers at each collection, on the thread that collects. It must neither block nor
+    /// panic, and it lives as long as these metrics.
     pub fn observe(&self, f: impl Fn(&mut Readings) + Send + 'static) {
         self.0.readers.lock().push(Box::new(f));
     }
@@ -311,302 +238,13 @@ impl HostMetrics {
         actors.iter().flat_map(|actor| actor.detail_totals()).collect()
     }
 
-    /// Registers the closure that counts the requests in progress. Each `observe_` call replaces the previous closure.
-    /// A closure must neither block nor panic, and must hold what it reads by `Weak`, since it lives as long as these
-    /// metrics.
-    pub fn observe_active_requests(&self, f: impl Fn() -> u64 + Send + 'static) {
-        self.0.active_requests.set(Box::new(f));
-    }
-
-    /// Registers the closure that reads the state of the instance pool.
-    pub fn observe_pool(&self, f: impl Fn() -> PoolState + Send + 'static) {
-        self.0.pool.set(Box::new(f));
-    }
-
-    /// Registers the closure that counts the loaded components.
-    pub fn observe_components_loaded(&self, f: impl Fn() -> u64 + Send + 'static) {
-        self.0.components_loaded.set(Box::new(f));
-    }
-
-    /// Registers the closure that returns the number of components on disk, and their bytes.
-    pub fn observe_artifacts(&self, f: impl Fn() -> (u64, u64) + Send + 'static) {
-        self.0.artifacts.set(Box::new(f));
-    }
-
-    /// Registers the closure that lists the slots of each app.
-    pub fn observe_app_slots(&self, f: impl Fn() -> Vec<AppSlotsReport> + Send + 'static) {
-        self.0.app_slots.set(Box::new(f));
-    }
-
-    /// Registers the closures that list the providers, and count the keys that migrations have read.
-    pub fn observe_providers(
-        &self,
-        providers: impl Fn() -> Vec<ProviderReport> + Send + 'static,
-        moved_keys: impl Fn() -> u64 + Send + 'static,
-    ) {
-        let ask = move || (providers(), moved_keys());
-        self.0.providers.set(Box::new(ask));
-    }
-
-    /// Registers the closure that lists the processes of external providers.
-    pub fn observe_processes(&self, f: impl Fn() -> Vec<ProcessReport> + Send + 'static) {
-        self.0.processes.set(Box::new(f));
-    }
-
-    /// Registers the closure that reports on rollouts, placements, schedules and capacity.
-    pub fn observe_lifecycle(&self, f: impl Fn() -> LifecycleReport + Send + 'static) {
-        self.0.lifecycle.set(Box::new(f));
-    }
-
-    /// Registers the closure that lists what quotas refused.
-    pub fn observe_quotas(&self, f: impl Fn() -> Vec<QuotaReport> + Send + 'static) {
-        self.0.quotas.set(Box::new(f));
-    }
-
-    /// Registers the closure that counts the live tasks.
-    pub fn observe_tasks(&self, f: impl Fn() -> u64 + Send + 'static) {
-        self.0.tasks.set(Box::new(f));
-    }
-
-    /// Registers the closure that counts the open client connections.
-    pub fn observe_connections(&self, f: impl Fn() -> u64 + Send + 'static) {
-        self.0.connections.set(Box::new(f));
-    }
-
-    /// Registers the closure that lists the certificates: it calls its argument with each server name and its expiry.
-    pub fn observe_certificates(&self, f: impl Fn(&mut dyn FnMut(&str, SystemTime)) + Send + 'static) {
-        self.0.certificates.set(Box::new(f));
-    }
-
-    /// Registers the closure that reports how far this host has applied the desired state.
-    pub fn observe_state(&self, f: impl Fn() -> StateReport + Send + 'static) {
-        self.0.state.set(Box::new(f));
-    }
-
-    /// Registers the closure that reports this host's numbers in the lattice, `None` while it is in none.
-    pub fn observe_mesh(&self, f: impl Fn() -> Option<MeshReport> + Send + 'static) {
-        self.0.mesh.set(Box::new(f));
-    }
-
     /// The current values of all metrics.
     pub(crate) fn snapshot(&self) -> Vec<Family> {
-        let host = &*self.0;
-        let point = |attributes: Attributes, value| Point {
-            attributes,
-            since: host.since,
-            value,
-        };
-        let number = |attributes, value| point(attributes, PointValue::Number(value));
-        let measured = |attributes, histogram: &Histogram| {
-            histogram
-                .value()
-                .map(|value| point(attributes, PointValue::Histogram(value)))
-        };
-        let labelled = |key, value| vec![(key, Value::Static(value))];
+        let mut readings = Readings::new(self.0.since);
+        self.0.report(&mut readings);
+        self.0.readers.lock().iter().for_each(|read| read(&mut readings));
 
         let mut families = self.actor_families();
-        let mut family = |description, points| families.push(Family { description, points });
-        family(
-            &HTTP_ACTIVE_REQUESTS,
-            host.active_requests
-                .ask(|ask| number(vec![], ask()))
-                .into_iter()
-                .collect(),
-        );
-        family(
-            &COMPONENT_COMPILE_DURATION,
-            CompileOutcome::ALL
-                .into_iter()
-                .zip(&host.compile_duration)
-                .filter_map(|(outcome, histogram)| {
-                    measured(labelled(WEFT_OUTCOME, outcome.as_str()), histogram)
-                })
-                .collect(),
-        );
-        family(
-            &COMPONENT_LOAD_DURATION,
-            measured(vec![], &host.load_duration).into_iter().collect(),
-        );
-        family(
-            &COMPONENT_LOADED,
-            host.components_loaded
-                .ask(|ask| number(vec![], ask()))
-                .into_iter()
-                .collect(),
-        );
-        family(
-            &COMPONENT_LOADS,
-            FAILED_OR_OK
-                .into_iter()
-                .zip(&host.loads)
-                .map(|(outcome, count)| number(labelled(WEFT_OUTCOME, outcome), count.value()))
-                .collect(),
-        );
-        family(
-            &COMPONENT_EVICTIONS,
-            Eviction::ALL
-                .into_iter()
-                .zip(&host.evictions)
-                .map(|(why, count)| number(labelled(WEFT_REASON, why.as_str()), count.value()))
-                .collect(),
-        );
-        family(
-            &ARTIFACT_CACHE,
-            CacheResult::ALL
-                .into_iter()
-                .zip(&host.artifact_cache)
-                .map(|(result, count)| number(labelled(WEFT_CACHE_RESULT, result.as_str()), count.value()))
-                .collect(),
-        );
-        let kept = host.artifacts.ask(|ask| ask());
-        let of_kept = |value: fn((u64, u64)) -> u64| kept.map(|kept| number(vec![], value(kept)));
-        family(&ARTIFACT_KEPT, of_kept(|kept| kept.0).into_iter().collect());
-        family(&ARTIFACT_SIZE, of_kept(|kept| kept.1).into_iter().collect());
-        let dropped = number(vec![], host.artifacts_dropped.value());
-        family(&ARTIFACT_DROPPED, vec![dropped]);
-        let pool = host.pool.ask(|ask| ask());
-        family(
-            &POOL_SLOTS,
-            pool.iter()
-                .flat_map(|pool| {
-                    [
-                        ("limit", pool.limit),
-                        ("live", pool.live),
-                        ("kept", pool.kept),
-                        ("restored", pool.restored),
-                    ]
-                })
-                .map(|(state, slots)| number(labelled(WEFT_POOL_STATE, state), slots))
-                .collect(),
-        );
-        family(
-            &MEMORIES_WARM,
-            pool.iter()
-                .map(|pool| number(vec![], pool.warm_memories))
-                .collect(),
-        );
-        family(
-            &MEMORIES_WARM_SIZE,
-            pool.iter().map(|pool| number(vec![], pool.warm_bytes)).collect(),
-        );
-        let app_slots = host.app_slots.ask(|ask| ask()).unwrap_or_default();
-        let each = |of: &AppSlotsReport| {
-            let app = Arc::clone(&of.app);
-            [
-                ("root", "reserved", of.root_reserved),
-                ("root", "used", of.root_used),
-                ("nested", "reserved", of.nested_reserved),
-                ("nested", "used", of.nested_used),
-            ]
-            .map(|(kind, state, slots)| {
-                let attributes = vec![
-                    (WEFT_APP, Value::Shared(Arc::clone(&app))),
-                    (WEFT_CALL_KIND, Value::Static(kind)),
-                    (WEFT_SLOT_STATE, Value::Static(state)),
-                ];
-                number(attributes, slots)
-            })
-        };
-        family(
-            &APP_SLOTS,
-            app_slots.iter().take(APPS_MAX).flat_map(each).collect(),
-        );
-        family(
-            &TASK_COUNT,
-            host.tasks.ask(|ask| number(vec![], ask())).into_iter().collect(),
-        );
-        family(
-            &HTTP_CONNECTIONS,
-            host.connections
-                .ask(|ask| number(vec![], ask()))
-                .into_iter()
-                .collect(),
-        );
-        family(
-            &HTTP_CONNECTIONS_REFUSED,
-            vec![number(vec![], host.connections_refused.value())],
-        );
-        family(
-            &HTTP_REQUESTS_REJECTED,
-            host.requests_rejected
-                .lock()
-                .iter()
-                .map(|(reason, count)| number(labelled(WEFT_REASON, reason), *count))
-                .collect(),
-        );
-        family(
-            &POLICY_REFUSED,
-            vec![number(vec![], host.policy_refusals.value())],
-        );
-        family(&PANICS, vec![number(vec![], host.panics.value())]);
-        let mut certificates = vec![];
-        host.certificates.ask(|ask| {
-            ask(&mut |name, expiry| {
-                let seconds = expiry
-                    .duration_since(SystemTime::UNIX_EPOCH)
-                    .unwrap_or_default()
-                    .as_secs();
-                certificates.push(number(
-                    vec![(WEFT_TLS_SERVER_NAME, Value::Shared(name.into()))],
-                    seconds,
-                ));
-            });
-        });
-        family(&TLS_CERTIFICATE_EXPIRY, certificates);
-        family(
-            &TLS_RELOAD,
-            FAILED_OR_OK
-                .into_iter()
-                .zip(&host.tls_reload)
-                .map(|(outcome, count)| number(labelled(WEFT_OUTCOME, outcome), count.value()))
-                .collect(),
-        );
-        let by_ok = |histograms: &[Histogram]| {
-            FAILED_OR_OK
-                .into_iter()
-                .zip(histograms)
-                .filter_map(|(outcome, histogram)| measured(labelled(WEFT_OUTCOME, outcome), histogram))
-                .collect()
-        };
-        family(&RECONCILE_DURATION, by_ok(&host.reconcile_duration));
-        family(&CONTROL_COMMIT_DURATION, by_ok(&host.commit_duration));
-        family(
-            &CONTROLLER_SYNC_DURATION,
-            measured(vec![], &host.sync_duration).into_iter().collect(),
-        );
-        let state = host.state.ask(|ask| ask());
-        family(
-            &CONTROL_INDEX,
-            state
-                .iter()
-                .flat_map(|state| [("desired", state.desired_index), ("applied", state.applied_index)])
-                .map(|(state, index)| number(labelled(WEFT_STATE, state), index))
-                .collect(),
-        );
-        let of_state =
-            |count: fn(&StateReport) -> u64| state.iter().map(|state| number(vec![], count(state))).collect();
-        family(&ACTOR_COUNT, of_state(|state| state.actors));
-        family(&PROVIDER_COUNT, of_state(|state| state.providers));
-        family(&LINK_COUNT, of_state(|state| state.links));
-        family(&SECRET_COUNT, of_state(|state| state.secrets));
-        family(&CONDITION_COUNT, of_state(|state| state.conditions));
-        if let Some((providers, moved_keys)) = host.providers.ask(|ask| ask()) {
-            families.extend(provider::families(&providers, moved_keys, point));
-        }
-        if let Some(processes) = host.processes.ask(|ask| ask()) {
-            families.extend(provider::process_families(&processes, point));
-        }
-        if let Some(report) = host.lifecycle.ask(|ask| ask()) {
-            families.extend(report.families(point));
-        }
-        if let Some(quotas) = host.quotas.ask(|ask| ask()) {
-            families.push(quota::family(&quotas, point));
-        }
-        if let Some(mesh) = host.mesh.ask(|ask| ask()).flatten() {
-            families.extend(mesh.families(point));
-        }
-        let mut readings = Readings::new(host.since);
-        host.readers.lock().iter().for_each(|read| read(&mut readings));
         families.extend(readings.into_families());
         families
     }
@@ -673,10 +311,10 @@ mod tests {
         assert!(!text().contains("weft_control_index"), "no closure is registered");
         let applied = Arc::new(AtomicU64::new(1));
         let asked = Arc::clone(&applied);
-        metrics.observe_state(move || StateReport {
-            desired_index: 2,
-            applied_index: asked.load(Ordering::Relaxed),
-            ..StateReport::default()
+        metrics.observe(move |readings| {
+            readings.add(&CONTROL_INDEX, ["desired"], 2);
+            readings.add(&CONTROL_INDEX, ["applied"], asked.load(Ordering::Relaxed));
+            readings.add(&CONDITION_COUNT, [], 0);
         });
         let line = |applied| {
             format!(

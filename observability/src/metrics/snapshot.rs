@@ -23,6 +23,8 @@ pub struct Description {
     /// All keys that its points may have, apart from `otel.metric.overflow`.
     pub(crate) attributes: &'static [&'static str],
     pub(crate) help: &'static str,
+    /// The most series that [`super::Readings`] accepts for a gauge or a counter.
+    pub(crate) series_max: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -285,6 +287,7 @@ mod tests {
         unit: Unit::Count("{a}"),
         attributes: &[],
         help: "",
+        series_max: 1,
     };
 
     #[test]

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use http::HeaderValue;
 use weft_observability::init::TextFormat;
 use weft_observability::metrics::{
-    AppSlotsReport, CacheResult, CallPath, CompileOutcome, ConnectionReport, DiscardReason, Eviction,
-    LifecycleReport, MeshReport, MessageOutcome, ObjectBytes, Operation, OperationOutcome, PoolState,
-    ProcessReport, ProviderReport, QuotaReport, RolloutReport, ShedReason, StateReport, names,
+    CacheResult, CallPath, CompileOutcome, DiscardReason, Eviction, MessageOutcome, ObjectBytes, Operation,
+    OperationOutcome, ShedReason, catalog, names,
 };
 use weft_observability::metrics::{EndpointRecord, HttpRequest, StatementRecord};
 use weft_observability::stats::Handover;
@@ -88,85 +87,16 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
     let (telemetry, _dispatch, _) = start(&variables, LogFormat::Text).unwrap();
     let metrics = telemetry.metrics().clone();
     let actor = metrics.actor("default/hello/hello");
-    metrics.observe_active_requests(|| 1);
-    metrics.observe_pool(|| PoolState {
-        limit: 10,
-        live: 2,
-        warm_memories: 5,
-        warm_bytes: 4096,
-        kept: 1,
-        restored: 1,
-    });
-    metrics.observe_app_slots(|| {
-        vec![AppSlotsReport {
-            app: "default/hello".into(),
-            root_reserved: 1,
-            root_used: 1,
-            nested_reserved: 1,
-            nested_used: 0,
-        }]
-    });
-    metrics.observe_providers(
-        || {
-            vec![ProviderReport {
-                provider: "default/shop/carts".into(),
-                up: true,
-                circuit_open: false,
-                writes_paused: false,
-                downs: 0,
-                refused: 0,
-            }]
-        },
-        || 0,
-    );
-    metrics.observe_processes(|| {
-        vec![ProcessReport {
-            provider: "default/shop/carts".into(),
-            runs: true,
-            ends: 0,
-        }]
-    });
-    metrics.observe_quotas(|| {
-        vec![QuotaReport {
-            namespace: "press".into(),
-            refused: [("messages", 0), ("object-bytes", 0)],
-        }]
-    });
-    metrics.observe_lifecycle(|| LifecycleReport {
-        rollouts: vec![RolloutReport {
-            app: "default/shop".into(),
-            step: 1,
-            calls: [("ok", 9), ("failed", 1)],
-        }],
-        unmet_placements: 0,
-        schedule_runs: [("ok", 2), ("failed", 0), ("missed", 0)],
-        hosts_wanted: vec![("eu".into(), 3)],
-    });
-    metrics.observe_tasks(|| 5);
-    metrics.observe_connections(|| 1);
-    metrics.observe_certificates(|each| each("example.com", std::time::SystemTime::now()));
+    metrics.observe(|readings| readings.add(&catalog::POOL_SLOTS, ["live"], 2));
     metrics.component_compiled(CompileOutcome::Ok, Duration::from_secs(1));
     metrics.component_loaded(Duration::from_millis(1));
     metrics.component_load(true);
     metrics.component_evicted(Eviction::Idle);
-    metrics.observe_components_loaded(|| 1);
-    metrics.observe_artifacts(|| (2, 4096));
     metrics.artifact_dropped();
     metrics.artifact_cache(CacheResult::Miss);
     metrics.request_rejected("no-route");
     metrics.reconciled(true, Duration::from_millis(1));
     metrics.committed(true, Duration::from_millis(1));
-    metrics.observe_state(StateReport::default);
-    metrics.observe_mesh(|| {
-        Some(MeshReport {
-            controller: Some((true, 3, 2)),
-            connections: vec![ConnectionReport {
-                round_trip: Some(Duration::from_millis(1)),
-                ..ConnectionReport::default()
-            }],
-            ..MeshReport::default()
-        })
-    });
     assert!(collector.wait_for_metric("weft.pool.slots", WAIT_MAX).await);
 
     let time = Duration::from_micros(700);

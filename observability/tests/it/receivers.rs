@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use tonic_types::{ErrorDetails, StatusExt as _};
+use weft_observability::metrics::catalog::HTTP_ACTIVE_REQUESTS;
 use weft_observability::{LogFormat, Telemetry};
 use weft_servers::{Certificate, Tinyproxy, eventually};
 
@@ -321,7 +322,9 @@ async fn refused_metrics_do_not_stop_the_other_requests_of_an_export() {
         (PROTOCOL, "http/protobuf"),
     ];
     let (telemetry, ..) = start(&variables, LogFormat::Text).unwrap();
-    telemetry.metrics().observe_active_requests(|| 1);
+    telemetry
+        .metrics()
+        .observe(|readings| readings.add(&HTTP_ACTIVE_REQUESTS, [], 1));
     telemetry.shutdown().await;
     assert_eq!(
         receiver.requests.lock().len(),

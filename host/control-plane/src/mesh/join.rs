@@ -5,6 +5,8 @@
 //! [`Participant`] updates the member list and publishes this host's details. The transport restores a lost connection,
 //! and the host stays joined.
 
+mod readings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,8 +29,6 @@ use weft_lattice::subject::{Address, SubjectError};
 use weft_lattice::timer::Timer;
 use weft_lattice::transport::nats::{Exposure, NatsError, NatsTransport, Role};
 use weft_lattice::transport::{Served as Serving, Transport, TransportError};
-use weft_observability::HostMetrics;
-use weft_observability::metrics::{ConnectionReport, MeshReport};
 use weft_runtime::artifact::Components;
 use weft_runtime::group::{HOST_NAMESPACE, RemoteHost, View};
 
@@ -75,65 +75,6 @@ pub(super) struct Joined {
 }
 
 impl Joined {
-    /// The numbers for metrics.
-    fn report(&self, mesh: &Mesh) -> MeshReport {
-        let connections = std::iter::zip(Role::ALL, &self.transports).map(|(role, transport)| {
-            let stats = transport.stats();
-            ConnectionReport {
-                name: role.as_str(),
-                connected: stats.connected,
-                lost: stats.disconnects,
-                refused: stats.refused + stats.send_timeouts,
-                slow: stats.slow_consumers,
-                denied: stats.server_errors,
-                strays: stats.strays + stats.unanswerable,
-                round_trip: stats.round_trip,
-                batches: stats.batches,
-                batched: stats.batched,
-            }
-        });
-        let (members, calls, served) = (self.membership.stats(), self.client.stats(), self.server.stats());
-        let (streams, artifacts) = (self.streams.stats(), self.artifacts.stats());
-        MeshReport {
-            connections: connections.collect(),
-            members: [
-                ("alive", members.alive),
-                ("suspect", members.suspect),
-                ("leaving", members.leaving),
-            ],
-            blind: members.isolated,
-            calls: calls.calls,
-            retries: calls.retries + calls.resent,
-            ejections: calls.ejected,
-            served: [
-                ("started", served.started),
-                ("repeated", served.repeated),
-                ("late", served.late),
-                ("shed", served.shed),
-                ("cancelled", served.cancelled),
-                ("malformed", served.malformed),
-                ("draining", served.refused_draining),
-            ],
-            running: served.running,
-            streams: streams.open,
-            stream_bytes: streams.received,
-            stream_resets: streams.resets,
-            fetched: [("ok", artifacts.fetched), ("failed", artifacts.failed)],
-            artifact_bytes: artifacts.served_bytes,
-            single_copies: mesh.single_copies.load(Relaxed),
-            controller: mesh.controllers().status().map(|status| {
-                let voters = status
-                    .members
-                    .iter()
-                    .filter(|member| member.role == weft_control::Role::Voter);
-                (status.is_leader(), voters.count() as u64, status.term)
-            }),
-            client_calls: mesh.clients.calls.report(),
-            admin_requests: mesh.clients.admin_requests.report(),
-            answers_kept: mesh.clients.continuations.count(),
-        }
-    }
-
     /// Takes the handles that serve clients which are not hosts. Empty after the first call.
     fn take_clients(&self) -> Vec<Serving> {
         let mut clients = std::mem::take(&mut *self.clients.lock());
@@ -215,8 +156,6 @@ pub struct JoinContext {
     pub http: String,
     /// How busy it is.
     pub utilization: Utilization,
-    /// Receives the numbers of the mesh.
-    pub metrics: HostMetrics,
 }
 
 impl Mesh {
@@ -295,11 +234,6 @@ impl Mesh {
             clients,
             discovery: Mutex::new(discovery),
             namespaces: tokio::sync::Mutex::default(),
-        });
-        let mesh = Arc::downgrade(self);
-        links.metrics.observe_mesh(move || {
-            let mesh = mesh.upgrade()?;
-            Some(mesh.joined.load_full()?.report(&mesh))
         });
         self.joined.store(Some(joined.clone()));
         *self.faults.join.lock() = None;

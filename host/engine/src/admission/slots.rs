@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use weft_compose::AppName;
-use weft_observability::metrics::AppSlotsReport;
 
 use super::queues::{Answers, CallQueues};
 use super::share::{AppShare, CommonSlots};
@@ -48,6 +47,21 @@ pub(super) struct AppSlots {
     pub(super) nested: AppShare,
     /// Number of actors with a root call that waits for a root slot.
     pub(super) waiting: AtomicU32,
+}
+
+/// An app's current slots in the pool, for root calls and for nested calls.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppSlotsReport {
+    /// `namespace/app`.
+    pub app: Arc<str>,
+    /// Reserved for root calls.
+    pub root_reserved: u64,
+    /// Used by root calls.
+    pub root_used: u64,
+    /// Reserved for nested calls.
+    pub nested_reserved: u64,
+    /// Used by nested calls.
+    pub nested_used: u64,
 }
 
 impl PoolSlots {

@@ -243,8 +243,7 @@ impl Model {
 
     fn check(&self) -> Result<(), TestCaseError> {
         let report = self.slots.report();
-        let sum =
-            |of: fn(&weft_observability::metrics::AppSlotsReport) -> u64| report.iter().map(of).sum::<u64>();
+        let sum = |of: fn(&super::AppSlotsReport) -> u64| report.iter().map(of).sum::<u64>();
         // Calls that ran before a reservation was raised may exceed the share.
         prop_assert!(self.reserved_anew || sum(|app| app.nested_used) <= u64::from(SLOTS - ROOT));
         prop_assert!(self.reserved_anew || sum(|app| app.root_used) <= u64::from(ROOT));

@@ -77,7 +77,6 @@ impl Joining<'_> {
             provider_folder: self.setup.data.providers(),
             utilization: self.status.utilization.clone(),
             http: format!("http://{}", self.status.http),
-            metrics: self.setup.metrics().clone(),
         }
     }
 

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
 
-use tokio::sync::watch;
 use weft_compose::rollout::Phase;
 use weft_control_plane::progress::Progress;
 use weft_ingress::handler::Handler;
 use weft_ingress::workers::Workers;
 use weft_observability::HostMetrics;
-use weft_observability::metrics::{LifecycleReport, PoolState, RolloutReport, StateReport};
+use weft_observability::metrics::Readings;
+use weft_observability::metrics::catalog::*;
+use weft_providers::health::HealthState;
+use weft_runtime::artifact::Components;
+use weft_runtime::instance::idle::ReusableSlots;
 
 use super::guests::Guests;
 use crate::admin::Services;
@@ -19,9 +21,12 @@ use crate::status::HostStatus;
 
 pub(super) fn observe_requests(metrics: &HostMetrics, handler: &Handler, workers: Arc<Workers>) {
     let active = handler.active.clone();
-    metrics.observe_active_requests(move || active.load(Ordering::Relaxed));
     let shared = tokio::runtime::Handle::current();
-    metrics.observe_tasks(move || (workers.alive_tasks() + shared.metrics().num_alive_tasks()) as u64);
+    metrics.observe(move |readings| {
+        let tasks = workers.alive_tasks() + shared.metrics().num_alive_tasks();
+        readings.add(&TASK_COUNT, [], tasks as u64);
+        readings.add(&HTTP_ACTIVE_REQUESTS, [], active.load(Ordering::Relaxed));
+    });
 }
 
 pub(super) fn observe(
@@ -29,101 +34,137 @@ pub(super) fn observe(
     status: &Arc<HostStatus>,
     services: &Arc<Services>,
     guests: &Guests,
-    progress: watch::Receiver<Progress>,
 ) {
+    let status = status.clone();
+    let services = services.clone();
     let system = guests.system.clone();
-    let kept = guests.reusable_slots.clone();
-    let slots = services.pool_slots.clone();
-    metrics.observe_app_slots(move || slots.report());
-    if let Some(commands) = services.commands.clone() {
-        metrics.observe_processes(move || commands.reports());
-    }
-    metrics.observe_state(move || {
-        let progress = progress.borrow();
-        let count = |len: usize| len as u64;
-        StateReport {
-            desired_index: progress.reconciled.0,
-            applied_index: progress.applied.0,
-            actors: count(progress.desired.actors.len()),
-            providers: count(progress.desired.providers.len()),
-            links: count(progress.desired.links.values().map(|links| links.len()).sum()),
-            secrets: count(progress.desired.secrets.len()),
-            conditions: count(progress.all_conditions().len()),
-        }
-    });
-    let (guards, moves) = (services.deployer.clone(), services.mover.reports.clone());
-    metrics.observe_providers(move || guards.progress().provider_reports(), move || moves.keys());
-    let quotas = services.deployer.clone();
-    metrics.observe_quotas(move || {
-        quotas
-            .progress()
-            .quotas
-            .values()
-            .map(|quota| quota.report())
-            .collect()
-    });
-    let (host, parts) = (status.clone(), services.clone());
-    metrics.observe_lifecycle(move || lifecycle(&host, &parts));
-    let monitoring = services.monitoring.clone();
-    metrics.observe_certificates(move |tell| {
-        for (name, at) in monitoring.expiries() {
-            tell(&name, SystemTime::UNIX_EPOCH + Duration::from_secs(at));
-        }
-    });
-    let monitoring = services.monitoring.clone();
-    let parts = services.clone();
+    let reusable_slots = guests.reusable_slots.clone();
+
     metrics.observe(move |readings| {
-        monitoring.report(&system, readings);
-        parts
-            .recordings
-            .report(&parts.deployer.progress().desired, readings);
-    });
-    let ingress = status.ingress.clone();
-    metrics.observe_connections(move || u64::from(ingress.connections()));
-    let components = services.deployer.components().clone();
-    metrics.observe_components_loaded(move || components.loaded_len() as u64);
-    let components = services.deployer.components().clone();
-    metrics.observe_pool(move || {
-        let engine = components.engine();
-        let pool = engine.usage();
-        PoolState {
-            limit: engine.report().slots.map_or(0, |_| engine.slots().into()),
-            live: pool.live,
-            warm_memories: pool.warm_memories,
-            warm_bytes: pool.warm_bytes,
-            restored: pool.restored,
-            kept: u64::from(kept.used()),
+        let progress = services.deployer.progress();
+        report_records(&progress, readings);
+        report_providers(&progress, readings);
+        report_rollouts(&progress, readings);
+        report_components(services.deployer.components(), readings);
+        report_pool(&services, &reusable_slots, readings);
+
+        services.monitoring.report(&system, readings);
+        services.recordings.report(&progress.desired, readings);
+        if let Some(commands) = &services.commands {
+            commands.report(readings);
+        }
+        if let Some(mesh) = &status.mesh {
+            mesh.report(readings);
+        }
+
+        readings.add(&HTTP_CONNECTIONS, [], status.ingress.connections().into());
+        readings.add(&MOVE_KEYS, [], services.mover.reports.keys());
+        readings.add_each(&SCHEDULE_RUNS, services.leader.runs.report());
+        for (name, expiry) in services.monitoring.expiries() {
+            readings.add(&TLS_CERTIFICATE_EXPIRY, [&name], expiry);
+        }
+        let regions = capacity::of_regions(&status, &progress.desired, status.capacity_target);
+        for (name, region) in regions.into_iter().flatten() {
+            readings.add(&CAPACITY_HOSTS_WANTED, [&name], region.wanted);
         }
     });
 }
 
-fn lifecycle(status: &HostStatus, services: &Services) -> LifecycleReport {
-    let Progress {
-        desired, canaries, ..
-    } = services.deployer.progress();
-    let rollouts = canaries.iter().filter_map(|(app, canary)| {
-        let (record, counts) = (desired.rollouts.get(app)?, canary.stats.counts());
-        Some(RolloutReport {
-            app: app.as_str().into(),
-            step: record.step as u64 + u64::from(record.phase != Phase::Probing),
-            calls: [
-                ("ok", counts.calls.saturating_sub(counts.errors)),
-                ("failed", counts.errors),
-            ],
-        })
-    });
-    let regions = capacity::of_regions(status, &desired, status.capacity_target)
-        .into_iter()
-        .flatten();
-    LifecycleReport {
-        rollouts: rollouts.collect(),
-        unmet_placements: desired
-            .plans_in_effect()
-            .filter(|(_, plan)| plan.unmet.is_some())
-            .count() as u64,
-        schedule_runs: services.leader.runs.report(),
-        hosts_wanted: regions
-            .map(|(name, region)| (name.into(), region.wanted))
-            .collect(),
+fn report_records(progress: &Progress, readings: &mut Readings) {
+    readings.add(&CONTROL_INDEX, ["desired"], progress.reconciled.0);
+    readings.add(&CONTROL_INDEX, ["applied"], progress.applied.0);
+
+    let desired = &progress.desired;
+    let unmet = desired.plans_in_effect().filter(|(_, plan)| plan.unmet.is_some());
+    for (metric, count) in [
+        (&ACTOR_COUNT, desired.actors.len()),
+        (&PROVIDER_COUNT, desired.providers.len()),
+        (&LINK_COUNT, desired.links.values().map(|links| links.len()).sum()),
+        (&SECRET_COUNT, desired.secrets.len()),
+        (&CONDITION_COUNT, progress.all_conditions().len()),
+        (&PLACEMENT_UNMET, unmet.count()),
+    ] {
+        readings.add(metric, [], count as u64);
+    }
+
+    for (namespace, quota) in &*progress.quotas {
+        for (limited, count) in quota.refused_counts() {
+            readings.add(&QUOTA_REFUSED, [namespace, limited], count);
+        }
+    }
+}
+
+fn report_providers(progress: &Progress, readings: &mut Readings) {
+    for (name, guard) in &*progress.guards {
+        let name = [name.as_str()];
+        let stats = guard.health.stats();
+        let is_up = !matches!(guard.health.state(), HealthState::Down { .. });
+        let is_paused = guard.gate.as_ref().is_some_and(|gate| gate.is_paused());
+
+        readings.add(&PROVIDER_UP, name, is_up.into());
+        readings.add(&PROVIDER_CIRCUIT_OPEN, name, guard.health.is_open().into());
+        readings.add(&PROVIDER_HELD, name, is_paused.into());
+        readings.add(&PROVIDER_DOWNS, name, stats.downs);
+        readings.add(&PROVIDER_REFUSED, name, stats.refused);
+    }
+
+    // A provider that this host could not open is reported as down.
+    let deployed = progress.desired.providers.keys();
+    for name in deployed.filter(|name| !progress.guards.contains_key(*name)) {
+        for metric in [
+            &PROVIDER_UP,
+            &PROVIDER_CIRCUIT_OPEN,
+            &PROVIDER_HELD,
+            &PROVIDER_DOWNS,
+            &PROVIDER_REFUSED,
+        ] {
+            readings.add(metric, [name.as_str()], 0);
+        }
+    }
+}
+
+fn report_rollouts(progress: &Progress, readings: &mut Readings) {
+    for (app, canary) in &*progress.canaries {
+        let Some(record) = progress.desired.rollouts.get(app) else {
+            continue;
+        };
+        let app = app.as_str();
+        let step = record.step as u64 + u64::from(record.phase != Phase::Probing);
+        let counts = canary.stats.counts();
+
+        readings.add(&ROLLOUT_STEP, [app], step);
+        readings.add(
+            &ROLLOUT_CALLS,
+            [app, "ok"],
+            counts.calls.saturating_sub(counts.errors),
+        );
+        readings.add(&ROLLOUT_CALLS, [app, "failed"], counts.errors);
+    }
+}
+
+fn report_components(components: &Components, readings: &mut Readings) {
+    let (count, bytes) = components.stored();
+    readings.add(&ARTIFACT_KEPT, [], count);
+    readings.add(&ARTIFACT_SIZE, [], bytes);
+    readings.add(&COMPONENT_LOADED, [], components.loaded_len() as u64);
+}
+
+fn report_pool(services: &Services, reusable_slots: &ReusableSlots, readings: &mut Readings) {
+    let engine = services.deployer.components().engine();
+    let limit = engine.report().slots.map_or(0, |_| engine.slots().into());
+    let pool = engine.usage();
+    readings.add(&POOL_SLOTS, ["limit"], limit);
+    readings.add(&POOL_SLOTS, ["live"], pool.live);
+    readings.add(&POOL_SLOTS, ["kept"], reusable_slots.used().into());
+    readings.add(&POOL_SLOTS, ["restored"], pool.restored);
+    readings.add(&MEMORIES_WARM, [], pool.warm_memories);
+    readings.add(&MEMORIES_WARM_SIZE, [], pool.warm_bytes);
+
+    for slots in services.pool_slots.report() {
+        let app = &*slots.app;
+        readings.add(&APP_SLOTS, [app, "root", "reserved"], slots.root_reserved);
+        readings.add(&APP_SLOTS, [app, "root", "used"], slots.root_used);
+        readings.add(&APP_SLOTS, [app, "nested", "reserved"], slots.nested_reserved);
+        readings.add(&APP_SLOTS, [app, "nested", "used"], slots.nested_used);
     }
 }

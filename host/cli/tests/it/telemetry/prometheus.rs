@@ -256,6 +256,7 @@ mod services {
             ))
             .arg(),
         ]);
+        lattice.cli(&["quota", "put", "idle", "--connections", "7"]);
         lattice.cli(&["fault", "work/front", "weft:sql", "--fail", "1%"]);
         lattice.cli(&["drain", "h3", "--keep-data"]);
 
@@ -266,7 +267,9 @@ mod services {
             panels.len(),
             selectors.len()
         );
+        // This lattice has no external provider. `providers/processes.rs` looks for the metrics of their processes.
         let read = names_of_readings()
+            .filter(|name| !name.starts_with("weft.provider.process."))
             .map(|name| format!(r#"{{__name__=~"{name}(_seconds|_bytes)?(_total|_count)?"}}"#));
         // These statements exceed the limit of the list.
         let statements = (0..201).map(|number| json!({ "sql": format!("SELECT 1 AS name_{number}") }));

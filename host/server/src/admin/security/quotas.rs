@@ -29,7 +29,7 @@ pub(crate) async fn list(
         .filter(|(namespace, _)| wanted(namespace))
         .map(|(namespace, quota)| {
             let record = quota.record();
-            let [messages, object_bytes] = quota.report().refused.map(|(_, refused)| refused);
+            let [messages, object_bytes] = quota.refused_counts().map(|(_, refused)| refused);
             Quota {
                 namespace: namespace.clone(),
                 messages_per_s: record.messages_per_s,
