@@ -7,6 +7,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+/// The namespace of messages between hosts. It is not a valid label, so no namespace of actors can have this name.
+pub const HOST_NAMESPACE: &str = "_host";
+
 /// The queue group that all servers of a shared subject join.
 const QUEUE: &str = "weft";
 

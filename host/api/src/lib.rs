@@ -1,6 +1,6 @@
 //! The request and response types of a host's admin API.
 //!
-//! This crate defines all field names and the list of operations ([`operations`]); `docs/openapi.json` is generated
+//! This crate defines all field names and the list of operations ([`ops`]); `docs/openapi.json` is generated
 //! from both. The server and all clients use these types, so a renamed field fails to compile. A released field must
 //! stay. This crate must not depend on how an operation is implemented.
 //!
@@ -24,13 +24,16 @@ mod host;
 mod job;
 mod message;
 mod operation;
+pub mod ops;
 mod policy;
 mod problem;
 pub mod problems;
 mod profile;
+pub mod protocol;
 mod provider;
 mod quota;
 mod recording;
+mod request;
 mod revision;
 mod rollout;
 mod schedule;
@@ -82,6 +85,7 @@ pub use recording::{
     RecordedArtifactQuery, RecordedParts, RecordingFile, RecordingQuery, RecordingSummary, Recordings,
     RecordingsQuery, Rehearsal, RehearsalFinding, Rehearse, RehearseHere,
 };
+pub use request::{ApiRequest, Empty, JsonLines, Octets, Op, Wasm, with_query};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};
 pub use rollout::{
     BaselineCalls, ChangeRollout, Rollout, RolloutAction, RolloutHost, RolloutQuery, Rollouts, StartedRollout,
@@ -104,6 +108,15 @@ pub struct ByName {
     /// Only the object with this name, or the objects that belong to the actor with this name. A short name works if it
     /// is unique: `catalog` or `shop/catalog` for `default/shop/catalog`.
     pub name: Option<String>,
+}
+
+impl ByName {
+    /// Selects the object `name`.
+    pub fn new(name: impl ToString) -> Self {
+        Self {
+            name: Some(name.to_string()),
+        }
+    }
 }
 
 /// The file name that errors show for a manifest that was sent without one.

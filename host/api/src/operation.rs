@@ -1,7 +1,5 @@
-//! Describes each operation of the API once: its types, who may use it, which host answers it, and whether it can be
+//! Describes an operation of [`crate::ops`]: its types, who may use it, which host answers it, and whether it can be
 //! repeated. The server's middleware, the clients and the OpenAPI document all read this description.
-
-mod table;
 
 use std::sync::LazyLock;
 
@@ -9,7 +7,9 @@ use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 
-static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(table::all);
+use crate::{Empty, JsonLines, Octets, Op, Wasm};
+
+static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(crate::ops::all);
 
 /// The roles that may use an operation, besides admins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -105,12 +105,31 @@ pub struct Operation {
     pub(crate) missing: Option<&'static str>,
 }
 
-fn of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    generator.subschema_for::<T>()
+/// A type that an operation has as its query or as a body.
+pub(crate) trait Payload {
+    const BODY: Content;
+    const QUERY: Option<SchemaFn> = None;
 }
 
-fn inline<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    T::json_schema(generator)
+impl<T: JsonSchema> Payload for T {
+    const BODY: Content = Content::Json(SchemaGenerator::subschema_for::<T>);
+    const QUERY: Option<SchemaFn> = Some(T::json_schema);
+}
+
+impl Payload for Empty {
+    const BODY: Content = Content::None;
+}
+
+impl Payload for Octets {
+    const BODY: Content = Content::Bytes("application/octet-stream");
+}
+
+impl Payload for Wasm {
+    const BODY: Content = Content::Bytes("application/wasm");
+}
+
+impl Payload for JsonLines {
+    const BODY: Content = Content::Text("application/x-ndjson");
 }
 
 impl Operation {
@@ -130,9 +149,8 @@ impl Operation {
         self.path.split('/').all(fits) && parts.next().is_none()
     }
 
-    fn new(
-        method: Method,
-        path: &'static str,
+    pub(crate) fn new<Q: Payload, B: Payload, R: Payload>(
+        Op { method, path, .. }: Op<Q, B, R>,
         access: Access,
         answered_by: AnsweredBy,
         repeat: Repeat,
@@ -148,58 +166,61 @@ impl Operation {
             is_brief: false,
             summary: "",
             about: "",
-            query: None,
-            takes: Content::None,
+            query: Q::QUERY,
+            takes: B::BODY,
             request_description: "",
-            answers: Content::None,
+            answers: R::BODY,
             response_description: "",
             missing: None,
         }
     }
 
-    fn reading_records(self) -> Self {
+    pub(crate) fn reading_records(self) -> Self {
         Self {
             reads_records: true,
             ..self
         }
     }
 
-    fn brief(self) -> Self {
+    pub(crate) fn brief(self) -> Self {
         Self {
             is_brief: true,
             ..self
         }
     }
 
-    fn untraced(self) -> Self {
+    pub(crate) fn untraced(self) -> Self {
         Self {
             is_traced: false,
             ..self
         }
     }
 
-    fn summary(self, summary: &'static str) -> Self {
+    pub(crate) fn summary(self, summary: &'static str) -> Self {
         Self { summary, ..self }
     }
 
-    fn about(self, about: &'static str) -> Self {
+    pub(crate) fn about(self, about: &'static str) -> Self {
         Self { about, ..self }
     }
 
-    fn query<T: JsonSchema>(self) -> Self {
-        let query = Some(inline::<T> as SchemaFn);
-        Self { query, ..self }
-    }
-
-    fn takes<T: JsonSchema>(self) -> Self {
-        let takes = Content::Json(of::<T>);
-        Self { takes, ..self }
-    }
-
-    fn answers<T: JsonSchema>(self, about: &'static str) -> Self {
+    pub(crate) fn takes(self, request_description: &'static str) -> Self {
         Self {
-            answers: Content::Json(of::<T>),
-            response_description: about,
+            request_description,
+            ..self
+        }
+    }
+
+    pub(crate) fn answers(self, response_description: &'static str) -> Self {
+        Self {
+            response_description,
+            ..self
+        }
+    }
+
+    pub(crate) fn missing(self, description: &'static str) -> Self {
+        Self {
+            missing: Some(description),
             ..self
         }
     }

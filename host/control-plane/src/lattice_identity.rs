@@ -15,7 +15,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use weft_api::{DataAccess, DataKind};
+use weft_api::{DataAccess, DataKind, ops};
 use weft_compose::lattice::LatticeRecord;
 use weft_compose::{ActorName, AppName, HostName, key};
 use weft_engine::digest::Digest;
@@ -211,7 +211,7 @@ impl HostLattice for LatticeIdentity {
                 message: message.to_owned(),
             };
             mesh.peers()
-                .post_to_leader("/v1/events/access", &access)
+                .post_to_leader(&ops::RECORD_ACCESS.body(&access))
                 .await
                 .is_ok()
         }

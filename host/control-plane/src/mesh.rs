@@ -54,11 +54,12 @@ use weft_compose::{ActorName, HostName, ProviderName};
 use weft_lattice::envelope::Standing;
 use weft_lattice::membership::JOIN_WAIT;
 use weft_lattice::rpc::{Client, Locality, Targets};
+use weft_lattice::subject::HOST_NAMESPACE;
 use weft_lattice::timer::Timer;
 use weft_lattice::transport::nats::{Exposure, NatsTransport};
 use weft_providers::lattice_store::LatticeServers;
 use weft_remote::LatticeMessaging;
-use weft_runtime::group::{HOST_NAMESPACE, HostGroup, HostGroups, RemoteHost};
+use weft_runtime::group::{HostGroup, HostGroups, RemoteHost};
 
 use self::artifacts::ArtifactCopies;
 pub use self::artifacts::FetchFromHosts;

@@ -15,14 +15,12 @@ use weft_engine::component::description::Description;
 use weft_lattice::rpc::{Candidate, Client, Locality, Targets};
 use weft_lattice::stream::Streams;
 use weft_lattice::subject::Address;
+use weft_lattice::subject::HOST_NAMESPACE;
 use weft_observability::metrics::CallResult;
 use weft_observability::trace::{Span, service_name};
 
 use crate::actor_info::ActorInfo;
 use crate::error::{CallError, ErrorKind};
-
-/// The namespace of messages between hosts. It is not a valid label, so no namespace of actors can have this name.
-pub const HOST_NAMESPACE: &str = "_host";
 
 /// An actor on other hosts.
 pub struct RemoteActor {

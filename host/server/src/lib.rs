@@ -14,5 +14,4 @@ pub mod host;
 pub mod logs;
 mod monitoring;
 pub mod problems;
-mod query;
 pub mod status;

@@ -12,12 +12,10 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use weft_api::problems::{ActorHistory, Evidence, Problems, actors_to_examine, problems};
 use weft_api::{
-    Actors, Apps, ConditionKind, Controllers, DeadMessages, Hosts, Providers, Rollouts, Schedules, Stats,
-    StatsQuery, Traces, TracesQuery,
+    ApiRequest, ConditionKind, ConditionQuery, Controllers, DeadMessageQuery, Hosts, RolloutQuery,
+    StatsQuery, TracesQuery, ops,
 };
 use weft_os::clock::seconds_now;
-
-use crate::query::with_query;
 
 /// How long a route may take. The routes are read in two rounds, which together stay below the timeouts of clients.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,16 +33,32 @@ pub async fn collect(get: Get<'_>) -> Problems {
         unchecked: Mutex::default(),
     };
     let (conditions, minute, moment, apps, providers, hosts, diagnostics, rollouts, schedules, dead) = tokio::join!(
-        reader.read("/v1/conditions?hosts=true"),
-        reader.read("/v1/stats?limit=5000"),
-        reader.read("/v1/stats?limit=5000&window_s=2"),
-        reader.read::<Apps>("/v1/apps"),
-        reader.read::<Providers>("/v1/providers"),
-        reader.read::<Hosts>("/v1/hosts"),
-        reader.read("/v1/diagnostics"),
-        reader.read::<Rollouts>("/v1/rollouts?hosts=true"),
-        reader.read::<Schedules>("/v1/schedules"),
-        reader.read::<DeadMessages>("/v1/messages/dead?limit=20"),
+        reader.read(ops::LIST_CONDITIONS.query(&ConditionQuery {
+            hosts: true,
+            ..Default::default()
+        })),
+        reader.read(ops::GET_STATS.query(&StatsQuery {
+            limit: Some(5000),
+            ..Default::default()
+        })),
+        reader.read(ops::GET_STATS.query(&StatsQuery {
+            limit: Some(5000),
+            window_s: Some(2),
+            ..Default::default()
+        })),
+        reader.read(ops::LIST_APPS.request()),
+        reader.read(ops::LIST_PROVIDERS.request()),
+        reader.read(ops::LIST_HOSTS.request()),
+        reader.read(ops::GET_DIAGNOSTICS.request()),
+        reader.read(ops::LIST_ROLLOUTS.query(&RolloutQuery {
+            hosts: true,
+            ..Default::default()
+        })),
+        reader.read(ops::LIST_SCHEDULES.request()),
+        reader.read(ops::LIST_DEAD_MESSAGES.query(&DeadMessageQuery {
+            limit: Some(20),
+            ..Default::default()
+        })),
     );
     let (dead_messages, errors) = dead.map(|dead| (dead.messages, dead.errors)).unwrap_or_default();
     // A failure is noted, but a missing permission is not.
@@ -86,7 +100,7 @@ pub async fn collect(get: Get<'_>) -> Problems {
     let (histories, controllers, actors) = tokio::join!(
         join_all(histories),
         OptionFuture::from(needs_controllers.then(|| reader.controllers())),
-        OptionFuture::from(needs_placements.then(|| reader.read::<Actors>("/v1/actors")))
+        OptionFuture::from(needs_placements.then(|| reader.read(ops::LIST_ACTORS.request())))
     );
     let actors = actors.flatten().into_iter().flat_map(|listed| listed.actors);
     evidence.placements = actors
@@ -112,8 +126,8 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// The answer of a route. A failure is noted, unless the client lacks the permission.
-    async fn read<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        let failure = match tokio::time::timeout(READ_TIMEOUT, (self.get)(path.to_owned())).await {
+    async fn read<T: DeserializeOwned>(&self, request: ApiRequest<T>) -> Option<T> {
+        let failure = match tokio::time::timeout(READ_TIMEOUT, (self.get)(request.uri.clone())).await {
             Err(_) => format!("no answer within {} s", READ_TIMEOUT.as_secs()),
             Ok(Err(reason)) => reason,
             Ok(Ok((StatusCode::FORBIDDEN, _))) => return None,
@@ -124,7 +138,8 @@ impl Reader<'_> {
             Ok(Ok((status, body))) => serde_json::from_slice::<weft_api::Problem>(&body)
                 .map_or_else(|_| status.to_string(), |problem| problem.detail),
         };
-        let route = path
+        let route = request
+            .uri
             .trim_start_matches("/v1/")
             .split('?')
             .next()
@@ -135,7 +150,10 @@ impl Reader<'_> {
 
     /// The names of the controllers. Without them, no problem is missing, so a failure is not noted.
     async fn controllers(&self) -> Option<Vec<String>> {
-        let answer = tokio::time::timeout(CONTROLLERS_TIMEOUT, (self.get)("/v1/controllers".to_owned()));
+        let answer = tokio::time::timeout(
+            CONTROLLERS_TIMEOUT,
+            (self.get)(ops::LIST_CONTROLLERS.request().uri),
+        );
         let (_, body) = answer.await.ok()?.ok()?;
         let listed: Controllers = serde_json::from_slice(&body).ok()?;
         Some(
@@ -161,11 +179,10 @@ impl Reader<'_> {
             limit: Some(1),
             ..TracesQuery::default()
         };
-        let paths = [
-            with_query("/v1/stats", &samples),
-            with_query("/v1/traces", &failures),
-        ];
-        let (stats, failures) = tokio::join!(self.read::<Stats>(&paths[0]), self.read::<Traces>(&paths[1]));
+        let (stats, failures) = tokio::join!(
+            self.read(ops::GET_STATS.query(&samples)),
+            self.read(ops::LIST_TRACES.query(&failures))
+        );
         let history = ActorHistory {
             samples: stats.map(|stats| stats.history).unwrap_or_default(),
             last_failure: failures.and_then(|listed| listed.traces.into_iter().next()),

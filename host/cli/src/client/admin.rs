@@ -18,19 +18,18 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
-use weft_api::{Problem, Pushed};
+use weft_api::protocol::{DETAIL, STALE};
+use weft_api::{ApiRequest, Empty, JsonLines, Problem, Pushed, Wasm};
 use weft_compose::fault::{Fault, FaultKind, Faults, Span};
 use weft_control_plane::data::{admin_socket, socket_address};
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::settings::artifact_len_max;
-use weft_host::admin::transport::currency::STALE;
-use weft_host::admin::transport::problem::DETAIL;
 use weft_observability::trace::CommandSpan;
 
 use super::lattice::LatticeConnection;
@@ -228,6 +227,12 @@ impl<T: DeserializeOwned> Answer<T> {
     }
 }
 
+/// A type into which the response `R` can be read: `R` itself, or an [`Answer`] that keeps its JSON.
+pub(crate) trait Reads<R>: DeserializeOwned {}
+
+impl<R: DeserializeOwned> Reads<R> for R {}
+impl<R> Reads<R> for Answer<R> {}
+
 pub(crate) struct AdminClient {
     /// The reason why a host said that one of its answers may be out of date.
     staleness: Mutex<Option<String>>,
@@ -304,23 +309,26 @@ impl AdminClient {
         }
     }
 
-    /// Sends a `GET` and reads the response.
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.json(Method::GET, path, Bytes::new())
+    /// Sends a request, and reads its response as JSON.
+    pub(crate) fn send<R, T: Reads<R>>(&self, request: &ApiRequest<R>) -> Result<T, Failure> {
+        self.exchange(request, async |response| {
+            let status = response.status();
+            read_json(status, &read_body(response).await?)
+        })
     }
 
-    /// Like [`Self::get`], but warns if the host knows that its answer may be out of date.
-    pub(crate) fn get_state<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        let answer = self.get(path);
+    /// Like [`Self::send`], but warns if the host knows that its answer may be out of date.
+    pub(crate) fn get_state<R, T: Reads<R>>(&self, request: &ApiRequest<R>) -> Result<T, Failure> {
+        let answer = self.send(request);
         self.warn_if_stale();
         answer
     }
 
-    /// Like [`Self::get`], but retries while hosts restart or the leader changes. For commands that poll for progress.
-    pub(crate) fn get_with_retries<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+    /// Like [`Self::send`], but retries while hosts restart or the leader changes. For commands that poll for progress.
+    pub(crate) fn get_with_retries<R, T: Reads<R>>(&self, request: &ApiRequest<R>) -> Result<T, Failure> {
         let started = Instant::now();
         loop {
-            match self.get(path) {
+            match self.send(request) {
                 Err(failure) if failure.exit != Exit::Input && started.elapsed() < PATIENCE => {
                     std::thread::sleep(Duration::from_secs(1))
                 }
@@ -341,30 +349,20 @@ impl AdminClient {
         })
     }
 
-    /// Sends `body` as JSON and reads the response.
-    pub(crate) fn send<B: Serialize, T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: &B,
-    ) -> Result<T, Failure> {
-        let body = serde_json::to_vec(body).map_err(|error| Failure::new(Exit::Failed, &error))?;
-        self.json(method, path, body.into())
-    }
-
     /// Uploads a component. The upload is split into chunks if each request must fit into one NATS message.
-    pub(crate) fn put(&self, path: &str, bytes: Bytes) -> Result<Pushed, Failure> {
+    pub(crate) fn put(&self, upload: &ApiRequest<Pushed>) -> Result<Pushed, Failure> {
+        let bytes = &upload.body;
         let total = bytes.len();
         let is_split = matches!(self.endpoint, Endpoint::Lattice(_, Some(_))) && total > UPLOAD_CHUNK_LEN;
         if !is_split {
-            return self.json(Method::PUT, path, bytes);
+            return self.send(upload);
         }
         let (mut at, mut tries) = (0, 1);
         loop {
             let end = total.min(at + UPLOAD_CHUNK_LEN);
             let range = format!("bytes {at}-{}/{total}", end - 1);
             let request = Request::builder().header(CONTENT_RANGE, range);
-            let request = request.method(Method::PUT).uri(path);
+            let request = request.method(&upload.method).uri(&upload.uri);
             let (status, answer) = self.exchange_of(request, bytes.slice(at..end), async |response| {
                 Ok((response.status(), read_body(response).await?))
             })?;
@@ -383,9 +381,9 @@ impl AdminClient {
         }
     }
 
-    /// Downloads the component at `path`.
-    pub(crate) fn component(&self, path: &str) -> Result<Bytes, Failure> {
-        self.exchange(Method::GET, path, Bytes::new(), async |response| {
+    /// Downloads a component.
+    pub(crate) fn component(&self, request: &ApiRequest<Wasm>) -> Result<Bytes, Failure> {
+        self.exchange(request, async |response| {
             let status = response.status();
             if !status.is_success() {
                 return Err(refused(status, &read_body(response).await?));
@@ -397,9 +395,9 @@ impl AdminClient {
         })
     }
 
-    /// Sends `body`, and returns the body of the response as it is.
-    pub(crate) fn bytes(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
-        self.exchange(method, path, body, async |response| {
+    /// Sends a request, and returns the body of the response as it is.
+    pub(crate) fn bytes<R>(&self, request: &ApiRequest<R>) -> Result<Bytes, Failure> {
+        self.exchange(request, async |response| {
             let (status, body) = (response.status(), read_body(response).await?);
             if status.is_success() {
                 Ok(body)
@@ -409,34 +407,29 @@ impl AdminClient {
         })
     }
 
-    /// Whether the resource at `path` exists.
-    pub(crate) fn has(&self, path: &str) -> Result<bool, Failure> {
-        self.exchange(
-            Method::HEAD,
-            path,
-            Bytes::new(),
-            async |response| match response.status() {
-                StatusCode::OK => Ok(true),
-                StatusCode::NOT_FOUND => Ok(false),
-                status => {
-                    let detail = response
-                        .headers()
-                        .get(DETAIL)
-                        .and_then(|detail| detail.to_str().ok());
-                    let detail = detail.map_or_else(|| format!("the host answered {status}"), str::to_owned);
-                    Err(Failure::text(exit_of(status), detail))
-                }
-            },
-        )
+    /// Whether the resource that a `HEAD` names exists.
+    pub(crate) fn has(&self, request: &ApiRequest<Empty>) -> Result<bool, Failure> {
+        self.exchange(request, async |response| match response.status() {
+            StatusCode::OK => Ok(true),
+            StatusCode::NOT_FOUND => Ok(false),
+            status => {
+                let detail = response
+                    .headers()
+                    .get(DETAIL)
+                    .and_then(|detail| detail.to_str().ok());
+                let detail = detail.map_or_else(|| format!("the host answered {status}"), str::to_owned);
+                Err(Failure::text(exit_of(status), detail))
+            }
+        })
     }
 
     /// Passes each line of the response to `each` as soon as it arrives.
     pub(crate) fn lines(
         &self,
-        path: &str,
+        request: &ApiRequest<JsonLines>,
         mut each: impl FnMut(&str) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        self.exchange(Method::GET, path, Bytes::new(), async |response| {
+        self.exchange(request, async |response| {
             if response.status() != StatusCode::OK {
                 return Err(refused(response.status(), &read_body(response).await?));
             }
@@ -467,25 +460,13 @@ impl AdminClient {
         })
     }
 
-    fn json<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T, Failure> {
-        self.json_of(Request::builder().method(method).uri(path), body)
-    }
-
-    fn json_of<T: DeserializeOwned>(&self, request: Builder, body: Bytes) -> Result<T, Failure> {
-        self.exchange_of(request, body, async |response| {
-            let status = response.status();
-            read_json(status, &read_body(response).await?)
-        })
-    }
-
-    fn exchange<T>(
+    fn exchange<R, T>(
         &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
+        request: &ApiRequest<R>,
         read: impl AsyncFnOnce(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        self.exchange_of(Request::builder().method(method).uri(path), body, read)
+        let head = Request::builder().method(&request.method).uri(&request.uri);
+        self.exchange_of(head, request.body.clone(), read)
     }
 
     fn exchange_of<T>(
@@ -704,29 +685,9 @@ fn faults_of(listed: Vec<weft_api::Fault>, more: Option<u64>) -> Faults {
     }
 }
 
-/// Percent-encodes `text` for use as the value of a query parameter.
-pub(crate) fn percent_encoded(text: &str) -> String {
-    let mut percent_encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'/' => {
-                percent_encoded.push(byte.into())
-            }
-            _ => percent_encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    percent_encoded
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn percent_encodes_reserved_characters() {
-        assert_eq!(percent_encoded("default/shop/catalog"), "default/shop/catalog");
-        assert_eq!(percent_encoded("a&b=c d\n#é"), "a%26b%3Dc%20d%0A%23%C3%A9");
-    }
 
     #[test]
     fn json_output_keeps_fields_that_this_build_does_not_know() {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use weft_api::Applied;
+use weft_api::{Applied, AppliedQuery, ops};
 
 use super::admin::AdminClient;
 use crate::failure::{Exit, Failure};
@@ -24,7 +24,7 @@ pub(crate) fn wait_until_applied(client: &AdminClient, index: u64, output: Outpu
             pending,
             unable,
             unreachable,
-        } = match client.get_with_retries(&format!("/v1/applied?index={index}")) {
+        } = match client.get_with_retries(&ops::AWAIT_APPLIED.query(&AppliedQuery { index })) {
             Ok(applied) => applied,
             // Hosts of older versions lack this route, and refuse it to clients of one namespace.
             Err(failure) if failure.exit == Exit::Input => return Ok(()),

@@ -17,20 +17,22 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use tokio::time::{Instant, sleep, timeout};
 use wasmtime_wasi_http::Error;
+use weft_api::protocol::{
+    ADDRESS, ANY_NAMESPACE, ANY_TARGET, CONTINUATION, CONTINUATION_FUNCTION, HOST_TARGET, PARTS, REQUEST_ID,
+    is_for_another_host,
+};
 use weft_api::{Operation, Repeat};
-use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId};
-use weft_control_plane::mesh::continuation::{CONTINUATION, CONTINUATION_FUNCTION, PARTS};
-use weft_control_plane::mesh::service::{ADDRESS, ANY_NAMESPACE, ANY_TARGET, HOST_TARGET};
+use weft_control_plane::deploy::repeat::RequestId;
 use weft_control_plane::mesh::{LatticeSettings, api_call};
-use weft_host::admin::transport::forward::is_for_another_host;
 use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure as CallFailure, FailureKind, Header, HttpRequest, HttpResponse};
 use weft_lattice::rpc::{Answer, Call, Candidate, Client, Locality, MonotonicClock, Targets};
 use weft_lattice::stream::Streams;
+use weft_lattice::subject::HOST_NAMESPACE;
 use weft_lattice::subject::{Address, Subject};
 use weft_lattice::transport::Transport;
 use weft_lattice::transport::nats::{NatsTransport, Role};
-use weft_runtime::group::{GroupClient, HOST_NAMESPACE};
+use weft_runtime::group::GroupClient;
 
 use crate::failure::{Exit, Failure};
 
@@ -127,7 +129,7 @@ impl LatticeConnection {
                 .insert(REQUEST_ID, RequestId::random().header());
         }
         if let Some(proof) = settings.proof() {
-            request.headers_mut().insert(weft_host::admin::MEMBER, proof);
+            request.headers_mut().insert(weft_api::protocol::MEMBER, proof);
         }
         let until = Instant::now() + REPEAT_MAX;
         loop {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use http::{Request, StatusCode};
 use tokio::sync::OnceCell;
+use weft_api::ops;
 use weft_api::problems::Problems;
 use weft_host::problems::collect;
 
@@ -20,13 +21,13 @@ pub(crate) async fn fetch(
         let read = async |response: http::Response<_>| Ok((response.status(), read_body(response).await?));
         endpoint.exchange(Request::get(path), Bytes::new(), Some(connection), read)
     };
-    let (status, body) = get("/v1/problems".to_owned()).await?;
+    let (status, body) = get(ops::LIST_PROBLEMS.request().uri).await?;
     // An older host denies an unknown route to everyone but admins.
     if !matches!(status, StatusCode::NOT_FOUND | StatusCode::FORBIDDEN) {
         return read_json(status, &body);
     }
     // A client that may read nothing must not be told that nothing is wrong.
-    let (status, body) = get("/v1/conditions".to_owned()).await?;
+    let (status, body) = get(ops::LIST_CONDITIONS.request().uri).await?;
     read_json::<serde::de::IgnoredAny>(status, &body)?;
     Ok(collect(&|path| {
         get(path)

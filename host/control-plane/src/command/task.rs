@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use weft_api::{Process, Providers};
+use weft_api::{Process, ProviderQuery, ops};
 use weft_capabilities::{Backoff, error_chain};
 use weft_compose::ProviderName;
 use weft_compose::record::{CommandRecord, ProviderRecord};
@@ -114,7 +114,13 @@ impl ProcessTask {
         let Some(mesh) = self.commands.mesh.upgrade() else {
             return false;
         };
-        let (mesh, path) = (&mesh, &format!("/v1/providers?name={}", self.name));
+        let (mesh, request) = (
+            &mesh,
+            &ops::LIST_PROVIDERS.query(&ProviderQuery {
+                name: Some(self.name.to_string()),
+                ..Default::default()
+            }),
+        );
         // A host that has just joined does not know all other hosts yet.
         let known = async {
             while mesh.serving_hosts().is_none() {
@@ -127,7 +133,7 @@ impl ProcessTask {
             *host != mesh.name && command.is_none_or(|command| command.is_for(host, &member.details.labels))
         });
         let asked = futures::stream::iter(hosts.into_keys())
-            .map(|host| async move { mesh.peers().ask::<Providers>(&host, path).await });
+            .map(|host| async move { mesh.peers().ask(&host, request).await });
         let mut answers = asked.buffer_unordered(HOSTS_AT_ONCE);
         while let Some(answer) = answers.next().await {
             let mut providers = answer.into_iter().flat_map(|answer| answer.providers);

@@ -9,15 +9,13 @@ use std::fmt;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
+use weft_api::protocol::REQUEST_ID;
 use weft_compose::encoding::decode;
 use weft_compose::key::{self, Key};
 use weft_compose::{AppName, RevisionRecord};
 use weft_lattice::control::{CommandId, CommitError, Index, Transaction};
 
 use super::{Deployed, Deployer, TRIES_MAX};
-
-/// The header with the id.
-pub const REQUEST_ID: &str = "weft-request-id";
 
 /// Identifies a change request. It stays the same when the request is resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

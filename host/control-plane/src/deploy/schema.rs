@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles};
+use weft_api::{MigrateSchema, MigratedSchema, SchemaFile, SkippedFiles, ops};
 use weft_capabilities::sql::jobs::JobsTable;
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, has_tables};
 use weft_capabilities::{Sql, SqlError, error_chain};
@@ -161,7 +161,7 @@ impl Deployer {
                 .home_of(new_home.or(deployed.and_then(|record| record.host.as_ref())));
             let home = home.ok_or("the host that stores the database is not known yet: try again")?;
             if home != *mesh.name() {
-                let answer = mesh.tell(&home, "/v1/schema", request).await;
+                let answer = mesh.tell(&home, &ops::MIGRATE_SCHEMA.body(request)).await;
                 return answer.map_err(|why| format!("on {home}, which stores the database: {why}"));
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use weft_api::StoreFiles;
+use weft_api::{StoreFiles, ops};
 use weft_compose::capability::is_single_host;
 use weft_compose::store::StoreRecord;
 use weft_compose::{Capability, HostName, Manifest, ProviderName};
@@ -75,7 +75,7 @@ impl Deployer {
             )?;
             return Some(has_data(&path));
         };
-        let StoreFiles { files } = mesh.ask(&known.host, "/v1/files").await?;
+        let StoreFiles { files } = mesh.ask(&known.host, &ops::LIST_FILES.request()).await?;
         let mut files = files.iter();
         Some(files.any(|file| file.provider == known.provider.as_str() && file.backend == known.backend))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
-use weft_api::{Condition, ConditionKind, Conditions};
+use weft_api::{Condition, ConditionKind, ops};
 use weft_compose::AppName;
 
 use super::{AT_ONCE, Leader};
@@ -78,7 +78,7 @@ impl Leader {
             .filter_map(|member| member.host.name.parse().ok())
             .filter(|name| *name != *mesh.name());
         let asked = names.take(AT_ONCE).map(|name| async move {
-            timeout(CHECK_INTERVAL, mesh.ask::<Conditions>(&name, "/v1/conditions"))
+            timeout(CHECK_INTERVAL, mesh.ask(&name, &ops::LIST_CONDITIONS.request()))
                 .await
                 .ok()?
         });

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep};
-use weft_api::{Rehearsal, Rollout, RolloutHost, Rollouts};
+use weft_api::{Rehearsal, Rollout, RolloutHost, RolloutQuery, Rollouts, ops};
 use weft_compose::rollout::{Counts, Phase, RolloutRecord};
 use weft_compose::{ActorName, AppName, HostName};
 use weft_lattice::control::CommitError;
@@ -244,7 +244,15 @@ impl Leader {
         let mut others = mesh.serving_hosts()?;
         others.remove(mesh.name());
         let asked = stream::iter(others.into_keys()).map(|host| async move {
-            let answer = mesh.ask(&host, "/v1/rollouts?active=true").await;
+            let answer = mesh
+                .ask(
+                    &host,
+                    &ops::LIST_ROLLOUTS.query(&RolloutQuery {
+                        active: true,
+                        ..Default::default()
+                    }),
+                )
+                .await;
             (host, answer)
         });
         Some(asked.buffered(AT_ONCE).collect().await)

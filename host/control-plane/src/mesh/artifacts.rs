@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
+use weft_api::protocol::HOST_TARGET;
 use weft_compose::release::Feature;
 use weft_engine::component::description::Description;
 use weft_engine::digest::Digest;
@@ -19,7 +20,7 @@ use weft_lattice::subject::Address;
 use weft_runtime::artifact::{Fetch, FetchFailure};
 use weft_runtime::group::RemoteHost;
 
-use super::service::{DESCRIPTIONS, HOST_TARGET};
+use super::service::DESCRIPTIONS;
 use super::{Mesh, api_call};
 
 /// How many nearby hosts are asked before the controllers. Most hosts have a component that is in use.

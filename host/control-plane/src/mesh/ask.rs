@@ -6,16 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::BodyExt as _;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
-use weft_api::Problem;
+use weft_api::protocol::{API, HOST_TARGET};
+use weft_api::{ApiRequest, Problem};
 use weft_compose::HostName;
 use weft_ingress::lattice_http::{send, whole};
 use weft_lattice::rpc::{Call, Candidate, Locality};
-use weft_runtime::group::{GroupClient, HOST_NAMESPACE, HostGroup};
+use weft_lattice::subject::HOST_NAMESPACE;
+use weft_runtime::group::{GroupClient, HostGroup};
 
-use super::service::{API, HOST_TARGET};
 use super::{Member, Mesh};
 
 /// Longest wait for one host's response: callers retry.
@@ -29,12 +28,16 @@ pub struct Peers<'a> {
 
 impl Peers<'_> {
     /// The response of the host `name` to a `GET`; `None` if it fails or takes too long.
-    pub async fn ask<T: DeserializeOwned>(self, name: &HostName, path: &str) -> Option<T> {
-        self.mesh.view().ask(name, path).await
+    pub async fn ask<T: DeserializeOwned>(self, name: &HostName, request: &ApiRequest<T>) -> Option<T> {
+        self.mesh.view().ask(name, request).await
     }
 
     /// Like [`Self::ask`], for one particular process of a host.
-    pub(super) async fn ask_run<T: DeserializeOwned>(self, run: &Member, path: &str) -> Option<T> {
+    pub(super) async fn ask_run<T: DeserializeOwned>(
+        self,
+        run: &Member,
+        request: &ApiRequest<T>,
+    ) -> Option<T> {
         let joined = self.mesh.joined.load_full()?;
         let candidate = Candidate {
             address: run.host.address.clone(),
@@ -50,7 +53,7 @@ impl Peers<'_> {
                 .ok()?,
             names: Default::default(),
         };
-        serde_json::from_slice(&self.get(&reach, path).await?).ok()
+        serde_json::from_slice(&self.get(&reach, &request.uri).await?).ok()
     }
 
     pub(super) async fn get(self, reach: &GroupClient, path: &str) -> Option<Bytes> {
@@ -73,17 +76,16 @@ impl Peers<'_> {
     pub async fn post<T: DeserializeOwned>(
         self,
         name: &HostName,
-        path: &str,
-        body: &impl Serialize,
+        request: &ApiRequest<T>,
     ) -> Result<T, String> {
-        self.mesh.view().tell(name, path, body).await
+        self.mesh.view().tell(name, request).await
     }
 
     /// Sends a `POST` to the leader, or to a controller that forwards it there.
-    pub(crate) async fn post_to_leader(self, path: &str, body: &impl Serialize) -> Result<Bytes, String> {
+    pub(crate) async fn post_to_leader<T>(self, request: &ApiRequest<T>) -> Result<Bytes, String> {
         let leader = self.mesh.controllers().leader().await;
         let leader = leader.ok_or("no controller can be reached")?;
-        self.request_of(&leader, Method::POST, path, json!(body).to_string().into())
+        self.request_of(&leader, Method::POST, &request.uri, request.body.clone())
             .await
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use tokio::time::Instant;
+use weft_api::protocol::{ADDRESS, CONTINUATION, CONTINUATION_FUNCTION, PARTS};
 use weft_compose::ActorName;
 use weft_ingress::lattice_http::{request_of, response_of};
 use weft_lattice::envelope::{Failure, FailureKind};
@@ -19,8 +20,8 @@ use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::trace_context::wire_trace;
 
-use super::continuation::{CONTINUATION, CONTINUATION_FUNCTION, Continuation, PARTS};
-use super::service::{ADDRESS, HostService};
+use super::continuation::Continuation;
+use super::service::HostService;
 
 /// How many characters of a client's declared name are recorded.
 const DECLARED_LEN_MAX: usize = 64;

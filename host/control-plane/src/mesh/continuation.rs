@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use wasmtime_wasi_http::Error;
+use weft_api::protocol::HOST_TARGET;
+use weft_api::protocol::{CONTINUATION, CONTINUATION_FUNCTION};
 use weft_compose::HostName;
 use weft_ingress::lattice_http::{HostBody, response_of};
 use weft_lattice::envelope::{Failure, FailureKind};
@@ -24,14 +26,7 @@ use weft_lattice::rpc::{CallOrigin, Invocation};
 use weft_lattice::transport::PAYLOAD_LEN_MAX;
 
 use super::api_call;
-use super::service::{HOST_TARGET, HostService};
-
-/// Request header: the sender accepts the response in parts.
-pub const PARTS: &str = "weft-parts";
-/// Response header: the host that stores the continuation, and the continuation's name.
-pub const CONTINUATION: &str = "weft-rest";
-/// The function of the admin API that returns the next part.
-pub const CONTINUATION_FUNCTION: &str = "rest";
+use super::service::HostService;
 
 /// Limit on all stored continuations together, in KiB. It fits two of the longest responses that commands accept.
 const STORED_KIB_MAX: u32 = 128 << 10;

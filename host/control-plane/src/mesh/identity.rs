@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use weft_api::Host;
+use weft_api::ops;
+use weft_api::protocol::HOST_TARGET;
 use weft_lattice::envelope::Standing;
 use weft_lattice::rpc::Client;
 use weft_lattice::subject::SubjectError;
 
-use super::service::HOST_TARGET;
 use super::{Member, Mesh};
 
 /// How often the member list is searched for another process with this host's name.
@@ -98,7 +98,11 @@ impl Identity<'_> {
 
     /// Whether `other` answers and started before this process. A previous run of this host does not answer.
     async fn is_earlier(self, other: &Member, own_address: &str) -> bool {
-        let answered = timeout(ANSWER_WAIT, self.mesh.peers().ask_run::<Host>(other, "/v1/host")).await;
+        let answered = timeout(
+            ANSWER_WAIT,
+            self.mesh.peers().ask_run(other, &ops::GET_HOST.request()),
+        )
+        .await;
         let Some(uptime_s) = answered.ok().flatten().and_then(|host| host.uptime_s) else {
             return false;
         };

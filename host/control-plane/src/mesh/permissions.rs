@@ -4,13 +4,12 @@
 //! therefore does not prove that a host is the author of a call. Every host checks the call against [`check`], both where
 //! the call enters the lattice and where it ends, because an older host on the way may check nothing.
 
+use weft_api::protocol::{ADDRESS, API};
 use weft_compose::ActorName;
 use weft_ingress::lattice_http::HTTP;
 use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::CallOrigin;
 use weft_remote::WATCH;
-
-use super::service::{ADDRESS, API};
 
 /// The packages that hosts serve themselves. A prefix also covers interfaces that later versions add.
 const HOST_PACKAGE: &str = "weft:host/";

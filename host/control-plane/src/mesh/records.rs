@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use weft_api::protocol::HOST_TARGET;
 use weft_lattice::control::replica::FollowResult;
 use weft_lattice::control::{Index, Position, Replica, replica};
 use weft_lattice::envelope::{Failure, FailureKind};
@@ -19,7 +20,7 @@ use weft_lattice::rpc::Call;
 use weft_os::files::{free_name, write_whole};
 
 use super::Mesh;
-use super::service::{HOST_TARGET, RECORDS};
+use super::service::RECORDS;
 
 /// Changes within this time are written together.
 const WRITE_AFTER: Duration = Duration::from_millis(500);

@@ -13,6 +13,8 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
+use weft_api::protocol::CONTINUATION_FUNCTION;
+use weft_api::protocol::{ADDRESS, API};
 use weft_capabilities::sql::consistency::Consistency;
 use weft_compose::{ActorName, FaultKind};
 use weft_ingress::IngressLimits;
@@ -38,25 +40,13 @@ use weft_runtime::invocation::{Invocation, RemoteCall};
 use weft_runtime::snapshot::{ActorState, Snapshot};
 use weft_runtime::trace_context::parent_of;
 
-use super::continuation::CONTINUATION_FUNCTION;
 use super::control_store::COPY;
 use super::{Mesh, permissions};
 
-/// The target of calls to the host itself.
-pub const HOST_TARGET: &str = "_host/weft/host";
 /// The records of the control store.
 pub(crate) const RECORDS: &str = "weft:host/records@1.0.0";
 /// The descriptions of components.
 pub(super) const DESCRIPTIONS: &str = "weft:host/descriptions@1.0.0";
-/// The admin API.
-pub const API: &str = "weft:host/api@1.0.0";
-
-/// Asks for the address of the host that answers.
-pub const ADDRESS: &str = "weft:host/address@1.0.0";
-/// A namespace and a target for asking any host for its address. Every host receives tools' requests for all
-/// namespaces.
-pub const ANY_NAMESPACE: &str = "default";
-pub const ANY_TARGET: &str = "default/weft/api";
 
 /// How long a denied call waits for this host's records to catch up with the caller's. Changes arrive within
 /// milliseconds.

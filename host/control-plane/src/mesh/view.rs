@@ -10,9 +10,8 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use weft_api::{Actors, Diagnostics, HostFacts};
+use weft_api::{Actors, ApiRequest, ByName, Diagnostics, DiagnosticsQuery, HostFacts, ops};
 use weft_compose::record::CommandRecord;
 use weft_compose::release::{Feature, Requirement};
 use weft_compose::{ActorName, HostName};
@@ -115,7 +114,7 @@ impl dyn LatticeView {
 
     /// Whether `actor` runs on the host `name`, according to that host.
     pub(crate) async fn runs(&self, name: &HostName, actor: &ActorName) -> bool {
-        let answer: Option<Actors> = self.ask(name, &format!("/v1/actors?name={actor}")).await;
+        let answer: Option<Actors> = self.ask(name, &ops::LIST_ACTORS.query(&ByName::new(actor))).await;
         let actors = answer.map(|answer| answer.actors).unwrap_or_default();
         actors
             .first()
@@ -158,20 +157,17 @@ impl dyn LatticeView {
     }
 
     /// Like [`LatticeView::get`], for a response in JSON.
-    pub async fn ask<T: DeserializeOwned>(&self, host: &HostName, path: &str) -> Option<T> {
-        serde_json::from_slice(&self.get(host, path).await?).ok()
+    pub async fn ask<T: DeserializeOwned>(&self, host: &HostName, request: &ApiRequest<T>) -> Option<T> {
+        serde_json::from_slice(&self.get(host, &request.uri).await?).ok()
     }
 
     /// Like [`LatticeView::post`], for a request and a response in JSON.
     pub(crate) async fn tell<T: DeserializeOwned>(
         &self,
         host: &HostName,
-        path: &str,
-        body: &impl Serialize,
+        request: &ApiRequest<T>,
     ) -> Result<T, String> {
-        let answer = self
-            .post(host, path, serde_json::json!(body).to_string().into())
-            .await?;
+        let answer = self.post(host, &request.uri, request.body.clone()).await?;
         serde_json::from_slice(&answer).map_err(|error| error.to_string())
     }
 
@@ -179,7 +175,10 @@ impl dyn LatticeView {
     pub async fn facts_of(&self, host: &str) -> Option<HostFacts> {
         let before = Timestamp::now().as_millisecond();
         let mut answer: Diagnostics = self
-            .ask(&host.parse().ok()?, "/v1/diagnostics?local=true")
+            .ask(
+                &host.parse().ok()?,
+                &ops::GET_DIAGNOSTICS.query(&DiagnosticsQuery { local: true }),
+            )
             .await?;
         let facts = answer.hosts.pop()?;
         let nearest = facts.time_ms.max(before).min(Timestamp::now().as_millisecond());

@@ -4,11 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Method;
-use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
-use weft_api::{BeginBackup, FetchFile, SendBlocks, Transfer, TransferStep};
+use weft_api::{
+    ApiRequest, BeginBackup, Empty, FetchFile, Op, SendBlocks, Transfer, TransferQuery, TransferStep, ops,
+};
 use weft_compose::{HostName, ProviderName};
 use weft_control_plane::mesh::Mesh;
 
@@ -58,16 +58,17 @@ impl Backups {
         let started = match (host, job) {
             (None, PeerJob::Backup) => here(self.back_up_to_store(name)?),
             (None, PeerJob::Fetch(request)) => here(self.fetch(name, request)?),
-            (Some(host), PeerJob::Fetch(request)) => self.start_on(host, "/v1/files/fetch", &request).await?,
+            (Some(host), PeerJob::Fetch(request)) => {
+                self.start_on(host, &ops::FETCH_FILE.body(&request)).await?
+            }
             (Some(host), PeerJob::Backup) => {
                 let provider = name.to_string();
                 self.start_on(
                     host,
-                    "/v1/backups",
-                    &BeginBackup {
+                    &ops::BEGIN_BACKUP.body(&BeginBackup {
                         provider,
                         store: true,
-                    },
+                    }),
                 )
                 .await?
             }
@@ -92,10 +93,10 @@ impl Backups {
         wanted: &SendBlocks,
         parts: mpsc::Sender<Bytes>,
     ) -> io::Result<()> {
-        let started = self.start_on(home, "/v1/files/blocks", wanted).await?;
+        let started = self.start_on(home, &ops::SEND_BLOCKS.body(wanted)).await?;
         let mut offset = 0;
         while !parts.is_closed() {
-            let part = started.request(Method::GET, "/v1/transfer/data", offset).await?;
+            let part = started.request(ops::READ_TRANSFER, offset).await?;
             offset += part.len() as u64;
             if !part.is_empty() {
                 parts.send(part).await.ok();
@@ -113,8 +114,7 @@ impl Backups {
     async fn start_on<'b>(
         &'b self,
         host: &'b HostName,
-        path: &str,
-        body: &impl Serialize,
+        request: &ApiRequest<Transfer>,
     ) -> io::Result<Started<'b>> {
         let mesh = self
             .0
@@ -122,7 +122,7 @@ impl Backups {
             .mesh
             .as_deref()
             .ok_or_else(|| refused("this host is not in a lattice"))?;
-        let started = mesh.peers().post::<Transfer>(host, path, body).await;
+        let started = mesh.peers().post(host, request).await;
         Ok(Started {
             backups: self,
             host: Some((mesh, host)),
@@ -132,15 +132,21 @@ impl Backups {
 }
 
 impl Started<'_> {
-    async fn request(&self, method: Method, path: &str, offset: u64) -> io::Result<Bytes> {
+    async fn request<R>(&self, op: Op<TransferQuery, Empty, R>, offset: u64) -> io::Result<Bytes> {
         let (mesh, host) = self.host.ok_or(io::ErrorKind::Unsupported)?;
-        let wait = if path.ends_with("/data") {
+        let wait = if op.path == ops::READ_TRANSFER.path {
             PART_WAIT
         } else {
             SILENCE_MAX
         };
-        let path = format!("{path}?host={host}&id={}&offset={offset}", self.id);
-        let answer = timeout(wait, mesh.peers().request(host, method, &path, Bytes::new())).await;
+        let ApiRequest {
+            method, uri, body, ..
+        } = op.query(&TransferQuery {
+            host: host.to_string(),
+            id: self.id.clone(),
+            offset,
+        });
+        let answer = timeout(wait, mesh.peers().request(host, method, &uri, body)).await;
         let answer = answer.unwrap_or_else(|_| Err("the host did not respond in time".to_owned()));
         answer.map_err(|why| refused(format!("on {host}: {why}")))
     }
@@ -153,7 +159,7 @@ impl Started<'_> {
                 let job = self.backups.job(&self.id);
                 break job.ok_or_else(|| refused("the transfer was cancelled"))?.status();
             }
-            match self.request(Method::GET, "/v1/transfer", 0).await {
+            match self.request(ops::GET_TRANSFER, 0).await {
                 Ok(body) => break serde_json::from_slice::<Transfer>(&body)?,
                 Err(error) if since.elapsed() >= SILENCE_MAX => return Err(error),
                 Err(_) => sleep(POLL_MAX).await,
@@ -169,7 +175,7 @@ impl Started<'_> {
     async fn release(self) {
         match self.host {
             // If this fails, the transfer is released once it is idle.
-            Some(_) => drop(self.request(Method::DELETE, "/v1/transfer", 0).await),
+            Some(_) => drop(self.request(ops::END_TRANSFER, 0).await),
             None => self.backups.cancel(&self.id),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use weft_api::{FetchFile, StoreFiles};
+use weft_api::{FetchFile, ops};
 use weft_compose::migration::MigrationRecord;
 use weft_compose::release::Feature;
 
@@ -27,7 +27,7 @@ impl Mover {
             return Ok(false);
         }
         let files = match &from {
-            Some(home) => mesh.ask::<StoreFiles>(home, "/v1/files").await,
+            Some(home) => mesh.ask(home, &ops::LIST_FILES.request()).await,
             None => Some(self.backups.files().await),
         };
         let mut files = files

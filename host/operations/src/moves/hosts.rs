@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use weft_api::Hosts;
+use weft_api::{ByName, Hosts, ops};
 use weft_compose::HostName;
 use weft_compose::capability::is_single_host;
-use weft_compose::migration::MigrationRecord;
+use weft_compose::migration::{BackendConfig, MigrationRecord};
 use weft_control_plane::mesh::{LatticeView, Member};
 use weft_lattice::control::Index;
 use weft_lattice::envelope::Standing;
@@ -144,7 +144,9 @@ impl Mover {
 /// The index that a host has applied, according to the host itself.
 async fn applied_index(mesh: &dyn LatticeView, member: &Member) -> Option<u64> {
     let name = member.host.name.parse().ok()?;
-    let answer: Hosts = mesh.ask(&name, &format!("/v1/hosts?name={name}")).await?;
+    let answer: Hosts = mesh
+        .ask(&name, &ops::LIST_HOSTS.query(&ByName::new(&name)))
+        .await?;
     let host = answer.hosts.into_iter().next()?;
     // The response of another run under the same name says nothing about this run.
     let address = host.lattice?.address?;

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use weft_api::{RecordedParts, RecordingFile, RecordingSummary};
+use weft_api::{RecordedParts, RecordingFile, RecordingSummary, ops};
 use weft_compose::{AppName, HostName};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::Mesh;
@@ -104,18 +104,15 @@ impl Recordings {
         };
         let mut files = Vec::new();
         if let Some(mesh) = mesh.filter(|_| !request.requests.is_empty()) {
+            let read_parts = ops::READ_RECORDED_PARTS.body(&request);
             let hosts = hosts_of(
                 mesh,
                 desired,
                 &lacking().map(|recording| &recording.app).collect(),
             );
-            let asked = hosts.iter().map(|host| {
-                timeout(
-                    PARTS_WAIT,
-                    mesh.peers()
-                        .post::<RecordingFile>(host, "/v1/recordings/parts", &request),
-                )
-            });
+            let asked = hosts
+                .iter()
+                .map(|host| timeout(PARTS_WAIT, mesh.peers().post(host, &read_parts)));
             files.extend(join_all(asked).await.into_iter().flatten().flatten());
         }
         let this = self.clone();

@@ -143,7 +143,7 @@ impl Components {
     }
 
     /// Number of stored artifacts, and their bytes.
-    pub(super) fn stored(&self) -> (u64, u64) {
+    pub fn stored(&self) -> (u64, u64) {
         let [count, bytes] = &self.stored;
         (count.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed))
     }

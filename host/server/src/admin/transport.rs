@@ -10,3 +10,4 @@ pub(super) mod other_hosts;
 pub mod problem;
 pub mod server;
 pub(super) mod steps;
+pub(crate) mod typed;

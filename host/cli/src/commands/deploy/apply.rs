@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use http::Method;
-use weft_api::{App, Apps, Changed, Condition, Policies, Route, Signature, SkippedFiles};
+use weft_api::{App, Apps, ByName, Changed, Condition, Policies, Route, Signature, SkippedFiles, ops};
 use weft_compose::AppName;
 use weft_control_plane::config::Deployment;
 use weft_control_plane::deploy::{self, BY_COMPONENT};
@@ -139,7 +139,7 @@ fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<(Chang
         crate::commands::operate::provider::migrate_data(client, &request, &options, output)
             .map_err(locate)?;
     }
-    let deploying = || client.send(Method::POST, "/v1/deploy", &request);
+    let deploying = || client.send(&ops::DEPLOY.body(&request));
     let changed: Answer<Changed> = with_progress("deploying", output, deploying).map_err(locate)?;
     show(&changed, output)?;
     Ok((changed.read()?, app))
@@ -208,10 +208,10 @@ fn required_signatures(
     if pulled.is_empty() {
         return Ok(Vec::new());
     }
-    let path = format!("/v1/policies?name={}", deployment.manifest.app.value.namespace());
+    let request = ops::LIST_POLICIES.query(&ByName::new(deployment.manifest.app.value.namespace()));
     // A host of an earlier version has no policies. After any other failure, the deploy names what is missing.
     let policies = client
-        .get::<Policies>(&path)
+        .send::<_, Policies>(&request)
         .map(|list| list.policies)
         .unwrap_or_default();
     if !policies
@@ -223,7 +223,7 @@ fn required_signatures(
     let registries = registries.registries(pulled.keys().copied())?;
     let fetched = pulled
         .into_iter()
-        .map(|(path, digest)| source::signatures(path, digest, &registries));
+        .map(|(request, digest)| source::signatures(request, digest, &registries));
     Ok(fetched.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
@@ -262,7 +262,7 @@ pub(crate) fn pushed(
 
 /// Returns the name of another app that has a catch-all route, if there is one.
 fn app_with_root_route(client: &AdminClient, own: &AppName) -> Result<Option<String>, Failure> {
-    let Apps { apps, .. } = client.get("/v1/apps")?;
+    let Apps { apps, .. } = client.send(&ops::LIST_APPS.request())?;
     let takes_all = |route: &Route| {
         route.path == "/" && route.host.is_none() && route.methods.is_empty() && route.headers.is_empty()
     };

@@ -1,7 +1,6 @@
 //! `weft artifacts`: lists the components that a host stores, and deletes unused ones.
 
-use http::Method;
-use weft_api::{Artifact, Artifacts, Collect, Collected};
+use weft_api::{Artifact, Artifacts, Collect, Collected, ops};
 
 use crate::args::show_bytes;
 use crate::client::admin::{Answer, HostArgs};
@@ -52,7 +51,7 @@ pub(crate) fn run(args: &ArtifactsArgs, output: Output) -> Result<(), Failure> {
 }
 
 fn list(host: &HostArgs, output: Output) -> Result<(), Failure> {
-    let stored: Answer<Artifacts> = host.client()?.get("/v1/artifacts")?;
+    let stored: Answer<Artifacts> = host.client()?.send(&ops::LIST_ARTIFACTS.request())?;
     if output == Output::Json {
         return print_json(&stored.json);
     }
@@ -69,7 +68,7 @@ fn list(host: &HostArgs, output: Output) -> Result<(), Failure> {
 
 fn collect(dry_run: bool, host: &HostArgs, output: Output) -> Result<(), Failure> {
     let body = Collect { dry_run };
-    let collected: Answer<Collected> = host.client()?.send(Method::POST, "/v1/artifacts/gc", &body)?;
+    let collected: Answer<Collected> = host.client()?.send(&ops::COLLECT_ARTIFACTS.body(&body))?;
     if output == Output::Json {
         return print_json(&collected.json);
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use http::Method;
 use serde_json::json;
-use weft_api::{Apps, Changed};
+use weft_api::{AppQuery, Apps, Changed, DeleteAppQuery, ops};
 use weft_control::Store;
 use weft_control_plane::data::DataDir;
 use weft_control_plane::deploy::Deployer;
@@ -13,7 +13,7 @@ use weft_host::admin::transport::names::complete;
 
 use super::apply::print_warnings_and_conditions;
 use crate::app::files;
-use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::client::admin::{Answer, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};
 
@@ -61,7 +61,10 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
     };
     let name = files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
     let client = host.client()?;
-    let found: Apps = match client.get(&format!("/v1/apps?name={}", percent_encoded(&name))) {
+    let found: Apps = match client.send(&ops::LIST_APPS.query(&AppQuery {
+        name: Some(name.to_string()),
+        ..Default::default()
+    })) {
         Err(failure) if failure.exit == Exit::Unreachable => {
             return match host.stopped() {
                 Some(folder) => delete_stopped(folder, &name, break_callers, output),
@@ -76,9 +79,8 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
             format!("the host did not return exactly one app for the name `{name}`"),
         ));
     };
-    let query = if break_callers { "?break_callers=true" } else { "" };
-    let deleted: Answer<Changed> =
-        client.send(Method::DELETE, &format!("/v1/apps/{}{query}", app.name), &())?;
+    let request = ops::DELETE_APP.query(&DeleteAppQuery { break_callers });
+    let deleted: Answer<Changed> = client.send(&request.at(&app.name))?;
     if output == Output::Json {
         return print_json(&deleted.json);
     }

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
-use weft_api::{Condition, ConditionKind, Conditions, Provider, Providers};
+use weft_api::{
+    ApiRequest, Condition, ConditionKind, ConditionQuery, Conditions, Provider, ProviderQuery, Providers, ops,
+};
 
 use crate::client::admin::AdminClient;
 use crate::client::applied::unconfirmed;
@@ -22,7 +24,14 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
     let is_of_app = |full: &str| full == app || full.split_once('/').is_some_and(|(_, short)| short == app);
     let (started, mut has_condition_since) = (Instant::now(), None);
     loop {
-        let providers = read::<Providers>(client, "/v1/providers?hosts=true")?.into_iter();
+        let providers = read::<Providers>(
+            client,
+            &ops::LIST_PROVIDERS.query(&ProviderQuery {
+                hosts: true,
+                ..Default::default()
+            }),
+        )?
+        .into_iter();
         let mut waiting = Vec::from_iter(providers.flat_map(|list| list.providers).filter(|provider| {
             provider.command.is_some()
                 && provider
@@ -34,7 +43,14 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
             mut conditions,
             unanswered,
             ..
-        } = read(client, "/v1/conditions?hosts=true")?.unwrap_or_default();
+        } = read(
+            client,
+            &ops::LIST_CONDITIONS.query(&ConditionQuery {
+                hosts: true,
+                ..Default::default()
+            }),
+        )?
+        .unwrap_or_default();
         let is_of_actor = |condition: &Condition| {
             matches!(
                 condition.kind,
@@ -105,8 +121,8 @@ pub(crate) fn check_app(client: &AdminClient, app: &str) -> Result<(), Failure> 
 }
 
 /// Returns `None` if the host refuses the query, as hosts of older versions may.
-fn read<T: DeserializeOwned>(client: &AdminClient, path: &str) -> Result<Option<T>, Failure> {
-    match client.get_with_retries(path) {
+fn read<T: DeserializeOwned>(client: &AdminClient, request: &ApiRequest<T>) -> Result<Option<T>, Failure> {
+    match client.get_with_retries(request) {
         Err(failure) if failure.exit == Exit::Input => Ok(None),
         answer => answer.map(Some).map_err(|failure| unconfirmed(&failure)),
     }

@@ -1,7 +1,6 @@
 //! `weft link`: changes the target of an actor's import at run time.
 
-use http::Method;
-use weft_api::{DeleteLink, LinkTo, PutLink};
+use weft_api::{DeleteLink, LinkTo, PutLink, ops};
 use weft_compose::{AllowPattern, LinkKey};
 
 use super::apply::show;
@@ -113,7 +112,7 @@ pub(crate) fn run(link: &Link, output: Output) -> Result<(), Failure> {
                 to,
                 by: None,
             };
-            put.host.client()?.send(Method::PUT, "/v1/links", &body)?
+            put.host.client()?.send(&ops::PUT_LINK.body(&body))?
         }
         Command::Delete(delete) => {
             let body = DeleteLink {
@@ -121,7 +120,7 @@ pub(crate) fn run(link: &Link, output: Output) -> Result<(), Failure> {
                 interface: delete.named.key(&delete.interface)?,
                 by: None,
             };
-            delete.host.client()?.send(Method::DELETE, "/v1/links", &body)?
+            delete.host.client()?.send(&ops::DELETE_LINK.body(&body))?
         }
     };
     show(&changed, output)

@@ -1,6 +1,6 @@
 //! Checks what a leader of Weft 0.3 would accept without a word, although older hosts ignore it.
 
-use weft_api::Hosts;
+use weft_api::{Hosts, ops};
 use weft_compose::release::Release;
 use weft_control_plane::config::Deployment;
 use weft_runtime::artifact::files::entries;
@@ -23,7 +23,7 @@ pub(super) fn check(client: &AdminClient, deployment: &Deployment) -> Result<(),
         return Ok(());
     }
     // A client that may not list the hosts relies on the leader.
-    let Hosts { hosts, .. } = client.get("/v1/hosts").unwrap_or_default();
+    let Hosts { hosts, .. } = client.send(&ops::LIST_HOSTS.request()).unwrap_or_default();
     let Some(older) = hosts.iter().find(|host| {
         host.lattice.as_ref().is_none_or(|lattice| lattice.controller)
             && Release::of_version(&host.version).is_some_and(|release| release < Release::V0_4)

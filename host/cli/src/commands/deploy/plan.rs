@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use http::Method;
 use serde_json::json;
-use weft_api::{Changed, Rehearsal, Rehearse};
+use weft_api::{Changed, Rehearsal, Rehearse, ops};
 
 use super::apply;
 use crate::app::overrides::Overrides;
@@ -54,7 +54,7 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     } = apply::prepare(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
     request.dry_run = true;
     request.break_callers = plan.break_callers;
-    let planning = || client.send(Method::POST, "/v1/deploy", &request);
+    let planning = || client.send(&ops::DEPLOY.body(&request));
     let mut answer: Answer<Changed> = with_progress("planning", output, planning)
         .map_err(|failure| source.locate(failure, &request.manifest))?;
     let planned = answer.read()?;
@@ -63,7 +63,7 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
         Output::Text if planned.changed => show(&planned)?,
         Output::Text => print("no changes")?,
     }
-    let rehearsing = || client.send(Method::POST, "/v1/rehearse", &Rehearse { deploy: request });
+    let rehearsing = || client.send(&ops::REHEARSE.body(&Rehearse { deploy: request }));
     let rehearsal: Option<Rehearsal> = plan
         .rehearse
         .then(|| with_progress("rehearsing", output, rehearsing))

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
+use weft_api::ops;
 use weft_compose::mount::Mount;
 use weft_engine::component::ComponentBytes;
 
@@ -70,8 +71,7 @@ pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
 
 /// Sends a component to the host, unless the host already has it.
 pub(crate) fn send(client: &AdminClient, component: ComponentBytes, output: Output) -> Result<(), Failure> {
-    let path = format!("/v1/artifacts/{}", component.digest);
-    if client.has(&path)? {
+    if client.has(&ops::HAS_ARTIFACT.request().at(component.digest))? {
         return Ok(());
     }
     let what = format!(
@@ -79,7 +79,10 @@ pub(crate) fn send(client: &AdminClient, component: ComponentBytes, output: Outp
         component.path.display(),
         show_bytes(component.bytes.len() as u64)
     );
-    let pushed = with_progress(&what, output, || client.put(&path, component.bytes.into()));
+    let upload = ops::PUT_ARTIFACT
+        .component(component.bytes.into())
+        .at(component.digest);
+    let pushed = with_progress(&what, output, || client.put(&upload));
     pushed.map(drop).map_err(|failure| {
         let text = format!("failed to push {}: {}", component.path.display(), failure.message);
         Failure::text(failure.exit, text)

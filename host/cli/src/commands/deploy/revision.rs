@@ -1,10 +1,9 @@
 //! `weft history` and `weft rollback`: the revisions of an app.
 
-use http::Method;
-use weft_api::{Changed, Revision, Revisions, RollBack};
+use weft_api::{ByName, Changed, Revision, Revisions, RollBack, ops};
 
 use super::{apply, plan};
-use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::client::admin::{Answer, HostArgs};
 use crate::client::applied::wait_until_applied;
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, with_progress};
@@ -59,8 +58,8 @@ const REVISIONS: &[Column<Revision>] = &[
 ];
 
 pub(crate) fn history(history: &History, output: Output) -> Result<(), Failure> {
-    let path = format!("/v1/revisions?name={}", percent_encoded(&history.app));
-    let answer: Answer<Revisions> = history.host.client()?.get_state(&path)?;
+    let request = ops::LIST_REVISIONS.query(&ByName::new(&history.app));
+    let answer: Answer<Revisions> = history.host.client()?.get_state(&request)?;
     match output {
         Output::Json => print_json(&answer.json),
         Output::Text => print(&table(REVISIONS, &answer.read()?.revisions)),
@@ -76,7 +75,7 @@ pub(crate) fn roll_back(rollback: &Rollback, output: Output) -> Result<(), Failu
         dry_run: rollback.dry_run,
         break_callers: rollback.break_callers,
     };
-    let rolling = || client.send(Method::POST, "/v1/rollback", &request);
+    let rolling = || client.send(&ops::ROLL_BACK.body(&request));
     let changed: Answer<Changed> = with_progress("rolling back", output, rolling)?;
     match changed.read()? {
         planned if planned.difference.is_some() && planned.changed && output == Output::Text => {

@@ -3,12 +3,13 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use http::Method;
-use weft_api::{ChangeRollout, Revisions, Rollout, RolloutAction, Rollouts, StartedRollout};
+use weft_api::{
+    ByName, ChangeRollout, Revisions, Rollout, RolloutAction, RolloutQuery, Rollouts, StartedRollout, ops,
+};
 use weft_compose::rollout::Phase;
 
 use super::apply;
-use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
+use crate::client::admin::{AdminClient, HostArgs};
 use crate::client::applied::wait_until_applied;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
@@ -75,16 +76,15 @@ pub(crate) fn run(args: &RolloutArgs, output: Output) -> Result<(), Failure> {
         action,
         by: None,
     };
-    apply::show(
-        &host.client()?.send(Method::POST, "/v1/rollouts", &request)?,
-        output,
-    )
+    apply::show(&host.client()?.send(&ops::CHANGE_ROLLOUT.body(&request))?, output)
 }
 
 fn status(App { app, host }: &App, output: Output) -> Result<(), Failure> {
     let client = host.client()?;
-    let Rollouts { index, mut rollouts } =
-        client.get(&format!("/v1/rollouts?name={}", percent_encoded(app)))?;
+    let Rollouts { index, mut rollouts } = client.send(&ops::LIST_ROLLOUTS.query(&RolloutQuery {
+        name: Some(app.to_string()),
+        ..Default::default()
+    }))?;
     let Some(Rollout { app, revision, .. }) = rollouts.pop() else {
         return Err(Failure::text(
             Exit::Input,
@@ -123,14 +123,18 @@ pub(crate) fn follow(
     let mut shows_rehearsal = output == Output::Text;
     let promoted_by = loop {
         sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX));
-        let mut known: Rollouts = client.get_with_retries(&format!("/v1/rollouts?hosts=true&name={app}"))?;
+        let mut known: Rollouts = client.get_with_retries(&ops::LIST_ROLLOUTS.query(&RolloutQuery {
+            hosts: true,
+            name: Some(app.to_string()),
+            ..Default::default()
+        }))?;
         let rollout = match known.rollouts.pop() {
             Some(rollout) if rollout.revision == *revision => rollout,
             // The host that answers has not applied the start yet.
             _ if known.index < index => continue,
             _ => {
                 let Revisions { revisions, .. } =
-                    client.get_with_retries(&format!("/v1/revisions?name={app}"))?;
+                    client.get_with_retries(&ops::LIST_REVISIONS.query(&ByName::new(app)))?;
                 if revisions.iter().any(|deployed| deployed.revision == *revision) {
                     break known.index;
                 }

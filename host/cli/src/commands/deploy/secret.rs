@@ -4,14 +4,13 @@ use std::fs::File;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use http::Method;
 use serde_json::json;
-use weft_api::{DeleteSecret, PutSecret, Secrets};
+use weft_api::{DeleteSecret, PutSecret, Secrets, ops};
 use weft_compose::SecretName;
 use weft_compose::name::DEFAULT_NAMESPACE;
 use weft_control_plane::data;
 use weft_os::files::make_folder;
-use weft_secrets::{Context, KeyFileError, Keyring, Recipient, Secret};
+use weft_secrets::{Context, Keyring, Recipient, Secret};
 
 use super::apply::show;
 use crate::client::admin::{AdminClient, Answer, HostArgs};
@@ -130,12 +129,6 @@ impl KeyFile {
     }
 }
 
-impl From<KeyFileError> for Failure {
-    fn from(error: KeyFileError) -> Self {
-        Self::new(Exit::Environment, &error)
-    }
-}
-
 pub(crate) fn run(secret: SecretArgs, output: Output) -> Result<(), Failure> {
     match secret.command {
         Command::Put(command) => put(&command, output),
@@ -145,10 +138,7 @@ pub(crate) fn run(secret: SecretArgs, output: Output) -> Result<(), Failure> {
         ),
         Command::Delete { name, host } => {
             let body = DeleteSecret { name, by: None };
-            show(
-                &host.client()?.send(Method::DELETE, "/v1/secrets", &body)?,
-                output,
-            )
+            show(&host.client()?.send(&ops::DELETE_SECRET.body(&body))?, output)
         }
         Command::Key {
             command: KeyCommand::New(file),
@@ -160,7 +150,7 @@ pub(crate) fn run(secret: SecretArgs, output: Output) -> Result<(), Failure> {
             command: KeyCommand::Show(file),
         } => key(&Keyring::read(&file.path())?, &file, output),
         Command::Reseal { host } => {
-            let resealed = host.client()?.send(Method::POST, "/v1/secrets/reseal", &())?;
+            let resealed = host.client()?.send(&ops::RESEAL_SECRETS.request())?;
             show(&resealed, output)
         }
     }
@@ -186,7 +176,7 @@ pub(crate) fn store(
     recipient: Option<&Recipient>,
     by: Option<&str>,
 ) -> Result<Answer<weft_api::Changed>, Failure> {
-    let known: Secrets = client.get("/v1/secrets")?;
+    let known: Secrets = client.send(&ops::LIST_SECRETS.request())?;
     let (name, version) = next(name, client.namespace().unwrap_or(DEFAULT_NAMESPACE), &known)?;
     let recipient = match recipient {
         Some(recipient) => recipient.clone(),
@@ -206,7 +196,7 @@ pub(crate) fn store(
         sealed: sealed.text,
         by: by.map(str::to_owned),
     };
-    client.send(Method::PUT, "/v1/secrets", &body)
+    client.send(&ops::PUT_SECRET.body(&body))
 }
 
 fn read(put: &Put) -> Result<Secret, Failure> {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use http::Method;
-use weft_api::{Call, Called};
+use weft_api::{Call, Called, ops};
 use weft_compose::InterfacePattern;
 
 use crate::args::duration;
@@ -58,7 +57,7 @@ pub(crate) fn run(call: &CallArgs, output: Output) -> Result<(), Failure> {
             .timeout
             .map(|timeout| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX)),
     };
-    let called: Answer<Called> = call.host.client()?.send(Method::POST, "/v1/call", &body)?;
+    let called: Answer<Called> = call.host.client()?.send(&ops::CALL.body(&body))?;
     match output {
         Output::Json => print_json(&called.json),
         // A function without a result prints nothing.

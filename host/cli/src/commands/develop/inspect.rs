@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use weft_api::{Provider, Providers};
+use weft_api::{Provider, Providers, ops};
 use weft_compose::Capability;
 use weft_engine::component::ComponentBytes;
 use weft_engine::component::description::Description;
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
     }
     let mut inspection = inspect(&component).map_err(|reason| unreadable(&args.file, &reason))?;
     if let Some(host) = HostArgs::named(args.data.as_ref(), &args.lattice) {
-        let known: Providers = host.client()?.get("/v1/providers")?;
+        let known: Providers = host.client()?.send(&ops::LIST_PROVIDERS.request())?;
         for import in &mut inspection.imports {
             let only = only_backend(&import.name);
             import.providers = import

@@ -21,6 +21,7 @@ use http::{Method, Request, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::OnceCell;
+use weft_api::ops;
 use weft_api::problems::Problems;
 use weft_control_plane::shutdown::Signals;
 use weft_host::admin::transport::problem::Problem;
@@ -62,7 +63,7 @@ struct Upstream {
 pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
     let client = args.host.client()?;
     // A wrong address or token fails here, not in the browser.
-    client.get::<serde::de::IgnoredAny>("/v1/conditions")?;
+    client.bytes(&ops::LIST_CONDITIONS.request())?;
     let AdminClient {
         endpoint, runtime, ..
     } = client;
@@ -89,8 +90,14 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
                 "/v1/{*path}",
                 get(pass_on).post(pass_on).with_state(upstream.clone()),
             )
-            .route("/v1/problems", get(problems).with_state(upstream.clone()))
-            .route("/v1/cordons", put(pass_on).delete(pass_on).with_state(upstream))
+            .route(
+                ops::LIST_PROBLEMS.path,
+                get(problems).with_state(upstream.clone()),
+            )
+            .route(
+                ops::PUT_CORDON.path,
+                put(pass_on).delete(pass_on).with_state(upstream),
+            )
             .route_layer(from_fn_with_state(access.clone(), access::require_session))
             .route("/session", post(access::sign_in).with_state(access.clone()))
             .fallback(get(files::serve))

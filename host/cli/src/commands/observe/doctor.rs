@@ -2,8 +2,8 @@
 //! a lattice.
 
 use serde_json::json;
-use weft_api::Diagnostics;
 use weft_api::problems::{LatticeProblem, ProblemKind, Problems};
+use weft_api::{Diagnostics, ops};
 use weft_engine::engine::Engine;
 use weft_engine::system::{SystemFacts, raise_open_files};
 
@@ -136,7 +136,7 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
 /// Checks the environment of all hosts, and collects their current problems.
 fn check(host: &HostArgs) -> Result<(Diagnostics, Problems), Failure> {
     let client = host.client()?;
-    Ok((client.get("/v1/diagnostics")?, client.problems()?))
+    Ok((client.send(&ops::GET_DIAGNOSTICS.request())?, client.problems()?))
 }
 
 /// The problems that have not ended, except for the findings, which the report lists separately.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use weft_api::{Event, Events};
+use weft_api::{Event, EventQuery, Events, ops};
 
-use crate::client::admin::{HostArgs, percent_encoded};
+use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_line, print_stderr};
 use crate::table::{moment, or_dash, sender, text};
@@ -33,12 +33,14 @@ pub(crate) struct EventsArgs {
 
 pub(crate) fn run(args: &EventsArgs, output: Output) -> Result<(), Failure> {
     let client = args.host.client()?;
-    let name = args
-        .app
-        .as_ref()
-        .map(|app| format!("&name={}", percent_encoded(app)))
-        .unwrap_or_default();
-    let mut known: Events = client.get(&format!("/v1/events?tail={}{name}", args.tail))?;
+    let query = |after, tail| {
+        ops::LIST_EVENTS.query(&EventQuery {
+            name: args.app.clone(),
+            after,
+            tail,
+        })
+    };
+    let mut known: Events = client.send(&query(None, Some(args.tail)))?;
     if known.events.is_empty() && !args.follow && output == Output::Text {
         print_stderr("no events");
     }
@@ -51,7 +53,7 @@ pub(crate) fn run(args: &EventsArgs, output: Output) -> Result<(), Failure> {
             }
             _ => return Ok(()),
         }
-        known = client.get_with_retries(&format!("/v1/events?after={}{name}", known.index))?;
+        known = client.get_with_retries(&query(Some(known.index), None))?;
     }
 }
 

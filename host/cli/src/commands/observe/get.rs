@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
 use weft_api::{
-    Actor, Actors, App, Apps, Artifact, Artifacts, Capacity, Condition, Conditions, Controller, Controllers,
-    DeadMessageQuery, DeployedManifest, Host, Hosts, InjectedFaults, JobQuery, Link, Links, Provider,
-    Providers, Quota, Quotas, Rollouts, Schedules, Secret, Secrets, Seen, Subscription, Subscriptions,
-    Tokens, TracesQuery, Watch, Watches,
+    Actor, ApiRequest, App, AppQuery, Artifact, ArtifactQuery, ByName, CapacityQuery, Condition,
+    ConditionQuery, Controller, Controllers, DeadMessageQuery, DeployedManifest, Empty, Host, JobQuery, Link,
+    ManifestQuery, Op, Provider, ProviderQuery, Quota, RolloutQuery, Secret, Seen, Subscription, TracesQuery,
+    Watch, ops,
 };
 use weft_compose::LinkTarget;
 
 use crate::args::show_bytes;
-use crate::client::admin::{Answer, HostArgs, percent_encoded};
+use crate::client::admin::{Answer, HostArgs};
 use crate::commands::operate::provider::progress;
 use crate::commands::operate::{fault, jobs, policy};
 use crate::failure::{Exit, Failure};
@@ -175,48 +175,13 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
     if get.manifest {
         return manifest(get, output);
     }
-    let (traces, messages) = (
-        get.kind == Kind::Traces,
-        matches!(get.kind, Kind::Messages | Kind::Jobs),
-    );
-    for (is_given, fits, flags) in [
-        (
-            get.failed,
-            traces || get.kind == Kind::Recordings,
-            "--failed applies only to `weft get traces` and `weft get recordings`",
-        ),
-        (
-            get.over.is_some(),
-            traces,
-            "--over applies only to `weft get traces`",
-        ),
-        (get.control, traces, "--control applies only to `weft get traces`"),
-        (
-            get.dead || get.payloads,
-            messages,
-            "--dead and --payloads apply only to `weft get messages` and `weft get jobs`",
-        ),
-        (
-            get.state.is_some(),
-            get.kind == Kind::Jobs,
-            "--state applies only to `weft get jobs`",
-        ),
-        (
-            get.actor.is_some(),
-            traces || messages,
-            "--actor applies only to `weft get traces`, `weft get messages` and `weft get jobs`",
-        ),
-        (
-            get.limit.is_some(),
-            traces || messages || get.kind == Kind::Recordings,
-            "--limit applies only to traces, recordings, messages and jobs",
-        ),
-    ] {
-        if is_given && !fits {
-            return Err(Failure::text(Exit::Usage, flags));
-        }
-    }
-    let (actor, limit) = (get.actor.clone().or(get.name.clone()), get.limit);
+    check_flags(get)?;
+
+    let lister = Lister { get, output };
+    let name = get.name.clone();
+    let actor = get.actor.clone().or(name.clone());
+    let limit = get.limit;
+
     match get.kind {
         Kind::Traces => {
             let over_us = get
@@ -255,90 +220,147 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             };
             jobs::list(&get.host, &query, output)
         }
-        Kind::Faults => list(get, output, "faults", fault::COLUMNS, |list: InjectedFaults| {
-            list.faults
-        }),
-        Kind::Apps => list(get, output, "apps", APPS, |list: Apps| list.apps),
-        Kind::Routes => routes::list(get, output),
-        Kind::Actors => list(get, output, "actors", ACTORS, |list: Actors| list.actors),
-        Kind::Providers => list(get, output, "providers", PROVIDERS, |list: Providers| {
-            list.providers
-        }),
-        Kind::Links => list(get, output, "links", LINKS, |list: Links| list.links),
-        Kind::Subscriptions => list(
-            get,
-            output,
-            "subscriptions",
-            SUBSCRIPTIONS,
-            |list: Subscriptions| list.subscriptions,
+        Kind::Faults => lister.by_name(ops::LIST_FAULTS, fault::COLUMNS, |list| list.faults),
+        Kind::Apps => lister.print(
+            ops::LIST_APPS.query(&AppQuery { name, hosts: true }),
+            APPS,
+            |list| list.apps,
         ),
-        Kind::Watches => list(get, output, "watches", WATCHES, |list: Watches| list.watches),
-        Kind::Hosts => list(get, output, "hosts", HOSTS, |list: Hosts| {
+        Kind::Routes => routes::list(get, output),
+        Kind::Actors => lister.by_name(ops::LIST_ACTORS, ACTORS, |list| list.actors),
+        Kind::Providers => lister.print(
+            ops::LIST_PROVIDERS.query(&ProviderQuery { name, hosts: true }),
+            PROVIDERS,
+            |list| list.providers,
+        ),
+        Kind::Links => lister.by_name(ops::LIST_LINKS, LINKS, |list| list.links),
+        Kind::Subscriptions => {
+            lister.by_name(ops::LIST_SUBSCRIPTIONS, SUBSCRIPTIONS, |list| list.subscriptions)
+        }
+        Kind::Watches => lister.by_name(ops::LIST_WATCHES, WATCHES, |list| list.watches),
+        Kind::Hosts => lister.by_name(ops::LIST_HOSTS, HOSTS, |list| {
             list.hosts.iter().for_each(print_fault);
             list.hosts
                 .into_iter()
                 .chain(list.gone.into_iter().map(lifecycle::gone_host))
                 .collect()
         }),
-        Kind::Controllers => list(get, output, "controllers", CONTROLLERS, |list: Controllers| {
-            let faults = list
-                .controllers
-                .iter()
-                .filter_map(|controller| controller.fault.as_deref());
-            faults.for_each(print_stderr);
-            match &list.leader {
-                Some(_) if list.may_fail == 0 => {
-                    print_stderr("changes will be blocked if one more controller fails")
-                }
-                Some(_) if list.may_fail == 1 => {
-                    print_stderr("changes stay possible if 1 more controller fails")
-                }
-                Some(_) => print_stderr(&format!(
-                    "changes stay possible if {} more controllers fail",
-                    list.may_fail
-                )),
-                None if list.controllers.is_empty() => print_stderr(
-                    "the controllers have no leader, so changes are blocked. A new lattice first waits for the number \
-                     of controllers that --bootstrap-expect sets",
-                ),
-                None => print_stderr(
-                    "no majority of the controllers can be reached: changes are blocked until enough of them are \
-                     running and reachable; `weft get conditions` says whether NATS is the cause; only if they are \
-                     permanently lost, see `weft controller recover --help`",
-                ),
-            }
+        Kind::Controllers => lister.print(ops::LIST_CONTROLLERS.request(), CONTROLLERS, |list| {
+            print_tolerance(&list);
             list.controllers
         }),
-        Kind::Secrets => list(get, output, "secrets", SECRETS, |list: Secrets| list.secrets),
-        Kind::Policies => list(get, output, "policies", policy::COLUMNS, policy::rows),
-        Kind::Quotas => list(get, output, "quotas", QUOTAS, |list: Quotas| list.quotas),
-        Kind::Rollouts => list(get, output, "rollouts", lifecycle::ROLLOUTS, |list: Rollouts| {
-            list.rollouts
-        }),
-        Kind::Schedules => list(
-            get,
-            output,
-            "schedules",
-            lifecycle::SCHEDULES,
-            |list: Schedules| list.schedules,
+        Kind::Secrets => lister.by_name(ops::LIST_SECRETS, SECRETS, |list| list.secrets),
+        Kind::Policies => lister.by_name(ops::LIST_POLICIES, policy::COLUMNS, policy::rows),
+        Kind::Quotas => lister.by_name(ops::LIST_QUOTAS, QUOTAS, |list| list.quotas),
+        Kind::Rollouts => lister.print(
+            ops::LIST_ROLLOUTS.query(&RolloutQuery {
+                name,
+                hosts: true,
+                active: false,
+            }),
+            lifecycle::ROLLOUTS,
+            |list| list.rollouts,
         ),
-        Kind::Tokens => list(get, output, "tokens", lifecycle::TOKENS, |list: Tokens| {
-            list.tokens
-        }),
-        Kind::Capacity => list(get, output, "capacity", lifecycle::REGIONS, |list: Capacity| {
-            let regions = list.regions.into_iter();
-            regions
-                .filter(|(region, _)| get.name.as_ref().is_none_or(|name| name == region))
-                .collect()
-        }),
-        Kind::Artifacts => list(get, output, "artifacts", ARTIFACTS, |list: Artifacts| {
-            print_unanswered(&list.unanswered, "components");
-            list.artifacts
-        }),
-        Kind::Conditions => list(get, output, "conditions", CONDITIONS, |list: Conditions| {
-            print_unanswered(&list.unanswered, "conditions");
-            list.conditions
-        }),
+        Kind::Schedules => lister.by_name(ops::LIST_SCHEDULES, lifecycle::SCHEDULES, |list| list.schedules),
+        Kind::Tokens => lister.by_name(ops::LIST_TOKENS, lifecycle::TOKENS, |list| list.tokens),
+        Kind::Capacity => lister.print(
+            ops::GET_CAPACITY.query(&CapacityQuery { target: get.target }),
+            lifecycle::REGIONS,
+            |list| {
+                let regions = list.regions.into_iter();
+                regions
+                    .filter(|(region, _)| get.name.as_ref().is_none_or(|name| name == region))
+                    .collect()
+            },
+        ),
+        Kind::Artifacts => lister.print(
+            ops::LIST_ARTIFACTS.query(&ArtifactQuery { name, hosts: true }),
+            ARTIFACTS,
+            |list| {
+                print_unanswered(&list.unanswered, "components");
+                list.artifacts
+            },
+        ),
+        Kind::Conditions => lister.print(
+            ops::LIST_CONDITIONS.query(&ConditionQuery { name, hosts: true }),
+            CONDITIONS,
+            |list| {
+                print_unanswered(&list.unanswered, "conditions");
+                list.conditions
+            },
+        ),
+    }
+}
+
+/// Refuses the flags that do not apply to the kind.
+fn check_flags(get: &Get) -> Result<(), Failure> {
+    let traces = get.kind == Kind::Traces;
+    let messages = matches!(get.kind, Kind::Messages | Kind::Jobs);
+
+    for (is_given, fits, flags) in [
+        (
+            get.failed,
+            traces || get.kind == Kind::Recordings,
+            "--failed applies only to `weft get traces` and `weft get recordings`",
+        ),
+        (
+            get.over.is_some(),
+            traces,
+            "--over applies only to `weft get traces`",
+        ),
+        (get.control, traces, "--control applies only to `weft get traces`"),
+        (
+            get.dead || get.payloads,
+            messages,
+            "--dead and --payloads apply only to `weft get messages` and `weft get jobs`",
+        ),
+        (
+            get.state.is_some(),
+            get.kind == Kind::Jobs,
+            "--state applies only to `weft get jobs`",
+        ),
+        (
+            get.actor.is_some(),
+            traces || messages,
+            "--actor applies only to `weft get traces`, `weft get messages` and `weft get jobs`",
+        ),
+        (
+            get.limit.is_some(),
+            traces || messages || get.kind == Kind::Recordings,
+            "--limit applies only to traces, recordings, messages and jobs",
+        ),
+    ] {
+        if is_given && !fits {
+            return Err(Failure::text(Exit::Usage, flags));
+        }
+    }
+    Ok(())
+}
+
+/// Prints the faults of the controllers, and how many more may fail.
+fn print_tolerance(list: &Controllers) {
+    let faults = list
+        .controllers
+        .iter()
+        .filter_map(|controller| controller.fault.as_deref());
+    faults.for_each(print_stderr);
+
+    match &list.leader {
+        Some(_) if list.may_fail == 0 => print_stderr("changes will be blocked if one more controller fails"),
+        Some(_) if list.may_fail == 1 => print_stderr("changes stay possible if 1 more controller fails"),
+        Some(_) => print_stderr(&format!(
+            "changes stay possible if {} more controllers fail",
+            list.may_fail
+        )),
+        None if list.controllers.is_empty() => print_stderr(
+            "the controllers have no leader, so changes are blocked. A new lattice first waits for the number \
+             of controllers that --bootstrap-expect sets",
+        ),
+        None => print_stderr(
+            "no majority of the controllers can be reached: changes are blocked until enough of them are \
+             running and reachable; `weft get conditions` says whether NATS is the cause; only if they are \
+             permanently lost, see `weft controller recover --help`",
+        ),
     }
 }
 
@@ -348,46 +370,50 @@ fn manifest(get: &Get, output: Output) -> Result<(), Failure> {
         let text = "--manifest is for an app: use `weft get app NAME --manifest`";
         return Err(Failure::text(Exit::Usage, text));
     };
-    let revision = get
-        .revision
-        .map_or_else(String::new, |revision| format!("&revision={revision}"));
-    let path = format!("/v1/manifest?name={}{revision}", percent_encoded(name));
-    let answer: Answer<DeployedManifest> = get.host.client()?.get_state(&path)?;
+    let request = ops::GET_MANIFEST.query(&ManifestQuery {
+        name: name.clone(),
+        revision: get.revision,
+    });
+    let answer: Answer<DeployedManifest> = get.host.client()?.get_state(&request)?;
     match output {
         Output::Json => print_json(&answer.json),
         Output::Text => print_verbatim(answer.read()?.manifest.trim_end()),
     }
 }
 
-/// Prints the list that the host returns for `kind`, as JSON or as a table of its items.
-fn list<L: DeserializeOwned, T>(
-    get: &Get,
+/// Prints the lists of one `weft get`.
+struct Lister<'a> {
+    get: &'a Get,
     output: Output,
-    kind: &str,
-    columns: &[Column<T>],
-    items: impl FnOnce(L) -> Vec<T>,
-) -> Result<(), Failure> {
-    let mut query = Vec::new();
-    let of_hosts = matches!(
-        get.kind,
-        Kind::Apps | Kind::Artifacts | Kind::Conditions | Kind::Providers | Kind::Rollouts
-    );
-    query.extend(of_hosts.then(|| "hosts=true".to_owned()));
-    query.extend(get.target.map(|target| format!("target={target}")));
-    query.extend(
-        get.name
-            .as_ref()
-            .map(|name| format!("name={}", percent_encoded(name))),
-    );
-    let query = match query.as_slice() {
-        [] => String::new(),
-        parts => format!("?{}", parts.join("&")),
-    };
-    let answer: Answer<L> = get.host.client()?.get_state(&format!("/v1/{kind}{query}"))?;
-    if output == Output::Json {
-        return print_json(&answer.json);
+}
+
+impl Lister<'_> {
+    /// Prints the list that the host returns, as JSON or as a table of its items.
+    fn print<L: DeserializeOwned, T>(
+        &self,
+        request: ApiRequest<L>,
+        columns: &[Column<T>],
+        items: impl FnOnce(L) -> Vec<T>,
+    ) -> Result<(), Failure> {
+        let answer: Answer<L> = self.get.host.client()?.get_state(&request)?;
+        if self.output == Output::Json {
+            return print_json(&answer.json);
+        }
+
+        let kind = clap::ValueEnum::to_possible_value(&self.get.kind).unwrap_or_default();
+        print_table(kind.get_name(), columns, &items(answer.read()?))
     }
-    print_table(kind, columns, &items(answer.read()?))
+
+    /// Like [`Self::print`], for a list whose only filter is the name.
+    fn by_name<L: DeserializeOwned, T>(
+        &self,
+        op: Op<ByName, Empty, L>,
+        columns: &[Column<T>],
+        items: impl FnOnce(L) -> Vec<T>,
+    ) -> Result<(), Failure> {
+        let name = self.get.name.clone();
+        self.print(op.query(&ByName { name }), columns, items)
+    }
 }
 
 /// Prints why a host has no connection to its lattice.

@@ -7,8 +7,7 @@ use std::io::IsTerminal as _;
 use jiff::Timestamp;
 use serde_json::Value;
 use tracing::Level;
-use weft_api::LogQuery;
-use weft_host::admin::with_query;
+use weft_api::{LogQuery, ops};
 
 use self::reader::Reader;
 use super::trace;
@@ -68,9 +67,9 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         hosts: args.host.is_none()
             && (args.asked.is_over_nats() || args.invocation.is_some() || args.provider.is_some()),
     };
-    let (client, path, is_terminal) = (
+    let (client, request, is_terminal) = (
         args.asked.client()?,
-        with_query("/v1/logs", &query),
+        ops::READ_LOGS.query(&query),
         std::io::stdout().is_terminal(),
     );
     let formatted = |line: &str| match output {
@@ -88,7 +87,7 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         return reader.follow(|line| print_line(&formatted(line)));
     };
     let (trace, mut lines) = (trace::gather(&client, id)?, Vec::new());
-    client.lines(&path, |line| {
+    client.lines(&request, |line| {
         let fields: Value = serde_json::from_str(line).unwrap_or_default();
         // Filter here, because a host of an older version sends all its lines. Lines with the target `weft` report
         // missing logs.

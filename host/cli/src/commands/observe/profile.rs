@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use weft_api::ops;
 use weft_api::{Profile, ProfileQuery};
 use weft_compose::name::label_from;
-use weft_host::admin::with_query;
 
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
@@ -43,17 +43,14 @@ pub(crate) struct ProfileArgs {
 
 pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
     let (client, actor, mut profile) = (args.host.client()?, &args.actor, Profile::default());
-    let path = with_query(
-        "/v1/profile",
-        &ProfileQuery {
-            actor: actor.clone(),
-            local: false,
-        },
-    );
+    let request = ops::SAMPLE_PROFILE.query(&ProfileQuery {
+        actor: actor.clone(),
+        local: false,
+    });
     with_progress(
         &format!("sampling {actor} for {} s", args.seconds),
         output,
-        || (0..args.seconds).try_for_each(|_| client.get(&path).map(|second| profile.merge(second))),
+        || (0..args.seconds).try_for_each(|_| client.send(&request).map(|second| profile.merge(second))),
     )?;
     let samples: u64 = profile.stacks.values().sum();
     if output == Output::Text {

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use weft_api::ops;
 use weft_api::{SpiedCall, SpyQuery};
-use weft_host::admin::with_query;
 use weft_observability::trace::service_name;
 
 use crate::client::admin::HostArgs;
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &SpyArgs, output: Output) -> Result<(), Failure> {
     };
     let mut left = args.count.map_or(u64::MAX, u64::from);
     let started = Instant::now();
-    let read = args.host.client()?.lines(&with_query("/v1/spy", &query), |line| {
+    let read = args.host.client()?.lines(&ops::SPY.query(&query), |line| {
         let Ok(call) = serde_json::from_str::<SpiedCall>(line) else {
             let notice: Value = serde_json::from_str(line).unwrap_or_default();
             print_stderr(&text(

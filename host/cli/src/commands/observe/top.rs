@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event;
 use weft_api::problems::ProblemKind;
-use weft_api::{Stats, StatsQuery};
-use weft_host::admin::with_query;
+use weft_api::{Stats, StatsQuery, ops};
 
 use self::screen::Screen;
 use self::table::{Sort, View};
@@ -68,10 +67,10 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
         ..StatsQuery::default()
     };
     if output == Output::Json {
-        return print_json(&client.get::<Stats>(&with_query("/v1/stats", &query))?);
+        return print_json(&client.send::<_, Stats>(&ops::GET_STATS.query(&query))?);
     }
     let fetch = move |query: &StatsQuery| -> Result<Report, Failure> {
-        let stats: Stats = client.get(&with_query("/v1/stats", query))?;
+        let stats: Stats = client.send(&ops::GET_STATS.query(query))?;
         let found = client.problems()?;
         let is_current = |kind| !matches!(kind, ProblemKind::Advice | ProblemKind::Ended);
         let current = found.problems.iter().filter(|problem| is_current(problem.kind));

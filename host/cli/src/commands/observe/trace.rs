@@ -1,7 +1,7 @@
 //! `weft trace` and `weft get traces`: show the spans that the hosts keep in memory.
 
+use weft_api::ops;
 use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery};
-use weft_host::admin::with_query;
 use weft_observability::trace::service_name;
 
 use crate::client::admin::{AdminClient, HostArgs};
@@ -46,13 +46,10 @@ pub(crate) fn run(args: &TraceArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub(crate) fn gather(client: &AdminClient, id: &str) -> Result<Trace, Failure> {
-    client.get(&with_query(
-        "/v1/trace",
-        &TraceQuery {
-            id: id.to_owned(),
-            local: false,
-        },
-    ))
+    client.send(&ops::GET_TRACE.query(&TraceQuery {
+        id: id.to_owned(),
+        local: false,
+    }))
 }
 
 pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Result<(), Failure> {
@@ -68,7 +65,7 @@ pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Resu
         ("OUTCOME", |span| text(&span.outcome)),
         ("CAUSE", |span| or_dash(span.cause.as_deref().map(text))),
     ];
-    let listed: Traces = host.client()?.get(&with_query("/v1/traces", query))?;
+    let listed: Traces = host.client()?.send(&ops::LIST_TRACES.query(query))?;
     if output == Output::Json {
         return print_json(&listed);
     }

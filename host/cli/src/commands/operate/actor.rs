@@ -1,6 +1,6 @@
 //! `weft actor`: places actors on hosts.
 
-use http::Method;
+use weft_api::ops;
 use weft_compose::HostName;
 
 use crate::client::admin::HostArgs;
@@ -42,17 +42,14 @@ struct Placement {
 }
 
 pub(crate) fn run(actor: &Actor, output: Output) -> Result<(), Failure> {
-    let (method, placement) = match &actor.command {
-        Command::Place(placement) => (Method::PUT, placement),
-        Command::Unplace(placement) => (Method::DELETE, placement),
+    let (op, placement) = match &actor.command {
+        Command::Place(placement) => (ops::PUT_PLACEMENT, placement),
+        Command::Unplace(placement) => (ops::DELETE_PLACEMENT, placement),
     };
     let body = weft_api::Placement {
         actor: placement.actor.clone(),
         host: placement.name.clone(),
         by: None,
     };
-    show(
-        &placement.host.client()?.send(method, "/v1/placements", &body)?,
-        output,
-    )
+    show(&placement.host.client()?.send(&op.body(&body))?, output)
 }

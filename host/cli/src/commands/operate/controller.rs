@@ -6,9 +6,8 @@ mod backup;
 
 use std::path::{Path, PathBuf};
 
-use http::Method;
 use serde_json::json;
-use weft_api::{ControllerName, Controllers, ReplaceController, Reset, Restore, TakenOver};
+use weft_api::{ApiRequest, ControllerName, Controllers, ReplaceController, Reset, Restore, TakenOver, ops};
 use weft_control_plane::data::DataDir;
 use weft_control_plane::stored_records::{self, Source};
 
@@ -178,8 +177,8 @@ fn recover(folder: &Path, from: Option<RecordsFile>, output: Output) -> Result<(
 }
 
 /// Sends a change to the set of controllers, and prints the resulting controllers.
-fn change(host: &HostArgs, path: &str, body: &impl serde::Serialize, output: Output) -> Result<(), Failure> {
-    let changed: Answer<Controllers> = host.client()?.send(Method::POST, path, body)?;
+fn change(host: &HostArgs, request: &ApiRequest<Controllers>, output: Output) -> Result<(), Failure> {
+    let changed: Answer<Controllers> = host.client()?.send(request)?;
     if output == Output::Json {
         return print_json(&changed.json);
     }
@@ -201,28 +200,28 @@ pub(crate) fn run(controller: &Controller, output: Output) -> Result<(), Failure
             let (name, by) = (name.clone(), by.clone());
             return change(
                 host,
-                "/v1/controllers/replace",
-                &ReplaceController { name, by },
+                &ops::REPLACE_CONTROLLER.body(&ReplaceController { name, by }),
                 output,
             );
         }
         Command::Recover { data, from } => return recover(data, *from, output),
         Command::Remove { name, host } => {
             let name = name.clone();
-            return change(host, "/v1/controllers/remove", &ControllerName { name }, output);
+            return change(
+                host,
+                &ops::REMOVE_CONTROLLER.body(&ControllerName { name }),
+                output,
+            );
         }
         Command::Transfer { name, host } => {
             let name = name.clone();
-            return change(host, "/v1/controllers/transfer", &ControllerName { name }, output);
+            return change(host, &ops::TRANSFER_LEAD.body(&ControllerName { name }), output);
         }
         Command::Restore { from, host } => {
             let body = Restore { from: from.clone() };
-            host.client()?
-                .send(Method::POST, "/v1/controller/restore", &body)?
+            host.client()?.send(&ops::RESTORE_RECORDS.body(&body))?
         }
-        Command::Reset { host } => host
-            .client()?
-            .send(Method::POST, "/v1/controller/reset", &Reset {})?,
+        Command::Reset { host } => host.client()?.send(&ops::RESET_RECORDS.body(&Reset {}))?,
     };
     if output == Output::Json {
         return print_json(&taken.json);

@@ -1,7 +1,6 @@
 //! `weft cordon`, `weft uncordon` and `weft delete host`: change the records about a host.
 
-use http::Method;
-use weft_api::{Cordon, NamedHost};
+use weft_api::{Changed, Cordon, Empty, NamedHost, Op, ops};
 use weft_compose::HostName;
 
 use crate::client::admin::HostArgs;
@@ -26,24 +25,24 @@ impl HostNameArgs {
             by: None,
         };
         apply::show(
-            &self.host.client()?.send(Method::PUT, "/v1/cordons", &request)?,
+            &self.host.client()?.send(&ops::PUT_CORDON.body(&request))?,
             output,
         )
     }
 
     pub(crate) fn uncordon(&self, output: Output) -> Result<(), Failure> {
-        self.delete("/v1/cordons", output)
+        self.delete(ops::DELETE_CORDON, output)
     }
 
     pub(crate) fn forget(&self, output: Output) -> Result<(), Failure> {
-        self.delete("/v1/hosts", output)
+        self.delete(ops::FORGET_HOST, output)
     }
 
-    fn delete(&self, path: &str, output: Output) -> Result<(), Failure> {
+    fn delete(&self, op: Op<Empty, NamedHost, Changed>, output: Output) -> Result<(), Failure> {
         let request = NamedHost {
             host: self.name.clone(),
             by: None,
         };
-        apply::show(&self.host.client()?.send(Method::DELETE, path, &request)?, output)
+        apply::show(&self.host.client()?.send(&op.body(&request))?, output)
     }
 }

@@ -9,17 +9,17 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use http::Method;
 use serde::Serialize;
 use weft_api::{
-    Actor, Actors, Changed, Condition, ConditionKind, Conditions, ControllerName, Controllers, Cordon, Host,
-    Hosts, MoveToHost, Placement, Provider, Providers,
+    Actor, Actors, Changed, Condition, ConditionKind, ConditionQuery, Conditions, ControllerName,
+    Controllers, Cordon, Empty, Host, Hosts, MoveToHost, Op, Placement, Provider, ProviderQuery, Providers,
+    ops,
 };
 use weft_compose::HostName;
 use weft_compose::placement::has_labels;
 
 use super::provider;
-use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
+use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 
@@ -87,7 +87,7 @@ type Labels = BTreeMap<String, String>;
 impl Others {
     /// Removes the hosts that have been cordoned since the list was made.
     fn keep_available(&mut self, client: &AdminClient) -> Result<(), Failure> {
-        let Hosts { hosts, .. } = client.get_with_retries("/v1/hosts")?;
+        let Hosts { hosts, .. } = client.get_with_retries(&ops::LIST_HOSTS.request())?;
         for host in hosts
             .iter()
             .filter(|host| host.seen.as_ref().is_some_and(|seen| seen.cordoned))
@@ -136,7 +136,10 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
     };
     // Nothing is moved if the host can't be stopped anyway.
     drained.reasons.extend(needed_by_controllers(&client, own)?);
-    let Providers { providers, .. } = client.get("/v1/providers?hosts=true")?;
+    let Providers { providers, .. } = client.send(&ops::LIST_PROVIDERS.query(&ProviderQuery {
+        hosts: true,
+        ..Default::default()
+    }))?;
     let stores = stores(&providers, drain, &mut drained);
     let mut moves = Vec::new();
     for store in stores.into_iter().filter(|_| drain.move_data) {
@@ -199,12 +202,12 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
 }
 
 fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
-    let Hosts { mut hosts, .. } = client.get("/v1/hosts")?;
+    let Hosts { mut hosts, .. } = client.send(&ops::LIST_HOSTS.request())?;
     // A host that has just started is listed before its name and its labels are known.
     let is_known = |host: &Host| !host.http.is_empty();
     if hosts.len() == 1 || !hosts.iter().all(is_known) || !hosts.iter().any(|host| host.host == own) {
         std::thread::sleep(DETECTION_DELAY);
-        Hosts { hosts, .. } = client.get("/v1/hosts")?;
+        Hosts { hosts, .. } = client.send(&ops::LIST_HOSTS.request())?;
     }
     if !hosts.iter().any(|host| host.host == own) {
         let names: Vec<_> = hosts.iter().map(|host| host.host.as_str()).collect();
@@ -259,7 +262,7 @@ fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
 fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drained) -> Result<(), Failure> {
     let is_there =
         |actor: &Actor| actor.planned && actor.placed_on.iter().flatten().any(|host| host == own.as_str());
-    let Actors { actors, .. } = client.get("/v1/actors")?;
+    let Actors { actors, .. } = client.send(&ops::LIST_ACTORS.request())?;
     let mut left: BTreeSet<String> = actors
         .into_iter()
         .filter(is_there)
@@ -270,7 +273,7 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
         drain: true,
         by: Some("weft drain".to_owned()),
     };
-    let Changed { index, .. } = match client.send(Method::PUT, "/v1/cordons", &cordon) {
+    let Changed { index, .. } = match client.send(&ops::PUT_CORDON.body(&cordon)) {
         // The leader has refused the drain, for example because another controller is drained.
         Err(refusal) if refusal.exit == Exit::Input => {
             drained.reasons.push(refusal.message);
@@ -280,8 +283,12 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
     };
     let started = Instant::now();
     loop {
-        let known: Actors = client.get_with_retries("/v1/actors")?;
-        let Conditions { conditions, .. } = client.get_with_retries("/v1/conditions?hosts=true")?;
+        let known: Actors = client.get_with_retries(&ops::LIST_ACTORS.request())?;
+        let Conditions { conditions, .. } =
+            client.get_with_retries(&ops::LIST_CONDITIONS.query(&ConditionQuery {
+                hosts: true,
+                ..Default::default()
+            }))?;
         let reason = |is_wanted: &dyn Fn(&Condition) -> bool| {
             let found = conditions.iter().find(|condition| is_wanted(condition));
             found.map(|condition| condition.reason.as_str())
@@ -326,7 +333,7 @@ fn move_actors(
     others: &mut Others,
     drained: &mut Drained,
 ) -> Result<(), Failure> {
-    let Actors { actors, .. } = client.get("/v1/actors")?;
+    let Actors { actors, .. } = client.send(&ops::LIST_ACTORS.request())?;
     let placed = actors
         .into_iter()
         .filter(|actor| !actor.planned)
@@ -352,11 +359,11 @@ fn move_actors(
             else {
                 continue;
             };
-            place(client, Method::PUT, &actor, &to)?;
+            place(client, ops::PUT_PLACEMENT, &actor, &to)?;
             // A drain of that host may have listed its actors before this one arrived.
             others.keep_available(client)?;
             if !others.hosts.contains_key(&to) {
-                place(client, Method::DELETE, &actor, &to)?;
+                place(client, ops::DELETE_PLACEMENT, &actor, &to)?;
                 drained.reasons.push(format!(
                     "{to} was cordoned while {actor} moved there: run `weft drain {own}` again"
                 ));
@@ -365,7 +372,7 @@ fn move_actors(
             left.insert(to);
         }
         wait_until_it_runs(client, &actor)?;
-        place(client, Method::DELETE, &actor, own)?;
+        place(client, ops::DELETE_PLACEMENT, &actor, own)?;
         let left: Vec<_> = left.into_iter().collect();
         print_stderr(&format!("weft: {actor} runs on {}", left.join(", ")));
         drained.actors.insert(actor, left);
@@ -373,22 +380,30 @@ fn move_actors(
     Ok(())
 }
 
-fn place(client: &AdminClient, method: Method, actor: &str, host: &str) -> Result<(), Failure> {
+fn place(
+    client: &AdminClient,
+    op: Op<Empty, Placement, Changed>,
+    actor: &str,
+    host: &str,
+) -> Result<(), Failure> {
     let host = host.parse::<HostName>();
     let body = Placement {
         actor: actor.to_owned(),
         host: host.map_err(|error| Failure::new(Exit::Failed, &error))?,
         by: Some("weft drain".to_owned()),
     };
-    let placed: Answer<Changed> = client.send(method, "/v1/placements", &body)?;
+    let placed: Answer<Changed> = client.send(&op.body(&body))?;
     placed.read().map(drop)
 }
 
 fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> {
-    let path = format!("/v1/conditions?name={}", percent_encoded(actor));
+    let request = ops::LIST_CONDITIONS.query(&ConditionQuery {
+        name: Some(actor.to_string()),
+        ..Default::default()
+    });
     let until = Instant::now() + START_MAX;
     loop {
-        let Conditions { conditions, .. } = client.get(&path)?;
+        let Conditions { conditions, .. } = client.send(&request)?;
         let Some(condition) = conditions.iter().find(|condition| condition.is_of_actor(actor)) else {
             return Ok(());
         };
@@ -443,7 +458,11 @@ fn stores<'p>(providers: &'p [Provider], drain: &Drain, drained: &mut Drained) -
 
 /// Returns a reason for each file on the host that may be the only copy of some writes. Only that host reports such a file.
 fn abandoned_files(client: &AdminClient, own: &str) -> Result<Vec<String>, Failure> {
-    let Conditions { conditions, .. } = client.get_with_retries("/v1/conditions?hosts=true")?;
+    let Conditions { conditions, .. } =
+        client.get_with_retries(&ops::LIST_CONDITIONS.query(&ConditionQuery {
+            hosts: true,
+            ..Default::default()
+        }))?;
     let abandoned = conditions.into_iter().filter(|condition| {
         condition.kind == ConditionKind::AbandonedFile && condition.hosts.iter().any(|host| host == own)
     });
@@ -475,12 +494,12 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
             .filter(|controller| controller.role != "learner");
         voters.any(|voter| voter.name == own && voter.active != Some(false))
     };
-    let mut known: Controllers = client.get("/v1/controllers")?;
+    let mut known: Controllers = client.send(&ops::LIST_CONTROLLERS.request())?;
     if !votes(&known) {
         return Ok(None);
     }
     std::thread::sleep(DETECTION_DELAY);
-    known = client.get("/v1/controllers")?;
+    known = client.send(&ops::LIST_CONTROLLERS.request())?;
     if !votes(&known) || known.may_fail > 0 {
         return Ok(None);
     }
@@ -499,7 +518,7 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
 
 /// Transfers leadership to another controller if this host is the leader. Returns whether leadership was transferred.
 fn hand_over_lead(client: &AdminClient, own: &str, others: &Others) -> Result<bool, Failure> {
-    let mut known: Controllers = client.get("/v1/controllers")?;
+    let mut known: Controllers = client.send(&ops::LIST_CONTROLLERS.request())?;
     if known.leader.as_deref() != Some(own) {
         return Ok(false);
     }
@@ -513,7 +532,7 @@ fn hand_over_lead(client: &AdminClient, own: &str, others: &Others) -> Result<bo
     let next = ControllerName {
         name: next.name.clone(),
     };
-    known = client.send(Method::POST, "/v1/controllers/transfer", &next)?;
+    known = client.send(&ops::TRANSFER_LEAD.body(&next))?;
     let until = Instant::now() + START_MAX;
     while known.leader.as_deref().is_none_or(|leader| leader == own) {
         if Instant::now() >= until {
@@ -524,7 +543,7 @@ fn hand_over_lead(client: &AdminClient, own: &str, others: &Others) -> Result<bo
             return Err(Failure::text(Exit::Failed, text));
         }
         std::thread::sleep(POLL_INTERVAL);
-        known = client.get("/v1/controllers")?;
+        known = client.send(&ops::LIST_CONTROLLERS.request())?;
     }
     Ok(true)
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use http::Method;
-use weft_api::{DeleteFault, InjectedFault, PutFault};
+use weft_api::{DeleteFault, InjectedFault, PutFault, ops};
 use weft_compose::injection::{FaultHeader, InjectedFailure};
 use weft_compose::rollout::Percent;
 use weft_compose::units::duration_text;
@@ -94,7 +93,7 @@ pub(crate) fn run(fault: &Fault, output: Output) -> Result<(), Failure> {
     let changed = match fault.interface.as_ref().filter(|_| !fault.stop) {
         Some(interface) => {
             let body = fault.effect.request(&fault.actor, interface, fault.duration)?;
-            fault.host.client()?.send(Method::PUT, "/v1/faults", &body)?
+            fault.host.client()?.send(&ops::PUT_FAULT.body(&body))?
         }
         None => {
             let body = DeleteFault {
@@ -102,7 +101,7 @@ pub(crate) fn run(fault: &Fault, output: Output) -> Result<(), Failure> {
                 interface: fault.interface.clone(),
                 by: None,
             };
-            fault.host.client()?.send(Method::DELETE, "/v1/faults", &body)?
+            fault.host.client()?.send(&ops::DELETE_FAULT.body(&body))?
         }
     };
     show(&changed, output)

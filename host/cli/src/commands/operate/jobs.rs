@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use http::Method;
+use weft_api::ops;
 use weft_api::{ChangeJobs, ChangedJobs, Job, JobQuery, JobQueue, JobState, Jobs};
 use weft_compose::units::age_text;
-use weft_host::admin::with_query;
 
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
@@ -71,9 +70,9 @@ pub(crate) fn state_of(dead: bool, state: Option<State>) -> Option<JobState> {
 }
 
 pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
-    let (selected, path, verb) = match command {
-        Command::Retry(selected) => (selected, "/v1/jobs/retry", "retried"),
-        Command::Cancel(selected) => (selected, "/v1/jobs/cancel", "cancelled"),
+    let (selected, op, verb) = match command {
+        Command::Retry(selected) => (selected, ops::RETRY_JOBS, "retried"),
+        Command::Cancel(selected) => (selected, ops::CANCEL_JOBS, "cancelled"),
     };
     let mut ids: Vec<_> = selected
         .ids
@@ -87,7 +86,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
         state: state_of(selected.dead, selected.state),
         ids,
     };
-    let result: ChangedJobs = selected.host.client()?.send(Method::POST, path, &request)?;
+    let result: ChangedJobs = selected.host.client()?.send(&op.body(&request))?;
     match output {
         Output::Json => print_json(&result)?,
         Output::Text => print(&format!("jobs {verb}: {}", result.changed))?,
@@ -127,7 +126,7 @@ const JOBS: &[Column<Job>] = &[
 ];
 
 pub(crate) fn list(host: &HostArgs, query: &JobQuery, output: Output) -> Result<(), Failure> {
-    let listed: Jobs = host.client()?.get(&with_query("/v1/jobs", query))?;
+    let listed: Jobs = host.client()?.send(&ops::LIST_JOBS.query(query))?;
     match output {
         Output::Json => print_json(&listed)?,
         Output::Text if listed.queues.is_empty() && !listed.errors.is_empty() => {}

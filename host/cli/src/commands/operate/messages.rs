@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use http::Method;
+use weft_api::ops;
 use weft_api::{DeadMessage, DeadMessageQuery, DeadMessages, Retried, RetryMessages};
-use weft_host::admin::with_query;
 
 use crate::client::admin::{AdminClient, HostArgs};
 use crate::failure::{Exit, Failure};
@@ -63,7 +62,7 @@ pub(crate) fn run(command: &Command, output: Output) -> Result<(), Failure> {
                 provider: provider.clone(),
                 ids: page.to_vec(),
             };
-            match client.send(Method::POST, "/v1/messages/retry", &request) {
+            match client.send(&ops::RETRY_MESSAGES.body(&request)) {
                 Ok(Retried { retried, unknown }) => {
                     total.retried.extend(retried);
                     total.unknown.extend(unknown);
@@ -97,7 +96,7 @@ fn all_ids(client: &AdminClient, actor: &str) -> Result<BTreeMap<Option<String>,
             limit: Some(PAGE_LEN),
             payloads: false,
         };
-        let page: DeadMessages = client.get(&with_query("/v1/messages/dead", &query))?;
+        let page: DeadMessages = client.send(&ops::LIST_DEAD_MESSAGES.query(&query))?;
         check(&page)?;
         // Start the next page at the last id again, because another provider may use that id too.
         let next = page.messages.last().map(|last| last.id.saturating_sub(1));
@@ -130,7 +129,7 @@ pub(crate) fn list(host: &HostArgs, query: &DeadMessageQuery, output: Output) ->
             )
         }),
     ];
-    let listed: DeadMessages = host.client()?.get(&with_query("/v1/messages/dead", query))?;
+    let listed: DeadMessages = host.client()?.send(&ops::LIST_DEAD_MESSAGES.query(query))?;
     match output {
         Output::Json => print_json(&listed)?,
         Output::Text if listed.messages.is_empty() && !listed.errors.is_empty() => {}

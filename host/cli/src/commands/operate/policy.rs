@@ -2,7 +2,7 @@
 
 use clap::builder::PossibleValuesParser;
 use http::Method;
-use weft_api::{ChangePolicy, DeletePolicy, Policies};
+use weft_api::{ChangePolicy, DeletePolicy, Policies, ops};
 use weft_compose::manifest::decode_text;
 use weft_compose::policy::{Kind, Limit};
 
@@ -152,16 +152,10 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         }
         Command::Delete { namespace, host } => {
             let request = DeletePolicy { namespace, by: None };
-            return show(
-                &host.client()?.send(Method::DELETE, "/v1/policies", &request)?,
-                output,
-            );
+            return show(&host.client()?.send(&ops::DELETE_POLICY.body(&request))?, output);
         }
     };
-    show(
-        &host.client()?.send(Method::POST, "/v1/policies", &change)?,
-        output,
-    )
+    show(&host.client()?.send(&ops::CHANGE_POLICY.body(&change))?, output)
 }
 
 /// The columns of `weft get policies`.

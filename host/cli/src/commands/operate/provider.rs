@@ -6,15 +6,14 @@ mod backup;
 use std::ops::Range;
 use std::time::Duration;
 
-use http::Method;
 use weft_api::{
-    BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Event, Events, Move, MoveToHost, Moves,
-    PlannedDeploy, Providers,
+    BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Event, EventQuery, Events, Move, MoveToHost,
+    Moves, PlannedDeploy, ProviderQuery, Providers, ops,
 };
 use weft_compose::Capability;
 use weft_compose::migration::{Step, report_prefix};
 
-use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
+use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::client::applied::wait_until_applied;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
@@ -114,7 +113,7 @@ pub(crate) fn run(provider: &Provider, output: Output) -> Result<(), Failure> {
         by: None,
     };
     let client = cancel.host.client()?;
-    let cancelled: Answer<CancelledMove> = client.send(Method::DELETE, "/v1/moves", &body)?;
+    let cancelled: Answer<CancelledMove> = client.send(&ops::CANCEL_MOVE.body(&body))?;
     match output {
         Output::Json => print_json(&cancelled.json),
         Output::Text => print(&format!(
@@ -140,7 +139,7 @@ pub(crate) fn move_data(
     wanted: &MoveToHost,
     output: Output,
 ) -> Result<Answer<Moves>, Failure> {
-    let begun: Answer<Moves> = client.send(Method::POST, "/v1/providers/move", wanted)?;
+    let begun: Answer<Moves> = client.send(&ops::MOVE_TO_HOST.body(wanted))?;
     let Moves {
         moves, notes, index, ..
     } = begun.read()?;
@@ -201,7 +200,7 @@ pub(crate) fn migrate_data(
         by: None,
     };
     let begun = with_progress("checking the stores", output, || {
-        client.send(Method::POST, "/v1/moves", &body)
+        client.send(&ops::BEGIN_MOVES.body(&body))
     });
     let Moves {
         moves,
@@ -224,7 +223,7 @@ pub(crate) fn migrate_data(
             }
             print_stderr(&format!("weft: warning: {older}"));
             (body.deploy, body.leave_behind) = (None, false);
-            client.send(Method::POST, "/v1/moves", &body)?
+            client.send(&ops::BEGIN_MOVES.body(&body))?
         }
         begun => begun?,
     };
@@ -242,9 +241,12 @@ pub(crate) fn migrate_data(
 /// Waits until a migration is over, and reports its progress.
 fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
     let (name, mut told) = (&begun.provider, String::new());
-    let path = format!("/v1/providers?name={}", percent_encoded(name));
+    let request = ops::LIST_PROVIDERS.query(&ProviderQuery {
+        name: Some(name.to_string()),
+        ..Default::default()
+    });
     loop {
-        let Providers { providers, .. } = client.get(&path)?;
+        let Providers { providers, .. } = client.send(&request)?;
         let Some(provider) = providers.first() else {
             let text = format!("{name} was not moved, because it was deleted during the move");
             return Err(Failure::text(Exit::Failed, text));
@@ -286,10 +288,11 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
 /// Prints the events in which the leader says what it has compared, for a provider that has moved from one of `revisions`.
 fn print_report(client: &AdminClient, name: &str, revisions: Range<u64>) {
     let app = name.rsplit_once('/').map_or(name, |(app, _)| app);
-    let Ok(Events { events, .. }) = client.get(&format!(
-        "/v1/events?tail={REPORT_TAIL}&name={}",
-        percent_encoded(app)
-    )) else {
+    let Ok(Events { events, .. }) = client.send(&ops::LIST_EVENTS.query(&EventQuery {
+        tail: Some(REPORT_TAIL),
+        name: Some(app.to_string()),
+        ..Default::default()
+    })) else {
         return print_stderr(&format!("weft: `weft events {app}` says what was compared"));
     };
     let prefixes: Vec<_> = revisions.map(|revision| report_prefix(name, revision)).collect();

@@ -1,7 +1,6 @@
 //! `weft quota`: limits the resources that a namespace may use on each host.
 
-use http::Method;
-use weft_api::{DeleteQuota, PutQuota};
+use weft_api::{DeleteQuota, PutQuota, ops};
 
 use crate::args::bytes;
 use crate::client::admin::HostArgs;
@@ -65,14 +64,14 @@ pub(crate) fn run(quota: &QuotaArgs, output: Output) -> Result<(), Failure> {
                 connections: put.connections,
                 by: None,
             };
-            put.host.client()?.send(Method::PUT, "/v1/quotas", &body)?
+            put.host.client()?.send(&ops::PUT_QUOTA.body(&body))?
         }
         Command::Delete { namespace, host } => {
             let body = DeleteQuota {
                 namespace: namespace.clone(),
                 by: None,
             };
-            host.client()?.send(Method::DELETE, "/v1/quotas", &body)?
+            host.client()?.send(&ops::DELETE_QUOTA.body(&body))?
         }
     };
     show(&changed, output)

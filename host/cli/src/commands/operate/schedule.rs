@@ -1,7 +1,6 @@
 //! `weft schedule`: runs a scheduled call outside its regular times.
 
-use http::Method;
-use weft_api::{RunSchedule, ScheduleRun};
+use weft_api::{RunSchedule, ScheduleRun, ops};
 
 use crate::client::admin::{Answer, HostArgs};
 use crate::failure::{Exit, Failure};
@@ -32,7 +31,7 @@ pub(crate) fn run(Command::Run { name, host }: &Command, output: Output) -> Resu
             by: None,
         },
     );
-    let running = || client.send(Method::POST, "/v1/schedules/run", &request);
+    let running = || client.send(&ops::RUN_SCHEDULE.body(&request));
     let answer: Answer<ScheduleRun> = with_progress("running", output, running)?;
     let run = answer.read()?;
     match output {

@@ -4,9 +4,8 @@ use std::io::{IsTerminal as _, Read as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::Method;
 use serde_json::{Value, json};
-use weft_api::{StoreOperation as Operation, StoreRequest, StoreResult};
+use weft_api::{StoreOperation as Operation, StoreRequest, StoreResult, ops};
 
 use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
@@ -110,7 +109,7 @@ impl Store {
             bucket,
             operation,
         };
-        self.host.client()?.send(Method::POST, "/v1/stores", &request)
+        self.host.client()?.send(&ops::ACCESS_STORE.body(&request))
     }
 }
 

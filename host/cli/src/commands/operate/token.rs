@@ -1,7 +1,6 @@
 //! `weft token`: named tokens of the admin API over TCP.
 
-use http::Method;
-use weft_api::{Changed, DeleteToken, PutToken, Tokens};
+use weft_api::{ByName, Changed, DeleteToken, PutToken, Tokens, ops};
 use weft_compose::token::Role;
 use weft_engine::digest::Digest;
 
@@ -75,7 +74,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 by: None,
             };
             let client = host.client()?;
-            let _: Changed = client.send(Method::PUT, "/v1/tokens", &request)?;
+            let _: Changed = client.send(&ops::PUT_TOKEN.body(&request))?;
             warn_if_without_member(&client, &request.name);
             if output == Output::Json {
                 return print_json(
@@ -94,7 +93,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Revoke { name, host } => {
             let request = DeleteToken { name, by: None };
             let client = host.client()?;
-            let changed: Answer<Changed> = client.send(Method::DELETE, "/v1/tokens", &request)?;
+            let changed: Answer<Changed> = client.send(&ops::DELETE_TOKEN.body(&request))?;
             apply::show(&changed, output)?;
             wait_until_applied(&client, changed.read()?.index, output)
         }
@@ -106,7 +105,11 @@ fn warn_if_without_member(client: &AdminClient, name: &str) {
     let has_credentials =
         matches!(&client.endpoint, Endpoint::Lattice(settings, _) if settings.user().is_some());
     let listed = has_credentials
-        .then(|| client.get::<Tokens>(&format!("/v1/tokens?name={name}")).ok())
+        .then(|| {
+            client
+                .send::<_, Tokens>(&ops::LIST_TOKENS.query(&ByName::new(name)))
+                .ok()
+        })
         .flatten();
     if listed.is_some_and(|listed| listed.tokens.iter().any(|token| token.member.is_none())) {
         print_stderr(

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use weft_host::admin::with_query;
+use weft_api::with_query;
 use weft_observability::metrics::names_of_readings;
 use weft_observability::test_collector::{SpanKind, TestCollector};
 use weft_servers::{Nats, Prometheus, eventually, when};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use weft_api::{Artifact, ArtifactQuery, Artifacts, Collect, Collected};
+use weft_api::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, ops};
 use weft_runtime::artifact::{Artifact as StoredArtifact, ArtifactError, Components};
 
 use crate::admin::Admin;
@@ -32,7 +32,8 @@ pub(crate) async fn list(
     let mut held = match &admin.status.mesh {
         Some(mesh) if wanted.hosts => {
             let who = (&scope, sender.as_str());
-            let others = other_hosts::ask(mesh, who, "/v1/artifacts", HOST_RESPONSE_TIMEOUT).await;
+            let others =
+                other_hosts::ask(mesh, who, &ops::LIST_ARTIFACTS.request(), HOST_RESPONSE_TIMEOUT).await;
             let mut all = vec![(mesh.name.to_string(), own)];
             for (host, answer) in others {
                 match answer {

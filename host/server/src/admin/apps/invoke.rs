@@ -16,7 +16,7 @@ use wasmtime::component::wasm_wave::ast::Node;
 use wasmtime::component::wasm_wave::parser::ParserError;
 use wasmtime::component::wasm_wave::untyped::UntypedFuncCall;
 use wasmtime::component::{Val, wasm_wave};
-use weft_api::Called;
+use weft_api::{Called, ops};
 use weft_compose::InterfacePattern;
 use weft_compose::fault::Suggestion;
 use weft_engine::component::description::{Description, Interface};
@@ -48,7 +48,7 @@ async fn forward(
     let unavailable = |detail: String| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
     let reach = remote.reach().map_err(|error| unavailable(error.detail()))?;
     let body = serde_json::to_vec(request).map_err(|error| unavailable(error.to_string()))?;
-    let asked = axum::http::Request::post("/v1/call")
+    let asked = axum::http::Request::post(ops::CALL.path)
         .header("host", "localhost")
         .header("content-type", "application/json")
         .body(axum::body::Body::from(body))

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use axum::Json;
 use axum::extract::{Query, State};
 use weft_api as api;
-use weft_api::ByName;
+use weft_api::{ByName, ops};
 use weft_compose::capability::is_single_host;
 use weft_compose::capability::standbys;
 use weft_compose::credentials::shown as shown_option;
@@ -367,7 +367,7 @@ pub(crate) async fn providers(
         let others = other_hosts::ask::<api::Providers>(
             mesh,
             (&scope, sender.as_str()),
-            "/v1/providers",
+            &ops::LIST_PROVIDERS.request(),
             other_hosts::FROM_MEMORY,
         )
         .await;

@@ -12,10 +12,10 @@ use axum::extract::{Query, Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use serde::Serialize;
+use weft_api::protocol::HOST_TARGET;
 use weft_api::{
-    BackupQuery, BeginBackup, BeginRestore, DataAccess, DataKind, FetchFile, SendBlocks, StoreFiles,
-    StoredBackups, Transfer, TransferQuery,
+    ApiRequest, BackupQuery, BeginBackup, BeginRestore, DataAccess, DataKind, FetchFile, SendBlocks,
+    StoreFiles, StoredBackups, Transfer, TransferQuery, ops,
 };
 use weft_capabilities::error_chain;
 use weft_compose::HostName;
@@ -23,7 +23,6 @@ use weft_compose::capability::has_backups;
 use weft_compose::record::ProviderRecord;
 use weft_compose::release::Feature;
 use weft_control_plane::mesh::reach_soon;
-use weft_control_plane::mesh::service::HOST_TARGET;
 use weft_operations::backup::{PART_LEN, no_files};
 
 use crate::admin::Admin;
@@ -94,13 +93,13 @@ async fn forward(
     Ok(forward_to_host(&reach, HOST_TARGET, sender.as_str(), request).await)
 }
 
-fn post(path: &str, headers: HeaderMap, body: &impl Serialize) -> Result<Request, Problem> {
-    let request = Request::post(path).header("host", "localhost");
+fn post(begin: &ApiRequest<Transfer>, headers: HeaderMap) -> Result<Request, Problem> {
+    let request = Request::post(&begin.uri).header("host", "localhost");
     let request = headers
         .get(FORWARDED)
         .into_iter()
         .fold(request, |request, value| request.header(FORWARDED, value));
-    let request = request.body(serde_json::json!(body).to_string().into());
+    let request = request.body(begin.body.clone().into());
     request.map_err(|error| refused(error.to_string()))
 }
 
@@ -139,7 +138,13 @@ pub(crate) async fn back_up(
     let (backups, record) = (&admin.services.backups, provider(&admin, &request.provider)?);
     if let Some(home) = backups.other_home(&record) {
         request.provider = record.name.to_string();
-        return forward(&admin, &sender, &home, post("/v1/backups", headers, &request)?).await;
+        return forward(
+            &admin,
+            &sender,
+            &home,
+            post(&ops::BEGIN_BACKUP.body(&request), headers)?,
+        )
+        .await;
     }
     let started = if request.store {
         backups.back_up_to_store(&record.name)
@@ -209,7 +214,13 @@ pub(crate) async fn restore(
             let full_name = admin.services.backups.full_name(&record, backup).await;
             request.backup = full_name.or(request.backup);
         }
-        return forward(&admin, &sender, &host, post("/v1/restores", headers, &request)?).await;
+        return forward(
+            &admin,
+            &sender,
+            &host,
+            post(&ops::BEGIN_RESTORE.body(&request), headers)?,
+        )
+        .await;
     }
     report(&admin, &sender, &record, "a restore").await?;
     let started = admin

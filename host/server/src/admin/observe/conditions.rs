@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use weft_api::{Condition, ConditionQuery, Conditions};
+use weft_api::{Condition, ConditionQuery, Conditions, ops};
 
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;
@@ -45,7 +45,8 @@ pub(crate) async fn find(
     };
     if let Some(mesh) = admin.status.mesh.as_ref().filter(|_| query.hosts) {
         let who = (scope, sender.as_str());
-        let others = other_hosts::ask(mesh, who, "/v1/conditions", HOST_RESPONSE_TIMEOUT).await;
+        let others =
+            other_hosts::ask(mesh, who, &ops::LIST_CONDITIONS.request(), HOST_RESPONSE_TIMEOUT).await;
         let mut all = vec![(mesh.name.to_string(), std::mem::take(&mut listed.conditions))];
         for (host, answer) in others {
             match answer {

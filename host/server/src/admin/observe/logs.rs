@@ -9,16 +9,16 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::stream::{self, StreamExt as _};
 use tokio::sync::broadcast::error::RecvError;
-use weft_api::LogQuery;
+use weft_api::{LogQuery, ops};
 use weft_compose::{ActorName, HostName, ProviderName};
 use weft_control_plane::mesh::Mesh;
 
 use super::traces::IdPattern;
+use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::lines::{Lines, Remote, line, respond, warning, with_keep_alive};
 use crate::admin::transport::problem::{Checked, Problem};
-use crate::admin::{Admin, with_query};
 use crate::logs::LogRecord;
 
 /// Returns log lines as JSON objects, one per line.
@@ -66,13 +66,12 @@ pub(crate) async fn read(
     };
     let path = move |host: &HostName| {
         let host = Some(host.to_string());
-        with_query(
-            "/v1/logs",
-            &LogQuery {
+        ops::READ_LOGS
+            .query(&LogQuery {
                 host,
                 ..forwarded.clone()
-            },
-        )
+            })
+            .uri
     };
     let own = &admin.status.host_id;
     let lines = match (&admin.status.mesh, query.host.clone()) {

@@ -5,14 +5,14 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use weft_api::{Profile, ProfileQuery};
+use weft_api::{Profile, ProfileQuery, ops};
 use weft_engine::profiler::{PROFILERS_MAX, Profiler};
 
+use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::other_hosts;
 use crate::admin::transport::problem::{Checked, Problem};
-use crate::admin::{Admin, with_query};
 
 /// Length of one sampling period. Clients add up several short periods, so sampling stops soon after a client exits.
 /// The timeout for other hosts is twice as long.
@@ -29,13 +29,10 @@ pub(crate) async fn sample(
         &query.actor,
         admin.progress(&scope).desired.actors.keys(),
     )?;
-    let path = with_query(
-        "/v1/profile",
-        &ProfileQuery {
-            actor: actor.to_string(),
-            local: true,
-        },
-    );
+    let request = ops::SAMPLE_PROFILE.query(&ProfileQuery {
+        actor: actor.to_string(),
+        local: true,
+    });
     let profiler = Profiler::start(actor).ok_or_else(|| {
         let detail = format!("{PROFILERS_MAX} profilers are already running on this host: stop one first");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail)
@@ -48,7 +45,7 @@ pub(crate) async fn sample(
         if query.local {
             Default::default()
         } else {
-            other_hosts::gather(&admin, &scope, &sender, &path).await
+            other_hosts::gather(&admin, &scope, &sender, &request).await
         }
     };
     let (stacks, (others, unanswered)) = tokio::join!(own, others);

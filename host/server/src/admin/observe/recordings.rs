@@ -12,7 +12,7 @@ use futures::future::join_all;
 use serde_json::json;
 use weft_api::{
     DataAccess, DataKind, Deploy, RecordedArtifactQuery, RecordedParts, RecordingFile, RecordingQuery,
-    RecordingSummary, Recordings, RecordingsQuery, Rehearsal, Rehearse, RehearseHere,
+    RecordingSummary, Recordings, RecordingsQuery, Rehearsal, Rehearse, RehearseHere, ops,
 };
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::manifest::parse;
@@ -23,6 +23,7 @@ use weft_operations::recording::is_outdated;
 use weft_runtime::tape::format::VERSION;
 
 use super::traces::IdPattern;
+use crate::admin::Admin;
 use crate::admin::apps::changes;
 use crate::admin::members::archive;
 use crate::admin::security::access::Sender;
@@ -30,7 +31,6 @@ use crate::admin::security::rights::{Rights, report};
 use crate::admin::security::scope::{Scope, denied};
 use crate::admin::transport::other_hosts;
 use crate::admin::transport::problem::{Checked, JsonBody, Problem, up_to};
-use crate::admin::{Admin, with_query};
 
 const LISTED_MAX: usize = 5_000;
 /// The limits on the recordings of one request that are read together.
@@ -88,8 +88,8 @@ async fn find(
         unanswered: Vec::new(),
     };
     if !query.local {
-        let path = with_query("/v1/recordings", &RecordingsQuery { local: true, ..query });
-        let (others, unanswered) = other_hosts::gather::<Recordings>(admin, scope, sender, &path).await;
+        let request = ops::LIST_RECORDINGS.query(&RecordingsQuery { local: true, ..query });
+        let (others, unanswered) = other_hosts::gather(admin, scope, sender, &request).await;
         found
             .recordings
             .extend(others.into_iter().flat_map(|other| other.recordings));
@@ -159,9 +159,11 @@ pub(crate) async fn read(
         let one = match elsewhere {
             None => read_here(&admin, &query).await?,
             Some((mesh, host)) => {
-                let read =
-                    tokio::time::timeout(READ_WAIT, mesh.peers().post(&host, "/v1/recordings/read", &query))
-                        .await;
+                let read = tokio::time::timeout(
+                    READ_WAIT,
+                    mesh.peers().post(&host, &ops::READ_RECORDING_HERE.body(&query)),
+                )
+                .await;
                 read.unwrap_or_else(|_| Err("the host does not answer".to_owned()))
                     .map_err(|reason| unavailable(format!("on {host}: {reason}")))?
             }
@@ -317,11 +319,15 @@ pub(crate) async fn rehearse(
         hosts.remove(&mesh.name);
         let asked = hosts.into_iter().map(|host| async move {
             // A host that hangs would otherwise be awaited for as long as a rehearsal may take.
-            let path = "/v1/recordings?local=true&limit=1";
-            let probe = || mesh.peers().ask::<Recordings>(&host, path);
+            let listing = &ops::LIST_RECORDINGS.query(&RecordingsQuery {
+                local: true,
+                limit: Some(1),
+                ..Default::default()
+            });
+            let probe = || mesh.peers().ask(&host, listing);
             // A busy host may miss the short time limit of one probe.
             let answer = if probe().await.is_some() || probe().await.is_some() {
-                mesh.peers().post(&host, "/v1/recordings/rehearse", request).await
+                mesh.peers().post(&host, &ops::REHEARSE_HERE.body(request)).await
             } else {
                 Err("the host does not answer".to_owned())
             };

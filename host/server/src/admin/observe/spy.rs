@@ -8,17 +8,17 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::stream::{self, StreamExt as _};
 use serde_json::json;
-use weft_api::{SpiedCall, SpyQuery};
+use weft_api::{SpiedCall, SpyQuery, ops};
 use weft_runtime::spy::{Captured, SPIES_MAX, Spy};
 
 use super::payloads::Redactor;
+use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::security::rights::Rights;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::lattice::FORWARDED;
 use crate::admin::transport::lines::{Remote, line, respond, with_keep_alive};
 use crate::admin::transport::problem::{Checked, Problem, up_to};
-use crate::admin::{Admin, with_query};
 
 /// Maximum invocations per second. Nobody can read more than this.
 const RATE_MAX: u64 = 100;
@@ -67,20 +67,17 @@ pub(crate) async fn follow(
         .map(|json| line(&json, None))
         .boxed();
     if let Some(mesh) = admin.status.mesh.as_ref().filter(|_| !is_of_host) {
-        let path = with_query(
-            "/v1/spy",
-            &SpyQuery {
-                actor: actor.to_string(),
-                ..query
-            },
-        );
+        let request = ops::SPY.query(&SpyQuery {
+            actor: actor.to_string(),
+            ..query
+        });
         let remote = Remote {
             what: "capture",
             follows: true,
             scope: Scope::default(),
             sender,
         };
-        lines = remote.with_others(mesh, lines, |_| path.clone());
+        lines = remote.with_others(mesh, lines, |_| request.uri.clone());
     }
     Ok(respond(
         &admin,

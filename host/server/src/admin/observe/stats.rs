@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use weft_api::{Load, Stats, StatsQuery, TimePart};
+use weft_api::{Load, Stats, StatsQuery, TimePart, ops};
 use weft_observability::stats::{Counts, Handover, Part, PartKind, RETAINED_S, Sample, Series, Total};
 
 use self::sums::{Interval, Sum, Sums, app_of, row, steps};
+use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::other_hosts;
 use crate::admin::transport::problem::{Checked, Problem, up_to};
-use crate::admin::{Admin, with_query};
 use crate::monitoring::Copied;
 
 pub(crate) async fn read(
@@ -50,9 +50,9 @@ pub(crate) async fn read(
     }
     let limit = query.limit.unwrap_or(20);
     let only = query.host.clone();
-    let path = with_query("/v1/stats", &StatsQuery { local: true, ..query });
+    let request = ops::GET_STATS.query(&StatsQuery { local: true, ..query });
     let (others, unanswered) =
-        other_hosts::gather_from::<Stats>(&admin, &scope, &sender, &path, only.as_deref()).await;
+        other_hosts::gather_from(&admin, &scope, &sender, &request, only.as_deref()).await;
     let mut answered = BTreeSet::from([run]);
     for mut other in others {
         answered.insert(other.run.take());

@@ -8,15 +8,15 @@ use std::time::{Duration, Instant, SystemTime};
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery};
+use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery, ops};
 use weft_observability::trace::{InvocationId, SpanRecord};
 
 use super::logs::actor_of;
+use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::security::scope::Scope;
 use crate::admin::transport::other_hosts;
 use crate::admin::transport::problem::{Checked, Problem, up_to};
-use crate::admin::{Admin, with_query};
 
 /// Limits on the requests in a list and the spans in a trace, which keep a response to about a megabyte.
 const LISTED_MAX: usize = 1_000;
@@ -94,15 +94,12 @@ pub(crate) async fn list(
         unanswered: Vec::new(),
     };
     if !query.local {
-        let path = with_query(
-            "/v1/traces",
-            &TracesQuery {
-                actor,
-                local: true,
-                ..query
-            },
-        );
-        let (others, unanswered) = other_hosts::gather::<Traces>(&admin, &scope, &sender, &path).await;
+        let request = ops::LIST_TRACES.query(&TracesQuery {
+            actor,
+            local: true,
+            ..query
+        });
+        let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &request).await;
         // A host of an older version ignores `control`, and lists its requests.
         let others = others.into_iter().flat_map(|other| other.traces);
         listed
@@ -138,8 +135,8 @@ pub(crate) async fn gather(
             ..Trace::default()
         }));
     }
-    let path = with_query("/v1/trace", &TraceQuery { local: true, ..query });
-    let (others, unanswered) = other_hosts::gather::<Trace>(&admin, &scope, &sender, &path).await;
+    let request = ops::GET_TRACE.query(&TraceQuery { local: true, ..query });
+    let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &request).await;
     spans.extend(others.into_iter().flat_map(|other| other.spans));
     let (mut spans, corrections) = tree::arrange(spans);
     let is_truncated = spans.len() > SPANS_MAX;

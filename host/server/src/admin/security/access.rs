@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, StatusCode, request};
 use axum::middleware::Next;
 use axum::response::Response;
 use tokio::net::unix::UCred;
+use weft_api::protocol::MEMBER;
 use weft_compose::encoding::decode;
 use weft_compose::key;
 use weft_compose::token::{self, Expiry, Member, Role, TokenRecord};
@@ -19,7 +20,7 @@ use weft_control_plane::mesh::{LatticeSettings, Mesh};
 use weft_engine::digest::Digest;
 use weft_lattice::control::ControlStore;
 
-use super::member::{FORWARDER, MEMBER, Proofs};
+use super::member::{FORWARDER, Proofs};
 use super::revocation::{self, UsedToken};
 use super::rights::Rights;
 use super::scope;

@@ -4,11 +4,10 @@
 //! declares never counts as a member's name, because operators may publish on the same subjects as hosts.
 
 use axum::http::{HeaderMap, HeaderValue};
+use weft_api::protocol::MEMBER;
 use weft_compose::token::Member;
 use weft_control_plane::mesh::LatticeSettings;
 
-/// The header with the proof of the member that has sent a request.
-pub const MEMBER: &str = "weft-member";
 /// The header with the proof of the host that has received a request with a token, and has forwarded it.
 pub(crate) const FORWARDER: &str = "weft-forwarder";
 /// The longest name of a member: a folder of `weft lattice init` with two labels.

@@ -10,6 +10,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use weft_api::ops;
 use weft_compose::encoding::decode;
 use weft_compose::key;
 use weft_compose::token::TokenRecord;
@@ -22,14 +23,16 @@ const TOKEN: &str = "weft-token";
 /// How often the token of a streamed response is looked up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The routes that exist to return an app's payloads or stored data.
-const DATA_ROUTES: [&str; 6] = [
-    "/v1/call",
-    "/v1/recording",
-    "/v1/recording/artifact",
-    "/v1/spy",
-    "/v1/stores",
-    "/v1/transfer/data",
-];
+fn data_routes() -> [&'static str; 6] {
+    [
+        ops::CALL.path,
+        ops::GET_RECORDING.path,
+        ops::GET_RECORDED_ARTIFACT.path,
+        ops::SPY.path,
+        ops::ACCESS_STORE.path,
+        ops::READ_TRANSFER.path,
+    ]
+}
 
 /// Tells a named token from a later one with the same name.
 pub(crate) struct UsedToken {
@@ -112,7 +115,7 @@ pub(crate) async fn check_on_leader(control: &dyn ControlStore, headers: &Header
 
 /// Refuses a request for an app's data on a host whose records are out of date for this `reason`.
 pub(super) fn check_on_stale_host(request: &Request, reason: &str) -> Result<(), Problem> {
-    if !DATA_ROUTES.contains(&request.uri().path()) {
+    if !data_routes().contains(&request.uri().path()) {
         return Ok(());
     }
     let detail = format!(

@@ -4,14 +4,14 @@
 use axum::Json;
 use axum::extract::{FromRequestParts, State};
 use axum::http::{Request, StatusCode, request};
-use serde_json::{Value, json};
-use weft_api::{DataAccess, DataKind};
+use serde_json::json;
+use weft_api::protocol::HOST_TARGET;
+use weft_api::{DataAccess, DataKind, ops};
 use weft_compose::ActorName;
 use weft_compose::token::{Role, TokenRecord};
 use weft_control_plane::deploy::DeployError;
 use weft_control_plane::events::with_event;
 use weft_control_plane::mesh::NAMESPACE;
-use weft_control_plane::mesh::service::HOST_TARGET;
 use weft_lattice::control::Transaction;
 
 use super::access::Sender;
@@ -109,7 +109,7 @@ pub(crate) async fn report(admin: &Admin, sender: &Sender, access: &DataAccess) 
     };
     let recorded = async {
         let reach = weft_control_plane::mesh::reach_soon(&*mesh.controllers().leader().await?).await?;
-        let request = Request::post("/v1/events/access").header("host", "localhost");
+        let request = Request::post(ops::RECORD_ACCESS.path).header("host", "localhost");
         let mut request = request.body(json!(access).to_string().into()).ok()?;
         sender.add_proofs(request.headers_mut(), &mesh.settings);
         let caller = format!("{} at {}", sender.as_str(), mesh.name);
@@ -128,9 +128,9 @@ pub(crate) async fn record(
     State(admin): State<Admin>,
     sender: Sender,
     JsonBody(access): JsonBody<DataAccess>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<ops::AnyObject>, Problem> {
     commit(&admin, &sender, &access).await?;
-    Ok(Json(json!({})))
+    Ok(Json(ops::AnyObject::new()))
 }
 
 async fn commit(admin: &Admin, sender: &Sender, access: &DataAccess) -> Result<(), Problem> {

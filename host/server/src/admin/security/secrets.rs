@@ -8,7 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
-use weft_api::{ByName, Changed, DeleteSecret, PutSecret, SealKey, Secret, Secrets};
+use weft_api::{ByName, Changed, DeleteSecret, PutSecret, SealKey, Secret, Secrets, ops};
 use weft_compose::encoding::VERSION;
 use weft_compose::{SecretName, SecretRecord, SecretSource};
 use weft_control_plane::desired::Desired;
@@ -175,8 +175,13 @@ async fn check_keys_of_hosts(admin: &Admin, scope: &Scope, sender: &Sender) -> R
     };
     let (newest, until) = (newest.id().to_string(), Instant::now() + KEY_WAIT);
     loop {
-        let answers =
-            other_hosts::ask::<Secrets>(mesh, (scope, sender.as_str()), "/v1/secrets", FROM_MEMORY).await;
+        let answers = other_hosts::ask(
+            mesh,
+            (scope, sender.as_str()),
+            &ops::LIST_SECRETS.request(),
+            FROM_MEMORY,
+        )
+        .await;
         let lacks_key = |answer: &Secrets| answer.key.as_ref().is_some_and(|key| key.id != newest);
         let behind = answers
             .into_iter()

@@ -12,7 +12,8 @@ use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
 use http::{HeaderValue, StatusCode};
 use tokio::time::{Instant, sleep};
-use weft_api::{Applied, AppliedQuery, Operation, Rollouts};
+use weft_api::protocol::STALE;
+use weft_api::{Applied, AppliedQuery, Operation, RolloutQuery, Rollouts, ops};
 use weft_compose::HostName;
 use weft_control_plane::mesh::Mesh;
 use weft_lattice::envelope::Standing;
@@ -20,8 +21,6 @@ use weft_lattice::envelope::Standing;
 use super::problem::{Checked, Problem};
 use crate::admin::Admin;
 
-/// The header that says why the answer may be out of date.
-pub const STALE: &str = "weft-stale";
 /// How long a request waits for a host to apply records. It is shorter than a client's timeout for a read.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Like [`WAIT_MAX`], while a host does not answer although it still counts as alive.
@@ -131,6 +130,15 @@ async fn index_of(admin: &Admin, mesh: &Mesh, name: &str) -> Option<u64> {
     if name == mesh.name {
         return Some(admin.services.deployer.progress().reconciled.0);
     }
-    let answer: Rollouts = mesh.peers().ask(&name, "/v1/rollouts?active=true").await?;
+    let answer: Rollouts = mesh
+        .peers()
+        .ask(
+            &name,
+            &ops::LIST_ROLLOUTS.query(&RolloutQuery {
+                active: true,
+                ..Default::default()
+            }),
+        )
+        .await?;
     Some(answer.index)
 }

@@ -16,9 +16,10 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep};
+use weft_api::protocol::is_for_another_host;
+use weft_api::protocol::{HOST_TARGET, REQUEST_ID};
 use weft_api::{AnsweredBy, Changed, Operation, Repeat};
-use weft_control_plane::deploy::repeat::{REQUEST_ID, RequestId, with_id};
-use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_control_plane::deploy::repeat::{RequestId, with_id};
 use weft_control_plane::mesh::{Mesh, api_call, reach_soon};
 use weft_ingress::lattice_http::send;
 use weft_lattice::envelope::{Failure, FailureKind};
@@ -44,14 +45,6 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 fn is_deduplicated(request: &Request) -> bool {
     Operation::find(request.method(), request.uri().path())
         .is_some_and(|operation| operation.repeat == Repeat::ById)
-}
-
-/// Whether a response with this body says that its host is starting or stopping, and has not begun the request.
-#[must_use]
-pub fn is_for_another_host(problem: &[u8]) -> bool {
-    serde_json::from_slice::<weft_api::Problem>(problem).is_ok_and(|problem| {
-        ["draining", "starting"].contains(&problem.code.as_str()) && problem.may_have_started != Some(true)
-    })
 }
 
 /// Handles a change on this host, which is the leader or a single host. A duplicate gets the result of the original.

@@ -14,8 +14,8 @@ use futures::FutureExt as _;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
+use weft_api::protocol::HOST_TARGET;
 use weft_compose::HostName;
-use weft_control_plane::mesh::service::HOST_TARGET;
 use weft_control_plane::mesh::{Member, Mesh, NAMESPACE};
 
 use super::lattice;

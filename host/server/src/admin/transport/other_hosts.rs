@@ -7,7 +7,8 @@ use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use futures::StreamExt as _;
 use serde::de::DeserializeOwned;
-use weft_control_plane::mesh::service::HOST_TARGET;
+use weft_api::ApiRequest;
+use weft_api::protocol::HOST_TARGET;
 use weft_control_plane::mesh::{Mesh, NAMESPACE};
 
 use super::lattice;
@@ -28,9 +29,9 @@ pub(crate) async fn gather<T: DeserializeOwned>(
     admin: &Admin,
     scope: &Scope,
     sender: &Sender,
-    path: &str,
+    request: &ApiRequest<T>,
 ) -> (Vec<T>, Vec<String>) {
-    gather_from(admin, scope, sender, path, None).await
+    gather_from(admin, scope, sender, request, None).await
 }
 
 /// Like [`gather`], but asks only the host `only` if it is given.
@@ -38,12 +39,12 @@ pub(crate) async fn gather_from<T: DeserializeOwned>(
     admin: &Admin,
     scope: &Scope,
     sender: &Sender,
-    path: &str,
+    request: &ApiRequest<T>,
     only: Option<&str>,
 ) -> (Vec<T>, Vec<String>) {
     let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
     if let Some(mesh) = &admin.status.mesh {
-        for (host, answer) in ask_some(mesh, (scope, sender.as_str()), path, FROM_MEMORY, only).await {
+        for (host, answer) in ask_some(mesh, (scope, sender.as_str()), request, FROM_MEMORY, only).await {
             match answer {
                 Some(answer) => answers.push(answer),
                 None => unanswered.push(host),
@@ -54,20 +55,20 @@ pub(crate) async fn gather_from<T: DeserializeOwned>(
     (answers, unanswered)
 }
 
-/// Sends a `GET` of `path` to each other host. The result is `None` for a host that does not respond within `timeout`.
+/// Sends a `GET` to each other host. The result is `None` for a host that does not respond within `timeout`.
 pub(crate) async fn ask<T: DeserializeOwned>(
     mesh: &Arc<Mesh>,
     who: (&Scope, &str),
-    path: &str,
+    request: &ApiRequest<T>,
     timeout: Duration,
 ) -> Vec<(String, Option<T>)> {
-    ask_some(mesh, who, path, timeout, None).await
+    ask_some(mesh, who, request, timeout, None).await
 }
 
 async fn ask_some<T: DeserializeOwned>(
     mesh: &Arc<Mesh>,
     (scope, sender): (&Scope, &str),
-    path: &str,
+    request: &ApiRequest<T>,
     timeout: Duration,
     only: Option<&str>,
 ) -> Vec<(String, Option<T>)> {
@@ -80,7 +81,7 @@ async fn ask_some<T: DeserializeOwned>(
     // A host that was restarted is a member twice for some seconds.
     let others: std::collections::BTreeSet<String> = others.collect();
     let asked = others.into_iter().map(|host| async move {
-        let answer = tokio::time::timeout(timeout, ask_one(mesh, &host, (scope, sender), path));
+        let answer = tokio::time::timeout(timeout, ask_one(mesh, &host, (scope, sender), request));
         let answer = answer.await.ok().flatten();
         (host, answer)
     });
@@ -94,11 +95,11 @@ async fn ask_one<T: DeserializeOwned>(
     mesh: &Arc<Mesh>,
     host: &str,
     (scope, sender): (&Scope, &str),
-    path: &str,
+    request: &ApiRequest<T>,
 ) -> Option<T> {
     let group = mesh.host(&host.parse().ok()?);
     let reach = group.reach()?;
-    let mut asked = axum::http::Request::get(path).header("host", "localhost");
+    let mut asked = axum::http::Request::get(&request.uri).header("host", "localhost");
     if let Some(namespace) = scope.namespace() {
         asked = asked.header(NAMESPACE, namespace);
     }

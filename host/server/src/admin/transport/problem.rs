@@ -9,6 +9,7 @@ use axum::http::{HeaderValue, StatusCode, request};
 use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use weft_api::protocol::DETAIL;
 use weft_capabilities::error_chain;
 use weft_compose::fault::Fault;
 use weft_compose::{FaultKind, Faults};
@@ -21,9 +22,6 @@ use super::body;
 
 /// Longest parse error that is returned, in bytes: it may repeat the whole input.
 const READ_ERROR_MAX: usize = 1 << 10;
-
-/// A header that repeats the detail, if that is short enough: the response to a `HEAD` has no document.
-pub const DETAIL: &str = "weft-detail";
 
 /// A refusal or a failure.
 #[derive(Debug)]

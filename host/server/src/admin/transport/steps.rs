@@ -5,11 +5,10 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tracing::Instrument as _;
 use weft_api::Operation;
+use weft_api::protocol::DETAIL;
 use weft_control_plane::mesh::NAMESPACE;
 use weft_observability::step;
 use weft_observability::trace::step::{fail, join};
-
-use super::problem::DETAIL;
 
 /// Middleware that runs a request within a step.
 pub(crate) async fn trace(mut request: Request, next: Next) -> Response {

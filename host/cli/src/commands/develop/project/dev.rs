@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use weft_api::Apps;
+use weft_api::{Apps, ops};
 use weft_compose::capability::is_single_host;
 use weft_compose::fault::Spanned;
 use weft_compose::mount::Mount;
@@ -276,7 +276,7 @@ impl Watcher<'_> {
             _ => None,
         }));
         if !foreign.is_empty() {
-            let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
+            let Apps { apps, .. } = self.host.client.send(&ops::LIST_APPS.request())?;
             foreign.retain(|actor| apps.iter().all(|app| app.name != actor.app_name().as_str()));
         }
         Ok(foreign
@@ -366,7 +366,7 @@ impl Watcher<'_> {
 
     fn report_failure(&self, failure: &Failure) -> Result<(), Failure> {
         let (message, url) = (&failure.message, &self.host.url);
-        let Apps { apps, .. } = self.host.client.get("/v1/apps")?;
+        let Apps { apps, .. } = self.host.client.send(&ops::LIST_APPS.request())?;
         let state = if apps.is_empty() {
             "nothing is served yet".to_owned()
         } else if message.starts_with(super::host::PROVIDER_FAILED) {

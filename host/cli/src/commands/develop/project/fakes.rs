@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use serde_json::Value;
-use weft_api::{SchemaFile, StoreOperation, StoreRequest, StoreResult};
+use weft_api::{SchemaFile, StoreOperation, StoreRequest, StoreResult, ops};
 use weft_compose::capability::{LATTICE, is_single_host};
 use weft_compose::manifest::{Actor, ComponentRef, Provider};
 use weft_compose::name::label_from;
@@ -274,7 +274,7 @@ impl Fakes {
                     bucket: Some(bucket),
                     operation,
                 };
-                let written = client.send::<_, StoreResult>(Method::POST, "/v1/stores", &request);
+                let written = client.send::<_, StoreResult>(&ops::ACCESS_STORE.body(&request));
                 written
                     .map(drop)
                     .map_err(|failure| refused(format!("{}: {}", file.display(), failure.message)))

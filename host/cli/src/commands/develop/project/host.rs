@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use heck::ToShoutySnakeCase as _;
 use http::Method;
-use weft_api::{Apps, Changed, Conditions, DeleteSecret, Deploy, Providers, Secrets};
+use weft_api::{Apps, Changed, Conditions, DeleteAppQuery, DeleteSecret, Deploy, Providers, Secrets, ops};
 use weft_compose::manifest::Provider;
 use weft_compose::recording::RecordPolicy;
 use weft_compose::rollout::Percent;
@@ -147,7 +147,10 @@ impl LocalHost {
                 format!("the host did not start ({status})"),
             ));
         }
-        host.url = host.client.get::<weft_api::Host>("/v1/host")?.http;
+        host.url = host
+            .client
+            .send::<_, weft_api::Host>(&ops::GET_HOST.request())?
+            .http;
         Ok(host)
     }
 
@@ -192,19 +195,16 @@ impl LocalHost {
         request.by = Some(BY.to_owned());
         request.break_callers = true;
         // If the app was renamed, delete the old app, because it still holds the routes.
-        let Apps { mut apps, .. } = self.client.get("/v1/apps")?;
+        let Apps { mut apps, .. } = self.client.send(&ops::LIST_APPS.request())?;
         apps.retain(|other| other.by.contains(BY) && other.name != app.as_str());
         for renamed in &apps {
             let _: Changed = self.client.send(
-                Method::DELETE,
-                &format!("/v1/apps/{}?break_callers=true", renamed.name),
-                &(),
+                &ops::DELETE_APP
+                    .query(&DeleteAppQuery { break_callers: true })
+                    .at(&renamed.name),
             )?;
         }
-        let send = |request| {
-            self.client
-                .send::<Deploy, Changed>(Method::POST, "/v1/deploy", request)
-        };
+        let send = |request| self.client.send::<_, Changed>(&ops::DEPLOY.body(request));
         let sent = send(&request);
         if let Some(last_good) = self
             .last_good
@@ -229,14 +229,14 @@ impl LocalHost {
     fn wait_for_providers(&self) -> Result<(), Failure> {
         let began = Instant::now();
         while self.lattice.is_some() && !is_stopping() {
-            let Providers { providers, .. } = self.client.get("/v1/providers")?;
+            let Providers { providers, .. } = self.client.send(&ops::LIST_PROVIDERS.request())?;
             let starting = providers.iter().find_map(|provider| {
                 let process = provider.process.as_ref()?;
                 (process.ready == Some(false) || provider.state.as_deref() == Some("down"))
                     .then_some(provider)
             });
             let Some(provider) = starting else { break };
-            let Conditions { conditions, .. } = self.client.get("/v1/conditions")?;
+            let Conditions { conditions, .. } = self.client.send(&ops::LIST_CONDITIONS.request())?;
             let own = conditions.into_iter().find(|condition| {
                 condition.kind == weft_api::ConditionKind::Process && condition.object == provider.name
             });
@@ -294,14 +294,14 @@ impl LocalHost {
     /// Deletes a secret that came from `.env`. A secret that was stored with `weft secret put` is kept.
     fn delete_secret(&mut self, name: String) -> Result<(), Failure> {
         self.secrets.remove(&name);
-        let Secrets { secrets, .. } = self.client.get("/v1/secrets")?;
+        let Secrets { secrets, .. } = self.client.send(&ops::LIST_SECRETS.request())?;
         if secrets
             .iter()
             .any(|secret| secret.name == name && secret.by.contains(BY))
         {
-            let _: Changed =
-                self.client
-                    .send(Method::DELETE, "/v1/secrets", &DeleteSecret { name, by: None })?;
+            let _: Changed = self
+                .client
+                .send(&ops::DELETE_SECRET.body(&DeleteSecret { name, by: None }))?;
         }
         Ok(())
     }

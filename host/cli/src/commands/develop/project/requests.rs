@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use weft_api::{Span, Traces};
+use weft_api::{LogQuery, Span, Traces, TracesQuery, ops};
 
 use super::log;
 use crate::client::admin::AdminClient;
@@ -34,7 +34,10 @@ pub(super) fn follow(
     let (client, mut printed) = (AdminClient::new(data)?, HashSet::new());
     while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         // The caller notices if the host has ended.
-        let Ok(Traces { traces, .. }) = client.get(&format!("/v1/traces?limit={REQUESTS_MAX}")) else {
+        let Ok(Traces { traces, .. }) = client.send(&ops::LIST_TRACES.query(&TracesQuery {
+            limit: Some(REQUESTS_MAX),
+            ..Default::default()
+        })) else {
             continue;
         };
         let new: Vec<_> = traces
@@ -86,8 +89,12 @@ fn cause(client: &AdminClient, spans: &[Span]) -> Option<String> {
     let (span, mut stderr) = (first_failures(spans).last()?, Vec::new());
     let mut is_reported = false;
     if span.kind != "client" && (span.outcome == "trap" || span.cause.is_none()) {
-        let path = format!("/v1/logs?invocation={}&actor={}", span.root_id, span.actor);
-        let read = client.lines(&path, |line| {
+        let request = ops::READ_LOGS.query(&LogQuery {
+            invocation: Some(span.root_id.to_string()),
+            actor: Some(span.actor.to_string()),
+            ..Default::default()
+        });
+        let read = client.lines(&request, |line| {
             let line: Value = serde_json::from_str(line).unwrap_or_default();
             is_reported |= line["source"] == "log" && line["level"] == "ERROR" && span.cause.is_some();
             stderr.extend(

@@ -10,7 +10,7 @@ use std::process::{Command, ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
 use http::Method;
-use weft_api::{Changed, PutFault};
+use weft_api::{Changed, PutFault, ops};
 use weft_compose::injection::DURATION_MAX;
 use weft_project::runners::{self, Plan};
 
@@ -111,7 +111,7 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     host.deploy(&project, deployment, &text, output)?;
     fakes.fill_stores(&host.client, &manifest)?;
     for fault in &faults {
-        let _: Changed = host.client.send(Method::PUT, "/v1/faults", fault)?;
+        let _: Changed = host.client.send(&ops::PUT_FAULT.body(fault))?;
     }
     print_stderr(&format!(
         "testing {} (ready after {} ms)",

@@ -6,11 +6,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use serde_json::Value as Json;
-use weft_api::{RecordedArtifactQuery, RecordingFile, RecordingQuery};
+use weft_api::{RecordedArtifactQuery, RecordingFile, RecordingQuery, ops};
 use weft_compose::ActorRecord;
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
-use weft_host::admin::with_query;
 use weft_operations::recording::hidden;
 use weft_operations::recording::sealed::{self, SealedFile};
 use weft_runtime::tape::format::{Credentials, Recording};
@@ -199,14 +198,11 @@ impl<'a> Source<'a> {
         credentials: bool,
         retries: &[Duration],
     ) -> Result<Vec<Recording>, Failure> {
-        let path = with_query(
-            "/v1/recording",
-            &RecordingQuery {
-                id: id.to_owned(),
-                credentials,
-            },
-        );
-        match (self.client()?.get(&path), retries) {
+        let request = ops::GET_RECORDING.query(&RecordingQuery {
+            id: id.to_owned(),
+            credentials,
+        });
+        match (self.client()?.send(&request), retries) {
             (
                 Err(Failure {
                     exit: Exit::Input, ..
@@ -352,17 +348,14 @@ impl<'a> Source<'a> {
                 )),
             }
         }
-        let path = with_query(
-            "/v1/recording/artifact",
-            &RecordedArtifactQuery {
-                app: actor.name.app_name().to_string(),
-                digest: digest.to_string(),
-            },
-        );
+        let request = ops::GET_RECORDED_ARTIFACT.query(&RecordedArtifactQuery {
+            app: actor.name.app_name().to_string(),
+            digest: digest.to_string(),
+        });
         let fetched = self.client().and_then(|client| {
-            client.component(&path).or_else(|failure| {
+            client.component(&request).or_else(|failure| {
                 client
-                    .component(&format!("/v1/artifacts/{digest}"))
+                    .component(&ops::GET_ARTIFACT.request().at(digest))
                     .map_err(|_| failure)
             })
         });

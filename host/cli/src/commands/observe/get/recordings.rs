@@ -1,7 +1,6 @@
 //! `weft get recordings`: lists the recorded calls on all hosts.
 
-use weft_api::{RecordingSummary, Recordings, RecordingsQuery};
-use weft_host::admin::with_query;
+use weft_api::{RecordingSummary, Recordings, RecordingsQuery, ops};
 
 use super::Get;
 use crate::client::admin::Answer;
@@ -26,7 +25,7 @@ pub(super) fn list(get: &Get, output: Output) -> Result<(), Failure> {
         limit: get.limit,
         ..RecordingsQuery::default()
     };
-    let answer: Answer<Recordings> = get.host.client()?.get(&with_query("/v1/recordings", &query))?;
+    let answer: Answer<Recordings> = get.host.client()?.send(&ops::LIST_RECORDINGS.query(&query))?;
     if output == Output::Json {
         return print_json(&answer.json);
     }

@@ -1,10 +1,9 @@
 //! `weft get routes`: lists the HTTP routes of all apps.
 
 use serde_json::json;
-use weft_api::{Apps, Route};
+use weft_api::{AppQuery, Apps, Route, ops};
 
 use super::Get;
-use crate::client::admin::percent_encoded;
 use crate::failure::Failure;
 use crate::output::{Output, print_json};
 use crate::table::{Column, print_table, text};
@@ -36,14 +35,11 @@ fn listed(items: impl Iterator<Item = String>) -> String {
 }
 
 pub(super) fn list(get: &Get, output: Output) -> Result<(), Failure> {
-    let query = get
-        .name
-        .as_ref()
-        .map(|app| format!("?name={}", percent_encoded(app)));
-    let apps: Apps = get
-        .host
-        .client()?
-        .get_state(&format!("/v1/apps{}", query.unwrap_or_default()))?;
+    let query = AppQuery {
+        name: get.name.clone(),
+        hosts: false,
+    };
+    let apps: Apps = get.host.client()?.get_state(&ops::LIST_APPS.query(&query))?;
     let mut routes: Vec<Route> = apps.apps.into_iter().flat_map(|app| app.routes).collect();
     routes.sort_by(|a, b| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
     match output {

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use serde_json::Value;
 use tracing::Level;
-use weft_api::LogQuery;
-use weft_host::admin::with_query;
+use weft_api::{LogQuery, ops};
 
 use crate::client::admin::AdminClient;
 use crate::failure::{Exit, Failure};
@@ -94,7 +93,7 @@ impl<'a> Reader<'a> {
             ..self.query.clone()
         };
         let (client, mut lines, mut notices) = (self.client, Vec::new(), Vec::new());
-        client.lines(&with_query("/v1/logs", &query), |json| {
+        client.lines(&ops::READ_LOGS.query(&query), |json| {
             let line = Line::of(json);
             if line.is_notice {
                 notices.push(json.to_owned());
@@ -114,11 +113,11 @@ impl<'a> Reader<'a> {
             tail: Some(OVERLAP_LINES),
             ..self.query.clone()
         };
-        let (client, path) = (self.client, with_query("/v1/logs", &query));
+        let (client, request) = (self.client, ops::READ_LOGS.query(&query));
         let mut lost: Option<Instant> = None;
         loop {
             let (mut known, started, mut unshown) = (self.newest.clone(), Instant::now(), None);
-            let ended = client.lines(&path, |json| {
+            let ended = client.lines(&request, |json| {
                 let line = Line::of(json);
                 if !line.is_notice {
                     if known.get(&line.host).is_some_and(|known| line.at <= *known) {

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use http::Method;
 use serde::Serialize;
 use serde_json::json;
-use weft_api::{Artifacts, Import, Imported, MissingKey, StoredRecord, StoredRecords};
+use weft_api::{
+    ArtifactQuery, Artifacts, Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords, ops,
+};
 use weft_capabilities::error_chain;
 use weft_compose::capability::is_single_host;
 use weft_compose::encoding::decode;
@@ -22,16 +23,12 @@ use weft_engine::digest::Digest;
 
 use super::archive::{Archive, Writer};
 use crate::args::show_bytes;
-use crate::client::admin::{AdminClient, HostArgs, percent_encoded};
+use crate::client::admin::{AdminClient, HostArgs};
 use crate::client::applied::wait_until_applied;
 use crate::commands::deploy::push;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, with_progress};
 
-/// The route that returns records.
-const RECORDS: &str = "/v1/controller/records";
-/// The route that replaces them.
-const IMPORT: &str = "/v1/controller/import";
 /// The maximum number of attempts to read all records without a concurrent change. Each attempt takes a few requests.
 const READ_TRIES_MAX: usize = 16;
 
@@ -166,7 +163,7 @@ pub(super) fn export(file: &Path, host: &HostArgs, output: Output) -> Result<(),
         let found: Vec<Digest> = found.filter_map(|digest| digest.parse().ok()).collect();
         let mut writer = Writer::create(file, &all, found.len()).map_err(failed)?;
         for digest in &found {
-            let bytes = client.component(&format!("/v1/artifacts/{digest}"))?;
+            let bytes = client.component(&ops::GET_ARTIFACT.request().at(digest))?;
             if Digest::of(&bytes) != *digest {
                 let text = format!("the host sent content that does not match {digest}: try again");
                 return Err(Failure::text(Exit::Failed, text));
@@ -218,12 +215,12 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
         dry_run: true,
     };
     // Do a dry run first, so that no components are uploaded for an import that would be rejected.
-    let _: Imported = client.send(Method::POST, IMPORT, &request)?;
+    let _: Imported = client.send(&ops::IMPORT_RECORDS.body(&request))?;
     let refused = push_all(&client, &archive, archive.components(), output)?;
     request.dry_run = false;
     request.records.clone_from(&archive.records);
     let imported: Imported = with_progress("importing the records", output, || {
-        client.send(Method::POST, IMPORT, &request)
+        client.send(&ops::IMPORT_RECORDS.body(&request))
     })?;
     let needs = Needs::of(&archive.records);
     let components = complete(&client, &archive, &needs, refused, output).map_err(|failure| {
@@ -307,10 +304,12 @@ fn records(client: &AdminClient) -> Result<StoredRecords, Failure> {
 
 /// Reads all records; `None` if they were changed meanwhile.
 fn try_records(client: &AdminClient) -> Result<Option<StoredRecords>, Failure> {
-    let mut all: StoredRecords = client.get(RECORDS)?;
+    let mut all: StoredRecords = client.send(&ops::LIST_RECORDS.request())?;
     while all.more {
         let last = all.records.last().map_or("", |record| &record.key);
-        let page: StoredRecords = client.get(&format!("{RECORDS}?after={}", percent_encoded(last)))?;
+        let page: StoredRecords = client.send(&ops::LIST_RECORDS.query(&RecordQuery {
+            after: Some(last.to_string()),
+        }))?;
         if (&page.store, page.index) != (&all.store, all.index) {
             return Ok(None);
         }
@@ -322,7 +321,10 @@ fn try_records(client: &AdminClient) -> Result<Option<StoredRecords>, Failure> {
 
 /// The components that any host stores.
 fn stored(client: &AdminClient) -> Result<BTreeSet<String>, Failure> {
-    let listed: Artifacts = client.get("/v1/artifacts?hosts=true")?;
+    let listed: Artifacts = client.send(&ops::LIST_ARTIFACTS.query(&ArtifactQuery {
+        hosts: true,
+        ..Default::default()
+    }))?;
     let digests = listed.artifacts.into_iter().map(|artifact| artifact.digest);
     Ok(digests.collect())
 }

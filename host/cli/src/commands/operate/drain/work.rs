@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use weft_api::{Actors, Applied, Diagnostics, HostFacts, Jobs, UsableQueue};
+use weft_api::{
+    Actors, Applied, AppliedQuery, Diagnostics, HostFacts, JobQuery, JobState, Jobs, UsableQueue, ops,
+};
 
 use super::{POLL_INTERVAL, START_MAX};
 use crate::client::admin::AdminClient;
@@ -16,7 +18,11 @@ const WORKER_START_MAX: Duration = Duration::from_secs(10);
 /// The actors of the jobs that have been running on any host since the first call, whose ids `earlier` keeps. Weft 0.3 does
 /// not say which host runs a job, and older versions have no jobs to list.
 fn actors_of_earlier_jobs(client: &AdminClient, earlier: &mut Option<BTreeSet<String>>) -> Vec<String> {
-    let listed = client.get::<Jobs>("/v1/jobs?state=running&limit=1000");
+    let listed = client.send::<_, Jobs>(&ops::LIST_JOBS.query(&JobQuery {
+        state: Some(JobState::Running),
+        limit: Some(1000),
+        ..Default::default()
+    }));
     let Jobs { jobs, .. } = listed.unwrap_or_default();
     let earlier = earlier.get_or_insert_with(|| jobs.iter().map(|job| job.id.clone()).collect());
     let left = jobs.into_iter().filter(|job| earlier.contains(&job.id));
@@ -27,9 +33,9 @@ fn actors_of_earlier_jobs(client: &AdminClient, earlier: &mut Option<BTreeSet<St
 pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
     let (until, mut reported) = (Instant::now() + START_MAX, String::new());
     // The host claims jobs until it has learned that it is drained.
-    let Actors { index, .. } = client.get_with_retries("/v1/actors")?;
+    let Actors { index, .. } = client.get_with_retries(&ops::LIST_ACTORS.request())?;
     let is_pending = || {
-        let applied = client.get::<Applied>(&format!("/v1/applied?index={index}"));
+        let applied = client.send::<_, Applied>(&ops::AWAIT_APPLIED.query(&AppliedQuery { index }));
         applied.is_ok_and(|applied| applied.pending.iter().any(|host| host == own))
     };
     while is_pending() && Instant::now() < until {
@@ -37,7 +43,7 @@ pub(super) fn wait_for_running_work(client: &AdminClient, own: &str) -> Result<O
     }
     let mut earlier_jobs = None;
     loop {
-        let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
+        let Diagnostics { hosts, .. } = client.get_with_retries(&ops::GET_DIAGNOSTICS.request())?;
         let facts = hosts
             .into_iter()
             .find(|facts| facts.host == own)
@@ -72,8 +78,8 @@ pub(super) fn stranded_queues(
 ) -> Result<Vec<String>, Failure> {
     let until = Instant::now() + WORKER_START_MAX;
     loop {
-        let Diagnostics { hosts, .. } = client.get_with_retries("/v1/diagnostics")?;
-        let Actors { actors, .. } = client.get_with_retries("/v1/actors")?;
+        let Diagnostics { hosts, .. } = client.get_with_retries(&ops::GET_DIAGNOSTICS.request())?;
+        let Actors { actors, .. } = client.get_with_retries(&ops::LIST_ACTORS.request())?;
         let runs = |facts: &HostFacts, queue: &UsableQueue| {
             let Some(usable) = &facts.usable_queues else {
                 // Weft 0.3 does not say which queues it can use.

@@ -7,11 +7,10 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use futures::future::join_all;
-use http::Method;
 use nkeys::KeyPairType;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Providers, Token, Tokens};
+use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Providers, Token, Tokens, ops};
 use weft_compose::capability::uses_lattice_servers;
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::digest::Digest;
@@ -108,7 +107,7 @@ impl<'a> RunningLattice<'a> {
                     name: token.name,
                     by: None,
                 };
-                let changed: Changed = self.client.send(Method::DELETE, "/v1/tokens", &request)?;
+                let changed: Changed = self.client.send(&ops::DELETE_TOKEN.body(&request))?;
                 last_change = Some(changed.index);
                 done.revoked.push(request.name);
             } else if token.member.is_none() {
@@ -121,7 +120,7 @@ impl<'a> RunningLattice<'a> {
 
     /// The providers that use the lattice's NATS servers.
     pub(super) fn stores(&self, even_if_down: bool) -> Result<Vec<String>, Failure> {
-        let Providers { mut providers, .. } = self.client.get("/v1/providers")?;
+        let Providers { mut providers, .. } = self.client.send(&ops::LIST_PROVIDERS.request())?;
         providers.retain(|provider| {
             uses_lattice_servers(&provider.backend, &provider.config)
                 && (provider.capability.is_store() || provider.backend == "jetstream")
@@ -134,7 +133,7 @@ impl<'a> RunningLattice<'a> {
     fn tokens(&self) -> Result<Vec<Token>, Failure> {
         // Each request may reach another controller.
         for _ in 0..LIST_TRIES {
-            let listed: Tokens = self.client.get("/v1/tokens")?;
+            let listed: Tokens = self.client.send(&ops::LIST_TOKENS.request())?;
             if self.client.take_staleness().is_none() && listed.has_members {
                 return Ok(listed.tokens);
             }
@@ -280,11 +279,11 @@ impl<'a> RunningLattice<'a> {
     }
 
     fn check_hosts(&self, comparison: &mut Comparison) -> Result<(), Failure> {
-        let Diagnostics { hosts, .. } = self.client.get_state("/v1/diagnostics")?;
+        let Diagnostics { hosts, .. } = self.client.get_state(&ops::GET_DIAGNOSTICS.request())?;
         let differences = &mut comparison.differences;
         differences.extend(hosts.iter().filter_map(|host| self.check_host(host)));
         // The hosts of a region without a server stay in the list, but do not count as alive.
-        let Hosts { hosts: listed, .. } = self.client.get("/v1/hosts")?;
+        let Hosts { hosts: listed, .. } = self.client.send(&ops::LIST_HOSTS.request())?;
         let alive = listed
             .iter()
             .filter(|host| host.seen.as_ref().is_some_and(|seen| seen.standing == "alive"));

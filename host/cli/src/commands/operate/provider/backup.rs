@@ -10,14 +10,16 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::Method;
 use serde_json::json;
-use weft_api::{BeginBackup, BeginRestore, MoveToHost, Providers, StoredBackups, Transfer, TransferStep};
+use weft_api::{
+    ApiRequest, BackupQuery, BeginBackup, BeginRestore, MoveToHost, ProviderQuery, Providers, StoredBackups,
+    Transfer, TransferQuery, TransferStep, ops,
+};
 use weft_operations::backup::PART_LEN;
 use weft_operations::backup::archive::{self, Header};
 
 use crate::args::show_bytes;
-use crate::client::admin::{AdminClient, Answer, HostArgs, percent_encoded};
+use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
@@ -91,21 +93,19 @@ impl<'c> Followed<'c> {
         }
     }
 
-    fn path(&self, route: &str) -> String {
-        let Transfer { host, id, .. } = &self.status;
-        format!(
-            "{route}?host={}&id={}&offset={}",
-            percent_encoded(host),
-            percent_encoded(id),
-            self.offset
-        )
+    fn query(&self) -> TransferQuery {
+        TransferQuery {
+            host: self.status.host.clone(),
+            id: self.status.id.clone(),
+            offset: self.offset,
+        }
     }
 
     /// Sends a request of the transfer. Each names its offset, so it is safe to repeat.
-    fn request(&self, method: &Method, route: &str, body: &Bytes) -> Result<Bytes, Failure> {
+    fn request<R>(&self, request: &ApiRequest<R>) -> Result<Bytes, Failure> {
         let started = Instant::now();
         loop {
-            match self.client.bytes(method.clone(), &self.path(route), body.clone()) {
+            match self.client.bytes(request) {
                 Err(failure) if failure.exit != Exit::Input && started.elapsed() < PATIENCE => {
                     sleep(PROGRESS_INTERVAL)
                 }
@@ -149,14 +149,14 @@ impl<'c> Followed<'c> {
 
     /// Asks for the state, and returns whether the transfer is done.
     fn is_done(&mut self) -> Result<bool, Failure> {
-        let response = self.request(&Method::GET, "/v1/transfer", &Bytes::new())?;
+        let response = self.request(&ops::GET_TRANSFER.query(&self.query()))?;
         self.update(&response)?;
         Ok(self.status.step == TransferStep::Done)
     }
 
     /// Downloads the next part. `None` at the end of the backup.
     fn next_part(&mut self) -> Result<Option<Bytes>, Failure> {
-        let part = self.request(&Method::GET, "/v1/transfer/data", &Bytes::new())?;
+        let part = self.request(&ops::READ_TRANSFER.query(&self.query()))?;
         self.offset += part.len() as u64;
         let asks = part.is_empty() || self.shown.elapsed() >= PROGRESS_INTERVAL;
         let is_complete = asks && self.is_done()? && part.is_empty() && self.status.bytes == self.offset;
@@ -168,7 +168,7 @@ impl Write for Followed<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let part = Bytes::copy_from_slice(&bytes[..bytes.len().min(PART_LEN)]);
         if self.failure.is_none() {
-            let response = self.request(&Method::PUT, "/v1/transfer/data", &part);
+            let response = self.request(&ops::WRITE_TRANSFER.bytes(&self.query(), part.clone()));
             self.failure = response.and_then(|response| self.update(&response)).err();
             self.offset += part.len() as u64;
         }
@@ -186,10 +186,7 @@ impl Write for Followed<'_> {
 impl Drop for Followed<'_> {
     fn drop(&mut self) {
         // If this fails, the host cancels the transfer once it is idle.
-        drop(
-            self.client
-                .bytes(Method::DELETE, &self.path("/v1/transfer"), Bytes::new()),
-        );
+        drop(self.client.bytes(&ops::END_TRANSFER.query(&self.query())));
     }
 }
 
@@ -245,11 +242,7 @@ pub(super) fn back_up(wanted: &Backup, output: Output) -> Result<(), Failure> {
         provider: wanted.provider.clone(),
         store: false,
     };
-    let mut transfer = Followed::new(
-        &client,
-        client.send(Method::POST, "/v1/backups", &request)?,
-        output,
-    );
+    let mut transfer = Followed::new(&client, client.send(&ops::BEGIN_BACKUP.body(&request))?, output);
     check_replaceable(file, &transfer.status.provider)?;
     while let Some(part) = transfer.next_part()? {
         unfinished.write_all(&part).map_err(failed)?;
@@ -281,8 +274,10 @@ pub(super) fn back_up(wanted: &Backup, output: Output) -> Result<(), Failure> {
 }
 
 pub(super) fn list(wanted: &List, output: Output) -> Result<(), Failure> {
-    let path = format!("/v1/backups?provider={}", percent_encoded(&wanted.provider));
-    let listed: Answer<StoredBackups> = wanted.host.client()?.get(&path)?;
+    let request = ops::LIST_BACKUPS.query(&BackupQuery {
+        provider: wanted.provider.to_string(),
+    });
+    let listed: Answer<StoredBackups> = wanted.host.client()?.send(&request)?;
     if output == Output::Json {
         return print_json(&listed.json);
     }
@@ -389,11 +384,7 @@ pub(super) fn restore(wanted: &Restore, output: Output) -> Result<(), Failure> {
         backup: wanted.backup.clone(),
         force: wanted.force,
     };
-    let mut transfer = Followed::new(
-        &client,
-        client.send(Method::POST, "/v1/restores", &request)?,
-        output,
-    );
+    let mut transfer = Followed::new(&client, client.send(&ops::BEGIN_RESTORE.body(&request))?, output);
     if let Some(source) = source {
         source.upload(&mut transfer)?;
     }
@@ -437,8 +428,10 @@ fn serve_from(
     force: bool,
     output: Output,
 ) -> Result<(), Failure> {
-    let Providers { providers, .. } =
-        client.get(&format!("/v1/providers?name={}", percent_encoded(provider)))?;
+    let Providers { providers, .. } = client.send(&ops::LIST_PROVIDERS.query(&ProviderQuery {
+        name: Some(provider.to_string()),
+        ..Default::default()
+    }))?;
     if providers
         .iter()
         .all(|found| found.host.as_deref().is_none_or(|home| home == host))

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use weft_api::{StoreFile, StoreFiles};
+use weft_api::{StoreFile, StoreFiles, ops};
 use weft_compose::capability::is_single_host;
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
@@ -31,7 +31,7 @@ pub(crate) async fn ask_hosts(mesh: &Mesh, backups: &Backups) -> Files {
         .filter_map(|member| member.host.name.parse::<HostName>().ok());
     let names: BTreeSet<_> = names.filter(|name| *name != mesh.name).collect();
     let asked = names.into_iter().map(async |name| {
-        let answer: StoreFiles = mesh.peers().ask(&name, "/v1/files").await?;
+        let answer: StoreFiles = mesh.peers().ask(&name, &ops::LIST_FILES.request()).await?;
         Some((name, answer.files))
     });
     let mut files: Files = join_all(asked).await.into_iter().flatten().collect();

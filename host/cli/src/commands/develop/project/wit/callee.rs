@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use weft_api::ExportedWit;
+use weft_api::{ExportedWit, ExportsQuery, ops};
 use weft_compose::InterfacePattern;
 use weft_compose::manifest::{Actor, parse};
 use weft_compose::name::label_from;
@@ -16,7 +16,7 @@ use super::dependencies;
 use super::packages::{OTHER_PACKAGES, PACKAGES};
 use crate::app::source::{self, RegistryArgs};
 use crate::app::{files, wit_limits};
-use crate::client::admin::{HostArgs, percent_encoded};
+use crate::client::admin::HostArgs;
 use crate::failure::{Exit, Failure};
 
 /// The interfaces of another app.
@@ -56,12 +56,14 @@ impl Callee {
             } else {
                 source.to_owned()
             };
-            let path = format!("/v1/exports?name={}", percent_encoded(&full));
+            let request = ops::GET_EXPORTS.query(&ExportsQuery {
+                name: full.to_string(),
+            });
             let ExportedWit {
                 actor: name,
                 exports,
                 wit,
-            } = match host.client().and_then(|client| client.get(&path)) {
+            } = match host.client().and_then(|client| client.send(&request)) {
                 // Without a host, a single word is more likely a misspelled capability.
                 Err(failure) if failure.exit == Exit::Unreachable && !source.contains('/') => {
                     return Ok(None);
