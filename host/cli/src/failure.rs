@@ -1,101 +1,27 @@
-//! The error of a failed command, and the exit codes that report it to scripts.
+//! The error of a failed command, which the commands share with `weft-project`.
 
-use std::error::Error;
-use std::path::Path;
-
-use weft_capabilities::error_chain;
-use weft_control_plane::data::DataError;
-use weft_engine::component::ComponentError;
 use weft_host::host::HostError;
+pub(crate) use weft_project::failure::{Exit, Failure};
 
-/// The exit codes of the process; scripts rely on them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Exit {
-    /// Success.
-    Ok = 0,
-    /// A failure that no other code describes.
-    Failed = 1,
-    /// The command line or the configuration is invalid.
-    Usage = 2,
-    /// A component, manifest, link, name or other input was rejected.
-    Input = 3,
-    /// A local resource is not available: a port, the data folder, an address.
-    Environment = 4,
-    /// No host answers.
-    Unreachable = 5,
-}
-
-/// A failed command: its error message and exit code.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    pub(crate) exit: Exit,
-    pub(crate) message: String,
-    /// The errors that a host has found in a manifest, with their positions in the text that the host received.
-    pub(crate) faults: Option<weft_compose::Faults>,
-}
-
-impl Failure {
-    pub(crate) fn new(exit: Exit, error: &dyn Error) -> Self {
-        Self::text(exit, error_chain(error))
-    }
-
-    /// Returns a function that converts an I/O error on `path`. `act` is the verb for the message, such as "write".
-    pub(crate) fn io(act: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
-        move |error| {
-            Self::text(
-                Exit::Environment,
-                format!("failed to {act} {}: {error}", path.display()),
-            )
-        }
-    }
-
-    pub(crate) fn text(exit: Exit, message: impl Into<String>) -> Self {
-        Self {
-            exit,
-            message: message.into(),
-            faults: None,
-        }
-    }
-}
-
-impl From<DataError> for Failure {
-    fn from(error: DataError) -> Self {
-        Self::new(Exit::Environment, &error)
-    }
-}
-
-impl From<ComponentError> for Failure {
-    fn from(error: ComponentError) -> Self {
-        let exit = if error.is_host_error() {
-            Exit::Environment
-        } else {
+/// The failure of a host that could not start.
+pub(crate) fn host_failure(error: HostError) -> Failure {
+    let exit = match &error {
+        HostError::Deploy(_) | HostError::NotServed(_) | HostError::Tls(_) | HostError::Name(_) => {
             Exit::Input
-        };
-        Self::new(exit, &error)
-    }
-}
-
-impl From<HostError> for Failure {
-    fn from(error: HostError) -> Self {
-        let exit = match &error {
-            HostError::Deploy(_) | HostError::NotServed(_) | HostError::Tls(_) | HostError::Name(_) => {
-                Exit::Input
-            }
-            HostError::Listen { .. }
-            | HostError::Join(_)
-            | HostError::Threads(_)
-            | HostError::Admin(_)
-            | HostError::Artifacts(_)
-            | HostError::RootKey(_)
-            | HostError::Control(_)
-            | HostError::Records(_) => Exit::Environment,
-            HostError::Engine(_)
-            | HostError::Link(_)
-            | HostError::TlsSetup(_)
-            | HostError::Executable(_)
-            | HostError::PauseWatch(_) => Exit::Failed,
-        };
-        Self::new(exit, &error)
-    }
+        }
+        HostError::Listen { .. }
+        | HostError::Join(_)
+        | HostError::Threads(_)
+        | HostError::Admin(_)
+        | HostError::Artifacts(_)
+        | HostError::RootKey(_)
+        | HostError::Control(_)
+        | HostError::Records(_) => Exit::Environment,
+        HostError::Engine(_)
+        | HostError::Link(_)
+        | HostError::TlsSetup(_)
+        | HostError::Executable(_)
+        | HostError::PauseWatch(_) => Exit::Failed,
+    };
+    Failure::new(exit, &error)
 }

@@ -3,7 +3,7 @@
 //! Commands reach a host through [`client`], read apps through [`app`], and report through [`output`], [`table`] and
 //! [`failure`]. The host itself is in the crate `weft-host`.
 
-mod app;
+mod app_args;
 mod args;
 mod client;
 mod commands;
@@ -303,7 +303,7 @@ fn run_command() -> ExitCode {
         Command::Delete(delete) => delete::run(&delete, output),
         Command::Push(push) => push::run(&push, output),
         Command::Artifacts(artifacts) => artifacts::run(&artifacts, output),
-        Command::Validate(validate) => validate::files(&validate.files, &validate.overrides, output),
+        Command::Validate(validate) => validate::files(&validate.files, validate.overrides.get(), output),
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
         Command::Top(top) => top::run(&top, output),

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use weft_observability::logs::queue;
+use weft_project::terminal::cleaned;
+pub(crate) use weft_project::terminal::print_stderr;
 
 use crate::failure::{Exit, Failure};
 
@@ -29,16 +31,6 @@ static OUTPUT: OnceLock<Output> = OnceLock::new();
 /// Sets the format of this process's results.
 pub(crate) fn set_format(output: Output) {
     OUTPUT.get_or_init(|| output);
-}
-
-/// Replaces each control character but line breaks and tabs with a space, because it could move the cursor.
-fn cleaned(text: &str) -> Cow<'_, str> {
-    let is_replaced = |c: char| c.is_control() && c != '\n' && c != '\t';
-    if text.contains(is_replaced) {
-        text.replace("\r\n", "\n").replace(is_replaced, " ").into()
-    } else {
-        text.into()
-    }
 }
 
 /// Indents the further lines of a message, so that a name with a line break cannot forge a message. Items of a list stay as they
@@ -71,11 +63,6 @@ pub(crate) fn report_failure(failure: &Failure, output: Output) -> ExitCode {
         }
     }
     ExitCode::from(failure.exit as u8)
-}
-
-/// Writes a line to stderr. Errors are ignored: if stderr is closed or full, the exit code still tells the result.
-pub(crate) fn print_stderr(text: &str) {
-    queue::write(&format!("{}\n", cleaned(text)));
 }
 
 /// Runs `work`, and reports on stderr every few seconds that it is still running. With JSON output it reports nothing.

@@ -1,5 +1,7 @@
 //! Formats tables and the values in their cells for a terminal.
 
+pub(crate) use weft_project::terminal::text;
+
 use crate::failure::Failure;
 use crate::output::{print, print_stderr};
 
@@ -61,12 +63,6 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     });
     lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Replaces control characters with spaces, because in a name or a reason they could move the cursor.
-pub(crate) fn text(text: &str) -> String {
-    let shown = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    shown.collect()
 }
 
 /// A value, or `-` if there is none.

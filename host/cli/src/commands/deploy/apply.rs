@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use http::Method;
 use weft_api::{App, Apps, ByName, Changed, Condition, Policies, Route, Signature, SkippedFiles, ops};
 use weft_compose::AppName;
 use weft_control_plane::config::Deployment;
 use weft_control_plane::deploy::{self, BY_COMPONENT};
+use weft_project::app::files;
+use weft_project::app::manifest_text::ManifestText;
+use weft_project::app::overrides::Overrides;
+use weft_project::app::source::{self, RegistrySettings};
+use weft_project::build::warn_of_newer_sources;
 
 use super::push;
-use crate::app::files;
-use crate::app::manifest_text::ManifestText;
-use crate::app::overrides::Overrides;
-use crate::app::source::{self, RegistryArgs};
+use crate::app_args::{OverrideArgs, RegistryArgs};
 use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::client::applied::wait_until_applied;
-use crate::commands::develop::project::warn_of_newer_sources;
 use crate::failure::Failure;
 use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
@@ -78,7 +78,7 @@ pub(crate) struct Deploy {
     #[arg(long, value_enum, value_name = "ACTION")]
     skipped_migrations: Option<Skipped>,
     #[command(flatten)]
-    overrides: Overrides,
+    overrides: OverrideArgs,
     #[command(flatten)]
     registries: RegistryArgs,
     #[command(flatten)]
@@ -118,8 +118,8 @@ fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<(Chang
         source,
     } = prepare(
         client,
-        (&deploy.file, &deploy.overrides),
-        &deploy.registries,
+        (&deploy.file, deploy.overrides.get()),
+        &deploy.registries.settings(),
         output,
     )?;
     request.skipped_migrations = deploy.skipped_migrations.map(|action| match action {
@@ -158,7 +158,7 @@ pub(crate) struct Prepared {
 pub(crate) fn prepare(
     client: &AdminClient,
     (file, overrides): (&Path, &Overrides),
-    registries: &RegistryArgs,
+    registries: &RegistrySettings,
     output: Output,
 ) -> Result<Prepared, Failure> {
     let (mut deployment, source) = files::one(file, overrides, registries)?;
@@ -198,7 +198,7 @@ pub(crate) fn prepare(
 fn required_signatures(
     client: &AdminClient,
     deployment: &Deployment,
-    registries: &RegistryArgs,
+    registries: &RegistrySettings,
 ) -> Result<Vec<Signature>, Failure> {
     let sources = deployment
         .files

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use http::Method;
 use serde_json::json;
 use weft_api::{AppQuery, Apps, Changed, DeleteAppQuery, ops};
 use weft_control::Store;
@@ -10,9 +9,9 @@ use weft_control_plane::data::DataDir;
 use weft_control_plane::deploy::Deployer;
 use weft_control_plane::desired::Desired;
 use weft_host::admin::transport::names::complete;
+use weft_project::app::files;
 
 use super::apply::print_warnings_and_conditions;
-use crate::app::files;
 use crate::client::admin::{Answer, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json};

@@ -2,13 +2,11 @@
 
 use std::path::PathBuf;
 
-use http::Method;
 use serde_json::json;
 use weft_api::{Changed, Rehearsal, Rehearse, ops};
 
 use super::apply;
-use crate::app::overrides::Overrides;
-use crate::app::source::RegistryArgs;
+use crate::app_args::{OverrideArgs, RegistryArgs};
 use crate::client::admin::{Answer, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, with_progress};
@@ -39,7 +37,7 @@ pub(crate) struct Plan {
     #[arg(long)]
     break_callers: bool,
     #[command(flatten)]
-    overrides: Overrides,
+    overrides: OverrideArgs,
     #[command(flatten)]
     registries: RegistryArgs,
     #[command(flatten)]
@@ -51,7 +49,12 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     let client = plan.host.client()?;
     let apply::Prepared {
         mut request, source, ..
-    } = apply::prepare(&client, (&plan.file, &plan.overrides), &plan.registries, output)?;
+    } = apply::prepare(
+        &client,
+        (&plan.file, plan.overrides.get()),
+        &plan.registries.settings(),
+        output,
+    )?;
     request.dry_run = true;
     request.break_callers = plan.break_callers;
     let planning = || client.send(&ops::DEPLOY.body(&request));

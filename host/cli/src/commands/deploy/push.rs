@@ -6,9 +6,10 @@ use serde_json::json;
 use weft_api::ops;
 use weft_compose::mount::Mount;
 use weft_engine::component::ComponentBytes;
+use weft_project::app::packing;
+use weft_project::app::source::{self};
 
-use crate::app::packing;
-use crate::app::source::{self, RegistryArgs};
+use crate::app_args::RegistryArgs;
 use crate::args::show_bytes;
 use crate::client::admin::{AdminClient, HostArgs};
 use crate::failure::{Exit, Failure};
@@ -38,7 +39,7 @@ pub(crate) struct Push {
 pub(crate) fn run(push: &Push, output: Output) -> Result<(), Failure> {
     // When copying between two registries, `--registry-user` applies to the destination.
     let user_at = push.to.as_deref().unwrap_or(&push.source);
-    let registries = push.registries.registries([user_at])?;
+    let registries = push.registries.settings().registries([user_at])?;
     let source = Path::new(&push.source);
     let component = if source.is_dir() {
         let all = Mount::Source {

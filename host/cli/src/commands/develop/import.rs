@@ -8,8 +8,8 @@ use serde_json::json;
 use weft_compose::fault::Faults;
 use weft_compose::note::Note;
 use weft_compose::{Manifest, spin, wadm, wrangler};
+use weft_project::app::files;
 
-use crate::app::files;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_json, print_stderr, print_verbatim};
 use crate::table::text;

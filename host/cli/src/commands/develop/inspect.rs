@@ -11,11 +11,11 @@ use weft_engine::component::description::Description;
 use weft_engine::component::exported::whole_wit;
 use weft_engine::component::inspect::{Candidate, Import, Inspection, Provision, inspect, only_backend};
 use weft_engine::component::preinitialize::start::why_not_restorable;
+use weft_project::app::generate;
+use weft_project::app::source::{self, RegistrySettings};
 use weft_runtime::link::changes::export_changes;
 use weft_runtime::link::check::Exporter;
 
-use crate::app::generate;
-use crate::app::source::{self, RegistryArgs};
 use crate::args::show_bytes;
 use crate::client::admin::HostArgs;
 use crate::client::lattice_args::LatticeArgs;
@@ -45,7 +45,7 @@ pub(crate) struct Inspect {
 
 pub(crate) fn run(args: &Inspect, output: Output) -> Result<(), Failure> {
     let files = args.against.iter().chain([&args.file]);
-    let registries = RegistryArgs::from_env().registries(files.filter_map(|file| file.to_str()))?;
+    let registries = RegistrySettings::from_env().registries(files.filter_map(|file| file.to_str()))?;
     let read = |file| {
         let component = source::component(file, &registries)?;
         component.validate()?;

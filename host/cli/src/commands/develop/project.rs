@@ -1,31 +1,21 @@
 //! The commands for a project: a folder with a manifest and the sources of its actors.
 //!
-//! `new`, `add` and `wit` write the project's files through a [`draft`]. `build` runs the manifest's build commands.
-//! It also keeps the project's copy of the [`sdk`] current. [`compile`] is the build command of several languages.
+//! [`weft_project`] writes and builds the project's files.
 //! `dev` and `test` also start a [`host`], and use it through the admin API like any other client.
-//! For a project that contains an external [`provider`], they also start a [`lattice`].
+//! For a project that contains an external provider, they also start a [`lattice`].
 
 mod add;
-mod answers;
 mod build;
-mod build_lock;
+mod choices;
 mod compile;
 mod databases;
 mod dev;
-mod draft;
 mod fakes;
 mod host;
-mod inputs;
-mod language;
 mod lattice;
 mod log;
 mod new;
-mod package;
-mod process;
-mod provider;
 mod requests;
-mod sdk;
-mod sources;
 mod test;
 mod wit;
 
@@ -33,12 +23,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-pub(crate) use self::build::warn_of_newer_sources;
-pub(super) use self::host::secrets_of_worker;
-use crate::failure::{Exit, Failure};
-use crate::output::Output;
+use weft_project::draft::{Draft, Saved};
+use weft_project::{MANIFEST, Project};
 
-const MANIFEST: &str = "app.yaml";
+pub(super) use self::host::secrets_of_worker;
+use crate::failure::Failure;
+use crate::output::{Output, print, print_json};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -87,44 +77,26 @@ pub(crate) struct ProjectArgs {
 
 impl ProjectArgs {
     fn find(&self) -> Result<Project, Failure> {
-        let depth = std::env::current_dir().map_or(1, |folder| folder.ancestors().count());
-        let mut candidates = (0..depth).map(|up| PathBuf::from("../".repeat(up) + MANIFEST));
-        let found = self
-            .file
-            .clone()
-            .or_else(|| candidates.find(|file| file.is_file()));
-        found.map(|manifest| Project { manifest }).ok_or_else(|| {
-            let text = format!("there is no {MANIFEST} in this folder or above it: go to a project, or create one with `weft new`");
-            Failure::text(Exit::Usage, text)
-        })
+        Project::find(self.file.as_deref())
     }
 }
 
 /// The variables in the `.env` file of the project with this manifest, or else of the current project, if there is one.
 pub(super) fn local_variables(manifest: Option<&Path>) -> Result<BTreeMap<String, String>, Failure> {
-    let found = ProjectArgs {
-        file: manifest.map(Path::to_owned),
-    }
-    .find();
+    let found = Project::find(manifest);
     host::read_env(&found.unwrap_or_else(|_| Project {
         manifest: MANIFEST.into(),
     }))
 }
 
-struct Project {
-    manifest: PathBuf,
-}
-
-impl Project {
-    /// Resolves a path that is relative to the manifest.
-    fn path(&self, relative: impl AsRef<Path>) -> PathBuf {
-        let path = self.manifest.parent().unwrap_or(Path::new("")).join(relative);
-        let is_named = |part: &std::path::Component<'_>| *part != std::path::Component::CurDir;
-        let path: PathBuf = path.components().filter(is_named).collect();
-        if path.as_os_str().is_empty() {
-            ".".into()
-        } else {
-            path
+/// Writes the files of a draft, and lists them.
+fn save(draft: Draft, output: Output) -> Result<(), Failure> {
+    let Saved { files, lines, hints } = draft.save()?;
+    match output {
+        Output::Json => {
+            let files: Vec<_> = files.iter().map(|path| path.to_string_lossy()).collect();
+            print_json(&serde_json::json!({ "files": files, "hints": hints }))
         }
+        Output::Text => print(format!("{}\n\n{}", lines.join("\n"), hints.join("\n")).trim()),
     }
 }

@@ -16,11 +16,11 @@ use serde_json::json;
 use weft_control_plane::config::Deployment;
 use weft_operations::recording::replay::{Replayed, Report};
 use weft_operations::recording::verdict::{Verdict, has_failed};
+use weft_project::app::files;
 
 use self::player::Player;
 use self::source::Source;
 pub(super) use self::source::saved_in;
-use crate::app::files;
 use crate::client::admin::HostArgs;
 use crate::commands::observe::profile;
 use crate::failure::{Exit, Failure};

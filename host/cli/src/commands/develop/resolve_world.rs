@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use weft_project::app::wit_limits;
 use wit_parser::Resolve;
 
-use crate::app::wit_limits;
 use crate::failure::{Exit, Failure};
 use crate::output::print_json;
 

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use serde_json::json;
 use weft_capabilities::error_chain;
 use weft_compose::schema::json_schema;
+use weft_project::app::files;
+use weft_project::app::overrides::Overrides;
+use weft_project::app::source::RegistrySettings;
 
-use crate::app::files;
-use crate::app::overrides::Overrides;
-use crate::app::source::RegistryArgs;
+use crate::app_args::OverrideArgs;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print, print_json, print_stderr};
 
@@ -26,7 +27,7 @@ pub(crate) struct Validate {
     #[arg(value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
     #[command(flatten)]
-    pub(crate) overrides: Overrides,
+    pub(crate) overrides: OverrideArgs,
 }
 
 pub(crate) fn files(files: &[PathBuf], overrides: &Overrides, output: Output) -> Result<(), Failure> {
@@ -35,7 +36,7 @@ pub(crate) fn files(files: &[PathBuf], overrides: &Overrides, output: Output) ->
         .iter()
         .flatten()
         .flat_map(|(manifest, _)| files::references(manifest));
-    let registries = RegistryArgs::from_env().registries(references)?;
+    let registries = RegistrySettings::from_env().registries(references)?;
     let mut faults = Vec::new();
     let mut sound = Vec::new();
     for (file, manifest) in iter::zip(files, manifests) {

@@ -1,7 +1,6 @@
 //! `weft policy`: changes what the deployers of a namespace may use.
 
 use clap::builder::PossibleValuesParser;
-use http::Method;
 use weft_api::{ChangePolicy, DeletePolicy, Policies, ops};
 use weft_compose::manifest::decode_text;
 use weft_compose::policy::{Kind, Limit};
@@ -79,8 +78,8 @@ impl Rules {
                     format!("failed to read the public key {rule}: {why}"),
                 )
             };
-            let bytes =
-                crate::app::files::bytes_of(rule.as_ref()).map_err(|error| failed(error.to_string()))?;
+            let bytes = weft_project::app::files::bytes_of(rule.as_ref())
+                .map_err(|error| failed(error.to_string()))?;
             // The key is checked here, so that a private key is not sent by mistake.
             Kind::Signer
                 .normalized(

@@ -15,15 +15,15 @@ use weft_engine::component::description::Description;
 use weft_host::host::Host;
 use weft_host::logs::LogBuffer;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
+use weft_project::app::source::RegistrySettings;
+use weft_project::app::{files, packing};
 use weft_runtime::bindings::context::inherit_stdio;
 use weft_runtime::call::command::{FUNCTION, INTERFACE};
 
 use super::serving::Serving;
 use super::up;
-use crate::app::source::RegistryArgs;
-use crate::app::{files, packing};
 use crate::args::{allow, bytes, duration};
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, host_failure};
 
 /// The size of the instance pool. It is small so that it is quick to reserve, because the command needs only one
 /// instance.
@@ -96,7 +96,7 @@ pub(crate) fn run(run: Run) -> Result<ExitCode, Failure> {
 }
 
 fn deployment(run: Run, limits: &Limits) -> Result<(Deployment, ActorName), Failure> {
-    let registries = RegistryArgs::from_env().registries(run.file.to_str())?;
+    let registries = RegistrySettings::from_env().registries(run.file.to_str())?;
     let mut deployment = files::component(&run.file, true, limits, &run.allow, &registries)?;
     deployment.manifest.triggers.clear();
     let mut descriptions = deployment.files.values().filter_map(Description::read);
@@ -139,7 +139,9 @@ async fn on_host(config: Config, actor: &ActorName) -> Result<ExitCode, Failure>
     })
     .map_err(|error| Failure::new(Exit::Usage, &error))?;
     let ran = async {
-        let host = Host::start(config, data, &telemetry, LogBuffer::default()).await?;
+        let host = Host::start(config, data, &telemetry, LogBuffer::default())
+            .await
+            .map_err(host_failure)?;
         let code = host.run_command(actor).await;
         telemetry.metrics().keep_actors();
         host.drain().await;

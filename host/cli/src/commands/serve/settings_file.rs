@@ -25,7 +25,7 @@ const NOT_IN_FILE: &[&str] = &["config", "help"];
 pub(crate) fn flags<A: Args>(file: &Path, matches: &ArgMatches) -> Result<Vec<OsString>, Failure> {
     let name = file.display().to_string();
     let refused = |why: &str| Failure::text(Exit::Usage, format!("--config: failed to read {name}: {why}"));
-    let bytes = crate::app::files::bytes_of(file).map_err(|error| refused(&error.to_string()))?;
+    let bytes = weft_project::app::files::bytes_of(file).map_err(|error| refused(&error.to_string()))?;
     let text =
         decode_text(bytes).ok_or_else(|| refused("it is neither UTF-8 nor UTF-16: save it as UTF-8"))?;
     // Each value is checked alone: clap reports only the first error of a command line, without a position in the file.

@@ -20,13 +20,13 @@ use weft_host::logs::LogBuffer;
 use weft_host::status::HostStatus;
 use weft_ingress::panics;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
+use weft_project::app::files;
+use weft_project::app::manifest_text::ManifestText;
 use weft_runtime::reclaim;
 
 use super::serving::Serving;
-use crate::app::files;
-use crate::app::manifest_text::ManifestText;
 use crate::args::{allow, bytes, duration};
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, host_failure};
 use crate::output::{Output, print, print_verbatim};
 
 /// The maximum number of threads for blocking work, such as reading files and flushing telemetry.
@@ -205,7 +205,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     panics::watch(telemetry.metrics().clone());
 
     let host = tokio::select! {
-        host = Host::start(config, data, &telemetry, logs) => host?,
+        host = Host::start(config, data, &telemetry, logs) => host.map_err(host_failure)?,
         signal = signals.next() => {
             telemetry.shutdown().await;
             return Err(Failure::text(Exit::Failed, format!("stopped by {signal} before the host was ready")));

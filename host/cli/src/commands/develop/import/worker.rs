@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use weft_compose::wrangler::{self, Project};
+use weft_project::app::files;
 
 use super::{Converted, without_mark};
-use crate::app::files;
 use crate::commands::develop::project::secrets_of_worker;
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;

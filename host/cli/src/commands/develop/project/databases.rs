@@ -5,13 +5,13 @@ use std::path::Path;
 
 use weft_capabilities::error_chain;
 use weft_compose::manifest::Provider;
+use weft_project::app::generate::embedded_provider;
+use weft_project::app::schema_files;
 use weft_project::postgres::{PostgresError, SERVER_VARIABLE, TestServer};
 use weft_project::substitute::{Misread, misread};
 
 use super::Project;
 use super::host::read_env;
-use crate::app::generate::embedded_provider;
-use crate::app::schema_files;
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 

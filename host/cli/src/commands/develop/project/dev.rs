@@ -19,16 +19,16 @@ use weft_compose::mount::Mount;
 use weft_compose::{LinkTarget, Manifest};
 use weft_control_plane::config::{Deployment, SchemaFiles};
 use weft_control_plane::data::DataDir;
+use weft_project::app::packing;
+use weft_project::build::{build_all, inputs_of_compilers};
+use weft_project::build_lock::BuildLock;
+use weft_project::process::{catch_signals, is_stopping};
+use weft_project::sources::{Files, Scanner};
 
-use super::build::{build_all, inputs_of_compilers};
-use super::build_lock::BuildLock;
 use super::fakes::Fakes;
 use super::host::{ENV_FILE, LocalHost, WORKER_ENV_FILE};
-use super::process::{catch_signals, is_stopping};
-use super::sources::{Files, Scanner};
 use super::{Project, ProjectArgs, requests};
-use crate::app::overrides::Overrides;
-use crate::app::packing;
+use crate::app_args::OverrideArgs;
 use crate::args::address;
 use crate::commands::observe::console::open_browser;
 use crate::failure::{Exit, Failure};
@@ -67,7 +67,7 @@ pub(crate) struct Dev {
     #[command(flatten)]
     project: ProjectArgs,
     #[command(flatten)]
-    overrides: Overrides,
+    overrides: OverrideArgs,
 }
 
 pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
@@ -81,6 +81,7 @@ pub(super) fn run(dev: &Dev, output: Output) -> Result<(), Failure> {
     // The first build reports the errors of the manifest.
     let manifest = dev
         .overrides
+        .get()
         .apply(&project.manifest)
         .ok()
         .map(|(mut manifest, _)| {
@@ -184,7 +185,7 @@ impl Watcher<'_> {
 
     /// Builds and deploys. Returns the time from the end of the build until it was served.
     fn update(&mut self) -> Result<Duration, Failure> {
-        let (project, overrides) = (self.project, &self.dev.overrides);
+        let (project, overrides) = (self.project, self.dev.overrides.get());
         let lock = BuildLock::acquire(project)?;
         // Each file is scanned before it is read, so that no save is missed.
         self.roots = [

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::Method;
 use serde_json::Value;
 use weft_api::{SchemaFile, StoreOperation, StoreRequest, StoreResult, ops};
 use weft_compose::capability::{LATTICE, is_single_host};
@@ -17,15 +16,16 @@ use weft_compose::{ActorName, Capability, LinkTarget, Manifest, NameError, Provi
 use weft_control_plane::config::Deployment;
 use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
+use weft_project::answers;
+use weft_project::app::generate::embedded_provider;
+use weft_project::app::manifest_text::ManifestText;
+use weft_project::app::provider_world::ProviderWorld;
+use weft_project::app::source::RegistrySettings;
+use weft_project::app::{files, preview1};
 use weft_project::components::Components;
 
+use super::Project;
 use super::databases::Databases;
-use super::{Project, answers};
-use crate::app::generate::embedded_provider;
-use crate::app::manifest_text::ManifestText;
-use crate::app::provider_world::ProviderWorld;
-use crate::app::source::RegistryArgs;
-use crate::app::{files, preview1};
 use crate::client::admin::AdminClient;
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
@@ -226,7 +226,7 @@ impl Fakes {
         text: &ManifestText,
         known: &mut Components,
     ) -> Result<Deployment, Failure> {
-        let registries = RegistryArgs::from_env().registries(files::references(&manifest))?;
+        let registries = RegistrySettings::from_env().registries(files::references(&manifest))?;
         let mut deployment =
             files::with_components_from(manifest, text, &project.manifest, &registries, |file| {
                 known.get(file, preview1::read).map(Arc::unwrap_or_clone)

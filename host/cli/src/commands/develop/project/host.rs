@@ -9,7 +9,6 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use heck::ToShoutySnakeCase as _;
-use http::Method;
 use weft_api::{Apps, Changed, Conditions, DeleteAppQuery, DeleteSecret, Deploy, Providers, Secrets, ops};
 use weft_compose::manifest::Provider;
 use weft_compose::recording::RecordPolicy;
@@ -17,15 +16,15 @@ use weft_compose::rollout::Percent;
 use weft_compose::secret::Template;
 use weft_compose::{Manifest, SecretSource};
 use weft_control_plane::config::Deployment;
+use weft_project::app::files;
+use weft_project::app::generate::embedded_provider;
+use weft_project::app::manifest_text::ManifestText;
 use weft_project::env_file;
+use weft_project::process::{Process, is_stopping};
 use weft_secrets::Secret;
 
 use super::lattice::{self, LocalLattice};
-use super::process::{Process, is_stopping};
 use super::{Project, log};
-use crate::app::files;
-use crate::app::generate::embedded_provider;
-use crate::app::manifest_text::ManifestText;
 use crate::client::admin::AdminClient;
 use crate::commands::deploy::{apply, rollout, secret};
 use crate::failure::{Exit, Failure};

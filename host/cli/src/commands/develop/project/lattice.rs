@@ -10,10 +10,10 @@ use weft_compose::Manifest;
 use weft_compose::capability::OUTSIDE;
 use weft_compose::manifest::HostSelector;
 use weft_engine::digest::Digest;
+use weft_project::process::Process;
+use weft_project::provider::PROGRAMS;
 
 use super::Project;
-use super::process::Process;
-use super::provider::PROGRAMS;
 use crate::failure::{Exit, Failure};
 
 /// The label by which the processes of all providers are assigned to the local host.

@@ -1,14 +1,11 @@
-//! `weft new`: creates a project from the templates in this binary.
+//! `weft new`: creates a project.
 
 use std::path::PathBuf;
 
-use weft_compose::name::label_from;
-use weft_compose::schema::json_schema;
+use weft_project::language::Language;
+use weft_project::new::{self, NewProject};
 
-use super::draft::Draft;
-use super::language::{Language, Values, template};
-use super::package::PackageName;
-use super::{MANIFEST, Project, provider, wit};
+use super::choices::{LANGUAGES, one_of};
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -22,7 +19,7 @@ pub(crate) struct New {
     /// Folder to create the project in. The app is named after this folder.
     folder: PathBuf,
     /// Language of the first actor.
-    #[arg(long, value_enum, ignore_case = true)]
+    #[arg(long, value_parser = one_of(LANGUAGES), ignore_case = true)]
     lang: Language,
     /// Capabilities (stores or messaging) to set up for the actor, separated by commas.
     #[arg(long, value_name = "CAPABILITY", value_delimiter = ',', value_parser = ["key-value", "sql", "blob-store", "messaging"])]
@@ -32,55 +29,12 @@ pub(crate) struct New {
     provider: bool,
 }
 
-pub(super) fn run(new: &New, output: Output) -> Result<(), Failure> {
-    let folder = new.folder.canonicalize().unwrap_or_else(|_| new.folder.clone());
-    let app = label_from(&folder.file_name().unwrap_or_default().to_string_lossy());
-    let flags = new
-        .with
-        .iter()
-        .map(String::as_str)
-        .chain(["http"])
-        .chain(new.provider.then_some("provider"))
-        .collect();
-    let values = Values {
-        package: PackageName::of_app(&app),
-        app: &app,
-        actor: "api",
-        flags,
-    };
-    // Normalize the manifest's path in the same way as the paths of all other files.
-    let manifest = Project {
-        manifest: new.folder.join(MANIFEST),
-    }
-    .path(MANIFEST);
-    let mut draft = Draft::new(Project { manifest });
-    for (file, template) in [(MANIFEST, template!("app.yaml")), new.lang.test()]
-        .iter()
-        .chain(new.lang.shared_files())
-    {
-        draft.create(file, values.fill(template))?;
-    }
-    draft.create("app.schema.json", format!("{:#}\n", json_schema()))?;
-    draft.provide("README.md", values.fill(template!("README.md")));
-    draft.provide(".gitignore", String::new());
-    draft.edit(
-        ".gitignore",
-        "add .env and .weft to .gitignore".to_owned(),
-        |text| Some(format!("{}{text}", template!("gitignore"))),
-    );
-    if values.flags.contains(&"sql") {
-        draft.create("migrations/0001_visits.sql", values.fill(template!("visits.sql")))?;
-    }
-    new.lang.add_actor(&mut draft, values)?;
-    if new.provider {
-        provider::add(&mut draft, "greeter", new.lang)?;
-        draft.link("api", "greeter", "provider")?;
-    }
-    for capability in &new.with {
-        wit::find(capability)?.add(&mut draft, "api")?;
-    }
-    draft
-        .hints
-        .push(format!("next, in {}: weft dev", new.folder.display()));
-    draft.save(output)
+pub(super) fn run(args: &New, output: Output) -> Result<(), Failure> {
+    let draft = new::draft(&NewProject {
+        folder: &args.folder,
+        lang: args.lang,
+        with: &args.with,
+        provider: args.provider,
+    })?;
+    super::save(draft, output)
 }

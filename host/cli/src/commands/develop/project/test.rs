@@ -9,22 +9,22 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
-use http::Method;
 use weft_api::{Changed, PutFault, ops};
 use weft_compose::injection::DURATION_MAX;
+use weft_project::app::files;
+use weft_project::app::source::RegistrySettings;
+use weft_project::build::build_all;
+use weft_project::build_lock::BuildLock;
+use weft_project::process::{Process, catch_signals};
 use weft_project::runners::{self, Plan};
+use weft_project::sdk;
+use weft_project::sources::Scanner;
 
-use super::build::build_all;
-use super::build_lock::BuildLock;
 use super::databases::Databases;
 use super::fakes::FakeArgs;
 use super::host::{LocalHost, read_env};
-use super::process::{Process, catch_signals};
-use super::sources::Scanner;
-use super::{Project, ProjectArgs, sdk};
-use crate::app::files;
-use crate::app::overrides::Overrides;
-use crate::app::source::RegistryArgs;
+use super::{Project, ProjectArgs};
+use crate::app_args::OverrideArgs;
 use crate::commands::develop::replay;
 use crate::commands::operate::fault::Effect;
 use crate::failure::{Exit, Failure};
@@ -58,7 +58,7 @@ pub(crate) struct Test {
     #[command(flatten)]
     project: ProjectArgs,
     #[command(flatten)]
-    overrides: Overrides,
+    overrides: OverrideArgs,
 }
 
 pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
@@ -73,7 +73,7 @@ pub(super) fn run(test: &Test, output: Output) -> Result<ExitCode, Failure> {
     let faults = faults(test)?;
     catch_signals()?;
     let lock = BuildLock::acquire(&project)?;
-    let (mut manifest, text) = test.overrides.apply(&project.manifest)?;
+    let (mut manifest, text) = test.overrides.get().apply(&project.manifest)?;
     let fakes = test.fakes.of(&manifest);
     // The host is declared later, so it stops before its databases are dropped.
     let mut databases = Databases::new(&project);
@@ -170,11 +170,15 @@ fn replay(
     build_all(
         project,
         lock,
-        &test.overrides.apply(&project.manifest)?.0,
+        &test.overrides.get().apply(&project.manifest)?.0,
         &mut Scanner::new(project),
         false,
     )?;
-    let (deployment, _) = files::one(&project.manifest, &test.overrides, &RegistryArgs::from_env())?;
+    let (deployment, _) = files::one(
+        &project.manifest,
+        test.overrides.get(),
+        &RegistrySettings::from_env(),
+    )?;
     replay::run_tests(recordings, deployment, read_env(project)?, output)
 }
 

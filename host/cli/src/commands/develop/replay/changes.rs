@@ -9,17 +9,17 @@ use weft_compose::{ActorRecord, LinkRecord, LinkTarget};
 use weft_control_plane::config::Deployment;
 use weft_engine::component::ComponentBytes;
 use weft_operations::recording::hidden;
+use weft_project::app::source::{self, RegistrySettings};
+use weft_project::app::{files, generate};
 use weft_runtime::tape::format::{Call, Credentials, HTTP, Recording, Setup};
 
-use crate::app::source::{self, RegistryArgs};
-use crate::app::{files, generate};
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 use crate::table::text;
 
 /// Applies one `--with`, and returns its components.
 pub(super) fn apply(with: &str, recordings: &mut [Recording]) -> Result<Vec<ComponentBytes>, Failure> {
-    let registries = RegistryArgs::from_env();
+    let registries = RegistrySettings::from_env();
     if files::is_manifest(Path::new(with)) {
         return use_app(
             files::one(Path::new(with), &Default::default(), &registries)?.0,

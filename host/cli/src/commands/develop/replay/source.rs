@@ -12,11 +12,11 @@ use weft_engine::component::ComponentBytes;
 use weft_engine::digest::Digest;
 use weft_operations::recording::hidden;
 use weft_operations::recording::sealed::{self, SealedFile};
+use weft_project::app::files;
 use weft_runtime::tape::format::{Credentials, Recording};
 use weft_secrets::Keyring;
 
-use crate::app::files;
-use crate::client::admin::{AdminClient, HostArgs};
+use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 use crate::table::text;
@@ -202,7 +202,8 @@ impl<'a> Source<'a> {
             id: id.to_owned(),
             credentials,
         });
-        match (self.client()?.send(&request), retries) {
+        let answer = self.client()?.send(&request);
+        match (answer.map(|file: Answer<_>| file.json), retries) {
             (
                 Err(Failure {
                     exit: Exit::Input, ..

@@ -1,0 +1,258 @@
+//! Runs the `build` commands of a manifest.
+//!
+//! A `.stamp` file beside each component records the digests of the last build's command, sources and component. An
+//! actor is rebuilt only if one of them has changed. The sources include the files that the compiler has read ([`inputs`]).
+
+use std::collections::{BTreeSet, HashSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Instant, SystemTime};
+
+use serde_json::json;
+use weft_compose::Manifest;
+use weft_compose::manifest::ComponentRef;
+use weft_engine::digest::Digest;
+
+use crate::build_lock::BuildLock;
+use crate::failure::{Exit, Failure};
+use crate::language::Language;
+use crate::provider::PROGRAMS;
+use crate::sources::{Files, Scanner};
+use crate::terminal::print_stderr;
+use crate::{Project, cargo, inputs, sdk};
+
+/// An actor or a provider that has a `build` command.
+struct Target<'m> {
+    name: &'m str,
+    command: &'m str,
+    sources: &'m [String],
+    /// The file that the build writes, and the advice if that file is missing afterwards.
+    file: String,
+    remedy: &'static str,
+    /// The value of `WEFT_SETTINGS` for the build.
+    settings: Option<String>,
+}
+
+/// Tells the JavaScript SDK what the actors that `command` builds can read at run time. It gets names, and never a value.
+fn settings_for(manifest: &Manifest, command: &str) -> Option<String> {
+    let actors = || {
+        manifest
+            .actors
+            .values()
+            .filter(|actor| actor.build.as_deref() == Some(command))
+    };
+    let settings = json!({
+        "variables": BTreeSet::from_iter(actors().flat_map(|actor| actor.env.keys())),
+        "secrets": BTreeSet::from_iter(actors().flat_map(|actor| actor.secrets.keys())),
+        "hasFiles": actors().any(|actor| !actor.files.is_empty()),
+    });
+    let is_of_sdk = command.contains(&format!("{}/js/", sdk::FOLDER)) || command.contains("weft-build-js");
+    is_of_sdk.then(|| settings.to_string())
+}
+
+fn targets(manifest: &Manifest) -> Vec<Target<'_>> {
+    let actors = manifest.actors.iter().filter_map(|(name, actor)| {
+        let ComponentRef::Path(file) = &actor.component.value else {
+            return None;
+        };
+        Some(Target {
+            name,
+            command: actor.build.as_ref()?,
+            sources: &actor.sources,
+            file: file.clone(),
+            remedy: "correct the actor's `component` path; for cargo, `--target-dir` sets the output folder",
+            settings: settings_for(manifest, actor.build.as_ref()?),
+        })
+    });
+    let providers = manifest.providers.iter().filter_map(|(name, provider)| {
+        Some(Target {
+            name,
+            command: provider.project.build.as_ref()?,
+            sources: &provider.project.sources,
+            file: format!("{PROGRAMS}/{}", provider.command.as_ref()?.args.first()?),
+            remedy: "the first word of the provider's `command` must name the program that the build writes",
+            settings: None,
+        })
+    });
+    actors.chain(providers).collect()
+}
+
+/// Returns the files that the compilers have read in their last builds. A compiler that fails lists no files, so after a failure
+/// that may be any file of the project.
+pub fn inputs_of_compilers(project: &Project, manifest: &Manifest, has_failed: bool) -> Vec<PathBuf> {
+    let mut all = Vec::new();
+    for Target { command, file, .. } in targets(manifest) {
+        all.extend(inputs::of(project, &project.path(file)).into_iter().flatten());
+        if has_failed && (command.contains("cargo ") || command.contains("--lang go")) {
+            all.push(project.path("."));
+        }
+    }
+    all
+}
+
+/// Builds the actors and providers that are out of date, and stops at the first failure. Returns `false` if sources changed during
+/// the build.
+pub fn build_all(
+    project: &Project,
+    lock: &BuildLock,
+    manifest: &Manifest,
+    scanner: &mut Scanner<'_>,
+    force: bool,
+) -> Result<bool, Failure> {
+    // One command may build several actors.
+    let (mut ran, mut is_current) = (HashSet::new(), true);
+    let (targets, started) = (targets(manifest), SystemTime::now());
+    for target in &targets {
+        let Target {
+            name,
+            command,
+            file,
+            remedy,
+            ..
+        } = target;
+        let component = project.path(file);
+        let stamp_file = component.with_added_extension("stamp");
+        let sdk = sdk::update(project, command)?;
+        let before = scan(project, target, scanner)?;
+        let stamp = |scanner: &mut Scanner<'_>, files: &Files| {
+            let inputs = inputs_digest(project, target, files);
+            // A provider in Python also needs its folder.
+            let folder = if component.with_added_extension("d").is_dir() {
+                " with its folder"
+            } else {
+                ""
+            };
+            scanner
+                .digest_of_output(&component)
+                .map(|built| format!("{inputs}{sdk} {built}{folder}\n"))
+        };
+        // Without cargo's list of inputs, only cargo can tell whether the component is current.
+        let must_run = force || command.contains("cargo build") && inputs::listed_for(&component).is_none();
+        let last = fs::read_to_string(&stamp_file).ok();
+        if !must_run && last.is_some() && last == stamp(scanner, &before) {
+            continue;
+        }
+        if ran.insert(inputs_digest(project, target, &before)) {
+            run_command(project, lock, target)?;
+        }
+        let after = scan(project, target, scanner)?;
+        let stamp = stamp(scanner, &after).ok_or_else(|| {
+            let text = format!("the build of {name} has not written {file}: {remedy}");
+            Failure::text(Exit::Input, text)
+        })?;
+        let is_certain = is_unchanged(&before, &after, started);
+        fs::write(&stamp_file, if is_certain { &stamp } else { "" })
+            .map_err(Failure::io("write", &stamp_file))?;
+        is_current &= is_certain;
+    }
+    Ok(is_current)
+}
+
+/// Warns of each actor in the manifest `file` whose sources were edited after its build.
+pub fn warn_of_newer_sources(file: &Path, manifest: &Manifest) {
+    let project = Project {
+        manifest: file.to_owned(),
+    };
+    let mut scanner = Scanner::new(&project);
+    let modified = |file: &Path| file.metadata().and_then(|about| about.modified()).ok();
+
+    for target in targets(manifest) {
+        let output = project.path(&target.file);
+        let Some(built) = modified(&output) else { continue };
+        let sources = scan(&project, &target, &mut scanner).unwrap_or_default();
+
+        // A checkout changes times without an edit, and a build without `weft` leaves an old stamp.
+        let stamp = fs::read_to_string(output.with_added_extension("stamp")).unwrap_or_default();
+        let is_stamped = stamp.starts_with(&inputs_digest(&project, &target, &sources).to_string());
+        if !is_stamped && let Some(newer) = sources.keys().find(|source| modified(source) > Some(built)) {
+            print_stderr(&format!(
+                "weft: warning: {} is newer than the build of {}: run `weft build` to include the change",
+                newer.display(),
+                target.name
+            ));
+        }
+    }
+}
+
+/// Whether no source was saved during a build. Otherwise it is unknown which version the build has read. The lists can differ
+/// without a save, because the build replaces the compiler's list of inputs.
+fn is_unchanged(before: &Files, after: &Files, started: SystemTime) -> bool {
+    let is_old = |file: &PathBuf| {
+        file.metadata()
+            .and_then(|about| about.modified())
+            .is_ok_and(|time| time < started)
+    };
+    let is_kept = |(file, digest)| {
+        before
+            .get(file)
+            .map_or_else(|| is_old(file), |known| known == digest)
+    };
+    after.iter().all(is_kept) && before.keys().all(|file| file.exists())
+}
+
+fn scan(project: &Project, target: &Target<'_>, scanner: &mut Scanner<'_>) -> Result<Files, Failure> {
+    let mut roots = scanner.roots(target.sources);
+    roots.extend(
+        inputs::of(project, &project.path(&target.file))
+            .into_iter()
+            .flatten(),
+    );
+    let mut files = scanner.scan(&roots)?;
+    files.remove(&project.manifest);
+    Ok(files)
+}
+
+fn inputs_digest(project: &Project, target: &Target<'_>, files: &Files) -> Digest {
+    let (folder, mut text) = (project.path("."), format!("{:?}", Some(target.command)));
+    text.extend(target.settings.as_deref());
+    // In a copy of the project, the compiler's list names the files of the original.
+    if inputs::listed_for(&project.path(&target.file)).is_some() {
+        text += &format!("{:?}", folder.canonicalize().ok());
+    }
+    for (file, digest) in files {
+        text += &format!("{:?}{digest}", file.strip_prefix(&folder).unwrap_or(file));
+    }
+    Digest::of(text.as_bytes())
+}
+
+fn run_command(project: &Project, lock: &BuildLock, target: &Target<'_>) -> Result<(), Failure> {
+    let Target {
+        name: actor, command, ..
+    } = target;
+    print_stderr(&format!("building {actor}"));
+    let (folder, started) = (project.path("."), Instant::now());
+    let mut shell = Command::new("/bin/sh");
+    // Builds run this program, which need not be on the `PATH`.
+    let script = format!(r#"weft() {{ "${{WEFT_PROGRAM:?}}" "$@"; }}; {command}"#);
+    shell.args(["-ec", &script]).current_dir(&folder);
+    shell.envs(std::env::current_exe().map(|program| ("WEFT_PROGRAM", program)));
+    shell.envs(target.settings.iter().map(|settings| ("WEFT_SETTINGS", settings)));
+    let status = lock.run(shell.stdin(Stdio::null()).stdout(std::io::stderr()))?;
+    let language = Language::of_command(command);
+    if status.success() {
+        print_stderr(&format!(
+            "built {actor} in {:.1} s",
+            started.elapsed().as_secs_f32()
+        ));
+        if language == Some(Language::Rust) {
+            for line in cargo::warnings(command, &folder) {
+                print_stderr(&format!("warning: {line}"));
+            }
+        }
+        return Ok(());
+    }
+    if let Some(remedy) = language.and_then(|language| language.missing_tool(&folder)) {
+        let text = format!("the build of {actor} failed: {remedy}");
+        return Err(Failure::text(Exit::Environment, text));
+    }
+    let mut text = format!("the build of {actor} failed ({status})");
+    if language == Some(Language::Rust) {
+        text.extend(
+            cargo::advice(command, &folder)
+                .into_iter()
+                .flat_map(|line| ["\n", line]),
+        );
+    }
+    Err(Failure::text(Exit::Failed, text))
+}
