@@ -195,17 +195,10 @@ impl Provider {
             dispatcher.clone(),
             None,
         );
+
         let shared_subject = lattice.subjects.provider(namespace, app, name)?;
         let subscribe = async |subject: Subject| -> Outcome<Served> {
-            let errors = transport.stats().server_errors;
-            let served = server.serve_at(&transport, subject).await?;
-            anyhow::ensure!(
-                transport.settled_server_errors().await? == errors,
-                ServeError::Refused {
-                    subject: shared_subject.to_string()
-                }
-            );
-            Ok(served)
+            subscribe_with_permission(&server, &transport, subject, &shared_subject).await
         };
         let own = subscribe(
             lattice
@@ -213,6 +206,7 @@ impl Provider {
                 .provider_run(namespace, app, name, run.as_str())?,
         )
         .await?;
+
         let mut shared = None;
         let mut running = JoinSet::new();
         let serve = async {
@@ -236,15 +230,10 @@ impl Provider {
                     }
                 }
             };
-            let run_tasks = async {
-                while let Some(ended) = running.join_next().await {
-                    ended?.context("a task of the provider failed")?;
-                }
-                std::future::pending().await
-            };
+
             tokio::select! {
                 never = follow_health => never,
-                failed = run_tasks => failed,
+                failed = first_failure(&mut running) => failed,
             }
         };
         let outcome = tokio::select! {
@@ -294,4 +283,30 @@ impl Provider {
             ready(Ok(served.ok_or_else(|| UNHEALTHY.to_owned())))
         });
     }
+}
+
+/// Serves calls at `subject`. If the NATS server refuses that, the error names `shared_subject`.
+async fn subscribe_with_permission(
+    server: &Server,
+    transport: &NatsTransport,
+    subject: Subject,
+    shared_subject: &Subject,
+) -> Outcome<Served> {
+    let errors = transport.stats().server_errors;
+    let served = server.serve_at(transport, subject).await?;
+    anyhow::ensure!(
+        transport.settled_server_errors().await? == errors,
+        ServeError::Refused {
+            subject: shared_subject.to_string()
+        }
+    );
+    Ok(served)
+}
+
+/// Waits until one of the provider's own tasks fails.
+async fn first_failure(running: &mut JoinSet<Outcome<()>>) -> Outcome<()> {
+    while let Some(ended) = running.join_next().await {
+        ended?.context("a task of the provider failed")?;
+    }
+    std::future::pending().await
 }

@@ -83,23 +83,15 @@ impl<'a> Converter<'a> {
             ..
         }: &mut Link<'a>,
     ) -> (&'static str, Value) {
-        let (name, image) = (
-            name_of(*provider),
-            provider.get("properties.image").text().unwrap_or_default(),
-        );
-        let file = label_from(
-            image
-                .split('@')
-                .next()
-                .unwrap_or_default()
-                .rsplit('/')
-                .next()
-                .unwrap_or_default(),
-        );
+        let name = name_of(*provider);
+        let image = provider.get("properties.image").text().unwrap_or_default();
+        let without_digest = image.split('@').next().unwrap_or_default();
+        let file = label_from(without_digest.rsplit('/').next().unwrap_or_default());
         let is = |product: &str| {
             file.split('-')
                 .any(|word| word.trim_start_matches("kv") == product)
         };
+
         if capability == BlobStore && (is("s3") || is("azure")) {
             self.task(
                 *at,
@@ -110,6 +102,7 @@ impl<'a> Converter<'a> {
                 ),
             );
         }
+
         match capability {
             KeyValue if is("redis") => (
                 "redis",
@@ -129,20 +122,7 @@ impl<'a> Converter<'a> {
                 ("nats", config)
             }
             BlobStore if is("fs") => ("fs", json!({})),
-            BlobStore if is("s3") => {
-                let [endpoint, region, id, key, token] = [
-                    "endpoint",
-                    "region",
-                    "access_key_id",
-                    "secret_access_key",
-                    "session_token",
-                ]
-                .map(|key| settings.take(key));
-                (
-                    "s3",
-                    json!({ "bucket": self.app, "endpoint": endpoint, "region": region, "accessKeyId": id, "secretAccessKey": key, "sessionToken": token }),
-                )
-            }
+            BlobStore if is("s3") => ("s3", s3(settings, &self.app)),
             BlobStore if is("azure") => {
                 let [account, key, endpoint] =
                     ["storage_account", "storage_access_key", "cloud_location"].map(|key| settings.take(key));
@@ -186,6 +166,18 @@ impl<'a> Converter<'a> {
             }
         }
     }
+}
+
+fn s3(settings: &mut Settings, bucket: &str) -> Value {
+    let [endpoint, region, id, key, token] = [
+        "endpoint",
+        "region",
+        "access_key_id",
+        "secret_access_key",
+        "session_token",
+    ]
+    .map(|key| settings.take(key));
+    json!({ "bucket": bucket, "endpoint": endpoint, "region": region, "accessKeyId": id, "secretAccessKey": key, "sessionToken": token })
 }
 
 fn nats(settings: &mut Settings) -> Value {

@@ -224,21 +224,7 @@ async fn resolve_and_run<'a>(
             let called = custom::run(caller, link, at, types, &observed.span, args, due);
             return without_cpu_charge(caller, Box::pin(called)).await;
         }
-        let interface = &import.interface;
-        let (kind, cause) = if links.is_denied(interface) {
-            (
-                ErrorKind::Denied,
-                wasmtime::format_err!(
-                    "{interface} is linked to another app, whose `allowFrom` does not list this app"
-                ),
-            )
-        } else {
-            (
-                ErrorKind::NotFound,
-                wasmtime::format_err!("nothing is linked to {interface}"),
-            )
-        };
-        return Err(CallError::refused(kind, Some(cause)));
+        return Err(unlinked(links, &import.interface));
     };
     let state = &caller.state;
     let info = state.info(link.callee);
@@ -279,6 +265,7 @@ async fn resolve_and_run<'a>(
             }
         }
     }
+
     let ran = match (other_hosts, callee) {
         (Some(remote), _) => {
             let function = &import.functions[at.function].name;
@@ -319,6 +306,19 @@ async fn resolve_and_run<'a>(
     };
     entry.finish(CallEnding::of_call(&ran).or_reported(observed.reports_failure));
     ran
+}
+
+/// The error of a call through an import that leads nowhere.
+fn unlinked(links: &Links, interface: &str) -> CallError {
+    if links.is_denied(interface) {
+        let cause = wasmtime::format_err!(
+            "{interface} is linked to another app, whose `allowFrom` does not list this app"
+        );
+        return CallError::refused(ErrorKind::Denied, Some(cause));
+    }
+
+    let cause = wasmtime::format_err!("nothing is linked to {interface}");
+    CallError::refused(ErrorKind::NotFound, Some(cause))
 }
 
 /// Awaits a call on another host, whose time is not charged to the caller.

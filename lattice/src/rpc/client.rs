@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -395,57 +396,19 @@ impl Client {
     ) -> Result<Returned, (Failure, Next)> {
         let shared = &self.0.shared;
         let left = pending.deadline.saturating_duration_since(Instant::now());
-        let remaining_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
-        if remaining_ms == 0 {
-            let failure = Failure::not_started(
-                FailureKind::Deadline,
-                "the deadline passed before the call could be \
-                sent",
-            );
-            return Err((failure, Next::Nothing));
-        }
+        let message = self.encode_attempt(row, pending, stream, left, echo_ms)?;
+
         let is_host = row.peer.control.is_some();
-        if stream.is_some() && !is_host {
-            let failure = Failure::not_started(FailureKind::Denied, "only hosts accept streams");
-            return Err((failure, Next::Nothing));
-        }
         let others = others.filter(|_| pending.idempotent);
         let may_move = others.is_some();
-        let (deadline, own_len_max) = (pending.deadline, shared.transport.payload_len_max());
-        let long_poll = pending.long_poll;
-        let request = &mut pending.request;
-        request.remaining_ms = remaining_ms;
-        request.sent_ms = shared.clock.now_ms();
-        // Revision 0 stands for whatever revision runs there.
-        request.revision = pending.revision.or((row.revision != 0).then_some(row.revision));
-        // Several processes may share a subject that is not a host's, and each has its own clock.
-        request.from = is_host.then(|| shared.address.clone());
-        request.echo_ms = echo_ms.or_else(|| is_host.then(|| row.peer.take_echo(request.sent_ms)).flatten());
-        request.reply_len_max = Some(own_len_max as u64);
-        let message_len_max = row.peer.payload_len_max();
-        request.stream = stream.map(|stream| {
-            let owner = Owner::of(&request.target);
-            stream.set_terms(Terms {
-                owner,
-                message_len_max,
-            });
-            stream.bind(&row.peer.address)
-        });
-        let message = request.encode().map_err(|error| {
-            let failure = Failure::not_started(FailureKind::Denied, error.to_string());
-            (failure, Next::Nothing)
-        })?;
-        if message.len() > message_len_max && message.len() <= own_len_max {
-            let detail = format!(
-                "the request of {} bytes is longer than the limit of {message_len_max} bytes on the NATS server of the target host: \
-                 send less, or raise `max_payload` there",
-                message.len()
-            );
-            return Err((
-                Failure::not_started(FailureKind::Unavailable, detail),
-                Next::Other,
-            ));
-        }
+        let own_len_max = shared.transport.payload_len_max();
+        let PendingCall {
+            deadline,
+            long_poll,
+            ref request,
+            ..
+        } = *pending;
+
         let _in_flight = row.peer.begin(request.sent_ms, long_poll);
         let mut cancel = Cancel {
             client: self,
@@ -458,6 +421,7 @@ impl Client {
             let failure = Failure::not_started(FailureKind::Unavailable, "the target host is gone");
             return Err((failure, Next::Other));
         }
+
         let replied = async {
             if row.peer.should_batch(own_len_max) {
                 shared
@@ -501,11 +465,75 @@ impl Client {
                 return Err((failure, Next::Other));
             }
         };
+
         cancel.peer = None;
         match replied {
             Ok(reply) => shared.read_reply(row, pending, &reply),
             Err(error) => Err(shared.handle_error(row, pending, &error)),
         }
+    }
+
+    /// Completes the request for one attempt at `row`, which has the time `left`, and encodes it.
+    fn encode_attempt(
+        &self,
+        row: &Row,
+        pending: &mut PendingCall,
+        stream: Option<&Binder>,
+        left: Duration,
+        echo_ms: Option<u64>,
+    ) -> Result<Bytes, (Failure, Next)> {
+        let shared = &self.0.shared;
+        let remaining_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+        if remaining_ms == 0 {
+            let failure = Failure::not_started(
+                FailureKind::Deadline,
+                "the deadline passed before the call could be \
+                sent",
+            );
+            return Err((failure, Next::Nothing));
+        }
+        let is_host = row.peer.control.is_some();
+        if stream.is_some() && !is_host {
+            let failure = Failure::not_started(FailureKind::Denied, "only hosts accept streams");
+            return Err((failure, Next::Nothing));
+        }
+
+        let own_len_max = shared.transport.payload_len_max();
+        let request = &mut pending.request;
+        request.remaining_ms = remaining_ms;
+        request.sent_ms = shared.clock.now_ms();
+        // Revision 0 stands for whatever revision runs there.
+        request.revision = pending.revision.or((row.revision != 0).then_some(row.revision));
+        // Several processes may share a subject that is not a host's, and each has its own clock.
+        request.from = is_host.then(|| shared.address.clone());
+        request.echo_ms = echo_ms.or_else(|| is_host.then(|| row.peer.take_echo(request.sent_ms)).flatten());
+        request.reply_len_max = Some(own_len_max as u64);
+        let message_len_max = row.peer.payload_len_max();
+        request.stream = stream.map(|stream| {
+            let owner = Owner::of(&request.target);
+            stream.set_terms(Terms {
+                owner,
+                message_len_max,
+            });
+            stream.bind(&row.peer.address)
+        });
+
+        let message = request.encode().map_err(|error| {
+            let failure = Failure::not_started(FailureKind::Denied, error.to_string());
+            (failure, Next::Nothing)
+        })?;
+        if message.len() > message_len_max && message.len() <= own_len_max {
+            let detail = format!(
+                "the request of {} bytes is longer than the limit of {message_len_max} bytes on the NATS server of the target host: \
+                 send less, or raise `max_payload` there",
+                message.len()
+            );
+            return Err((
+                Failure::not_started(FailureKind::Unavailable, detail),
+                Next::Other,
+            ));
+        }
+        Ok(message)
     }
 }
 

@@ -389,6 +389,7 @@ impl Server {
                 );
             }
         }
+
         let mut wants_echo = false;
         let mut left = Duration::from_millis(request.remaining_ms);
         if let Some(from) = &request.from {
@@ -429,36 +430,11 @@ impl Server {
             }
         }
         drop(call_table);
-        if left.is_zero() {
-            return self.refuse(
-                id,
-                FailureKind::Deadline,
-                "the request's deadline has already passed",
-            );
+
+        if let Some(refusal) = self.refusal(&request, left, room, scope) {
+            return refusal;
         }
-        if !scope.allows(&request.target) {
-            let detail = match scope.origin() {
-                CallOrigin::Front => "the request was sent on the NATS subject of another actor",
-                _ => "the request was sent on the NATS subject of another namespace",
-            };
-            return self.refuse(id, FailureKind::Denied, detail);
-        }
-        if self.is_draining() {
-            stats.refused_draining.fetch_add(1, Relaxed);
-            return self.refuse(id, FailureKind::Unavailable, "the host is draining");
-        }
-        if !room {
-            stats.shed.fetch_add(1, Relaxed);
-            let detail = format!("{RUNNING_MAX} calls from other hosts are already running");
-            return self.refuse(id, FailureKind::Overloaded, detail);
-        }
-        if request.hops > HOPS_MAX {
-            let detail = format!(
-                "the call chain is more than {HOPS_MAX} calls deep: check whether actors call each \
-                other in a loop"
-            );
-            return self.refuse(id, FailureKind::Denied, detail);
-        }
+
         // A timeout of centuries must not overflow the deadline.
         let deadline = Instant::now() + left.min(Duration::from_hours(24));
         let origin = match scope.origin() {
@@ -466,6 +442,44 @@ impl Server {
             origin => origin,
         };
         Admitted::Run(Box::new(request), origin, deadline, wants_echo.then_some(now))
+    }
+
+    /// The refusal of a new request that has the time `left`, unless it may run.
+    fn refusal(&self, request: &Request, left: Duration, room: bool, scope: &Scope<'_>) -> Option<Admitted> {
+        let stats = &self.0.stats;
+        let id = request.id;
+
+        if left.is_zero() {
+            return Some(self.refuse(
+                id,
+                FailureKind::Deadline,
+                "the request's deadline has already passed",
+            ));
+        }
+        if !scope.allows(&request.target) {
+            let detail = match scope.origin() {
+                CallOrigin::Front => "the request was sent on the NATS subject of another actor",
+                _ => "the request was sent on the NATS subject of another namespace",
+            };
+            return Some(self.refuse(id, FailureKind::Denied, detail));
+        }
+        if self.is_draining() {
+            stats.refused_draining.fetch_add(1, Relaxed);
+            return Some(self.refuse(id, FailureKind::Unavailable, "the host is draining"));
+        }
+        if !room {
+            stats.shed.fetch_add(1, Relaxed);
+            let detail = format!("{RUNNING_MAX} calls from other hosts are already running");
+            return Some(self.refuse(id, FailureKind::Overloaded, detail));
+        }
+        if request.hops > HOPS_MAX {
+            let detail = format!(
+                "the call chain is more than {HOPS_MAX} calls deep: check whether actors call each \
+                other in a loop"
+            );
+            return Some(self.refuse(id, FailureKind::Denied, detail));
+        }
+        None
     }
 
     fn handle(&self, request: Bytes, scope: &Scope<'_>) -> BoxFuture<'static, Option<Bytes>> {

@@ -50,6 +50,7 @@ pub fn manifest<'a>(
             elsewhere(name)
         }
     };
+
     for (name, provider) in &manifest.providers {
         if let Err(reason) = weft_providers::check_options(&provider.record()) {
             faults.push(provider.backend.span, || {
@@ -57,6 +58,7 @@ pub fn manifest<'a>(
             });
         }
     }
+
     for (name, actor) in &manifest.actors {
         for (key, link) in &actor.links {
             let LinkTarget::Actor { name: target } = &link.target.value else {
@@ -74,6 +76,7 @@ pub fn manifest<'a>(
             faults.push(link.target.span, || FaultKind::Found(fault));
         }
     }
+
     for (name, actor) in &manifest.actors {
         let Some(component) = components.get(name) else {
             continue;
@@ -89,62 +92,12 @@ pub fn manifest<'a>(
                 ))
             });
         }
-        let chooses = component.selects_links();
-        for (key, link) in actor
-            .links
-            .iter()
-            .filter(|(key, _)| !key.is_default() && !chooses && !is_for_spin(&key.interface.package()))
-            .filter(|(key, link)| !is_selected_by_host(key, &link.target.value))
-        {
-            faults.push(link.interface.span, || {
-                FaultKind::Found(unselectable_link(name, key))
-            });
-        }
-        let names = actor.link_names();
-        let links = |import: &str| {
-            let named = names.iter().filter_map(|name| actor.link_named(name, import));
-            named.map(|(_, link)| link).collect::<Vec<_>>()
-        };
-        // A component that selects links by name needs no default link.
-        let is_linked = |import: &str| actor.link(import).is_some() || chooses && !links(import).is_empty();
-        for import in &component.actor_imports {
-            if !is_linked(&import.interface) && !is_replaceable(&import.interface) {
-                faults.push(actor.name.span, || {
-                    FaultKind::Found(unlinked(name, &import.interface, "actor: NAME"))
-                });
-            }
-            for link in links(&import.interface) {
-                if let LinkTarget::Actor { name: target } = &link.target.value
-                    && let OtherActor::Deployed(component) = target_of(target)
-                    && let Err(difference) = check_import(
-                        import,
-                        Exporter::Actor(component),
-                        target.app_name() == manifest.app.value,
-                    )
-                {
-                    faults.push(link.target.span, || {
-                        FaultKind::Found(format!("{name} can't be linked to {target}: {difference}"))
-                    });
-                }
-            }
-        }
-        // Spin's world includes wasi:keyvalue, and an actor is denied the stores that are not linked.
-        let has_spins_world = component.is_for_spin()
-            || actor
-                .links
-                .keys()
-                .any(|key| is_for_spin(&key.interface.package()));
-        for import in component.provider_imports() {
-            let is_optional = is_for_spin(import) || has_spins_world && import.starts_with("wasi:keyvalue/");
-            if !is_linked(import) && !is_optional {
-                faults.push(actor.name.span, || {
-                    FaultKind::Found(unlinked(name, import, "provider: NAME"))
-                });
-            }
-        }
+        check_imports(actor, component, target_of, faults);
     }
+
     check_callees(manifest, components, faults);
     check_commands(manifest, faults);
+
     for (name, provider) in &manifest.providers {
         if provider.project.wit.is_some() {
             faults.push(provider.name.span, || {
@@ -163,6 +116,71 @@ pub fn manifest<'a>(
             _ => Ok(()),
         }
     });
+}
+
+/// Checks that each import of an actor has the links that it needs, and that their targets fit.
+fn check_imports<'a>(
+    actor: &weft_compose::manifest::Actor,
+    component: &Description,
+    target_of: impl Fn(&ActorName) -> OtherActor<'a>,
+    faults: &mut Collector,
+) {
+    let name = actor.name.value.name();
+    let chooses = component.selects_links();
+    for (key, link) in actor
+        .links
+        .iter()
+        .filter(|(key, _)| !key.is_default() && !chooses && !is_for_spin(&key.interface.package()))
+        .filter(|(key, link)| !is_selected_by_host(key, &link.target.value))
+    {
+        faults.push(link.interface.span, || {
+            FaultKind::Found(unselectable_link(name, key))
+        });
+    }
+
+    let names = actor.link_names();
+    let links = |import: &str| {
+        let named = names.iter().filter_map(|name| actor.link_named(name, import));
+        named.map(|(_, link)| link).collect::<Vec<_>>()
+    };
+    // A component that selects links by name needs no default link.
+    let is_linked = |import: &str| actor.link(import).is_some() || chooses && !links(import).is_empty();
+    for import in &component.actor_imports {
+        if !is_linked(&import.interface) && !is_replaceable(&import.interface) {
+            faults.push(actor.name.span, || {
+                FaultKind::Found(unlinked(name, &import.interface, "actor: NAME"))
+            });
+        }
+        for link in links(&import.interface) {
+            if let LinkTarget::Actor { name: target } = &link.target.value
+                && let OtherActor::Deployed(component) = target_of(target)
+                && let Err(difference) = check_import(
+                    import,
+                    Exporter::Actor(component),
+                    target.app_name() == actor.name.value.app_name(),
+                )
+            {
+                faults.push(link.target.span, || {
+                    FaultKind::Found(format!("{name} can't be linked to {target}: {difference}"))
+                });
+            }
+        }
+    }
+
+    // Spin's world includes wasi:keyvalue, and an actor is denied the stores that are not linked.
+    let has_spins_world = component.is_for_spin()
+        || actor
+            .links
+            .keys()
+            .any(|key| is_for_spin(&key.interface.package()));
+    for import in component.provider_imports() {
+        let is_optional = is_for_spin(import) || has_spins_world && import.starts_with("wasi:keyvalue/");
+        if !is_linked(import) && !is_optional {
+            faults.push(actor.name.span, || {
+                FaultKind::Found(unlinked(name, import, "provider: NAME"))
+            });
+        }
+    }
 }
 
 /// Rejects an import whose calls would fail. Moved parameters, and a case that another app lacks, are left to the review of a
@@ -276,6 +294,7 @@ pub(super) fn no_http_handler(actor: &str, target: &ActorName) -> String {
 /// functions too. Also names the parameters that have moved within the app.
 pub fn notes(manifest: &Manifest, components: &BTreeMap<String, &Description>) -> Vec<String> {
     let mut notes = Vec::new();
+
     for (name, actor) in &manifest.actors {
         for (key, link) in &actor.links {
             let callee = match &link.target.value {

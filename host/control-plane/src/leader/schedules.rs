@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 use weft_api::HostFacts;
 use weft_capabilities::Backoff;
 use weft_compose::encoding::{VERSION, decode, encode};
 use weft_compose::journal::{Outcome, RUNS, RunRecord, TICKS, TickRecord};
+use weft_compose::trigger::schedule::Tick;
 use weft_compose::{ScheduleName, ScheduleRecord};
 use weft_lattice::control::{CommitError, Expected, Transaction};
 
@@ -124,6 +125,7 @@ impl Leader {
         let Ok(permit) = RUNNING.try_acquire() else {
             return Ok(now);
         };
+
         let (key, times) = (
             format!("{TICKS}{}", schedule.name),
             format!("{} {}", schedule.every, schedule.timezone),
@@ -142,6 +144,7 @@ impl Leader {
                 .expect(&key, expected)
                 .put(&key, encode(&record))
         };
+
         let last = entry
             .as_ref()
             .map(|entry| decode::<TickRecord>(&key, &entry.value))
@@ -154,6 +157,7 @@ impl Leader {
             control.commit(claim(now)).await?;
             return Ok(next(now));
         };
+
         let is_ahead = last.duration_since(now) > AHEAD_MAX;
         if is_ahead && self.others_confirm_the_clock().await {
             let message = format!(
@@ -176,9 +180,22 @@ impl Leader {
         if is_ahead {
             return Ok(now.saturating_add(AHEAD_RECHECK).unwrap_or(now));
         }
+
         let Some(tick) = timetable.due(last, now) else {
             return Ok(next(last));
         };
+        self.claim_and_run(schedule, tick, claim(tick.at), permit).await?;
+        Ok(next(tick.at))
+    }
+
+    /// Commits the `claim` of a tick, and then starts its run in the background, unless the tick was missed.
+    async fn claim_and_run(
+        &self,
+        schedule: &ScheduleRecord,
+        tick: Tick,
+        claim: Transaction,
+        permit: SemaphorePermit<'static>,
+    ) -> Result<(), DeployError> {
         let had_failed = self
             .last_run(&schedule.name)
             .await?
@@ -197,10 +214,12 @@ impl Leader {
             outcome,
             detail,
         };
-        let write = with_run(claim(tick.at), schedule, &run, !tick.runs);
+        let write = with_run(claim, schedule, &run, !tick.runs);
+
         // The task is not cancelled between the claim and the call, and a drain waits for it.
-        let (this, schedule, (claimed, result)) =
-            (self.clone(), schedule.clone(), tokio::sync::oneshot::channel());
+        let this = self.clone();
+        let schedule = schedule.clone();
+        let (claimed, result) = tokio::sync::oneshot::channel();
         self.invoker.tasks.tracker.spawn(async move {
             let (control, _permit) = (this.deployer.control(), permit);
             let committed = match control.commit(write.clone()).await {
@@ -219,7 +238,7 @@ impl Leader {
             }
         });
         result.await.unwrap_or(Err(CommitError::Closed))?;
-        Ok(next(tick.at))
+        Ok(())
     }
 
     /// Whether most of the nearest hosts have the same time as this host. If this host's clock were behind instead, resuming

@@ -96,41 +96,8 @@ impl Recordings {
             endpoints,
             left_out,
         } = Sample::of(recorded, count as usize);
-        let current = desired.actors.iter().filter(|(name, _)| name.app_name() == *app);
-        let current: Actors = current
-            .map(|(name, record)| {
-                (
-                    name.clone(),
-                    (ActorRecord::clone(record), desired.links_of(name).to_vec()),
-                )
-            })
-            .collect();
-        let sources = secret_sources(canary, &desired);
-        let routes = desired.triggers.values().filter_map(|trigger| trigger.as_route());
-        let routes = RouteChanges::new(routes.filter(|route| route.app == *app), canary.manifest.routes());
-        let backends = BackendChanges::new(
-            |name| desired.providers.get(name).map(Arc::as_ref),
-            &canary.manifest,
-        );
-        let vault = self.vault.clone();
-        let secrets = tokio::task::spawn_blocking(move || {
-            let read = |(owner, source)| match name_of(&owner, &source) {
-                Some(name) => vault.open_record(&name, desired.secrets.get(&name)?).ok(),
-                None => vault.read(&source).ok(),
-            };
-            sources
-                .into_iter()
-                .filter_map(|(name, source)| Some((name, read(source)?)))
-                .collect()
-        });
-        let mut revisions = Revisions {
-            new: &canary.actors,
-            current,
-            routes,
-            backends,
-            secrets: secrets.await.unwrap_or_default(),
-            loaded: Loaded::default(),
-        };
+
+        let mut revisions = self.revisions(canary, desired).await;
         let mut rehearsal = Rehearsal::default();
         for (call, summary) in chosen {
             let actor = || summary.actor.rsplit('/').next().unwrap_or_default().to_owned();
@@ -148,6 +115,7 @@ impl Recordings {
                 )
             });
             self.count(app, verdict.as_str());
+
             let (reason, is_successful) = (one_line(&reason, REASON_LEN_MAX), !is_rejected(&summary));
             let has_evidence = is_successful && is_complete && verdict != Verdict::NotJudged;
             let judged_actors = replayed.into_iter().filter(|_| has_evidence).collect();
@@ -180,6 +148,7 @@ impl Recordings {
                 ..Rehearsal::default()
             });
         }
+
         (rehearsal.endpoints, rehearsal.left_out) = (endpoints, left_out);
         if self.condition().is_some()
             || rehearsal
@@ -193,6 +162,48 @@ impl Recordings {
             ));
         }
         rehearsal
+    }
+
+    /// Compares the settings of the new revision with the current ones, and opens its secrets.
+    async fn revisions<'a>(&self, canary: &'a Canary, desired: Arc<Desired>) -> Revisions<'a> {
+        let app = &canary.manifest.app.value;
+        let current = desired.actors.iter().filter(|(name, _)| name.app_name() == *app);
+        let current: Actors = current
+            .map(|(name, record)| {
+                (
+                    name.clone(),
+                    (ActorRecord::clone(record), desired.links_of(name).to_vec()),
+                )
+            })
+            .collect();
+        let sources = secret_sources(canary, &desired);
+        let routes = desired.triggers.values().filter_map(|trigger| trigger.as_route());
+        let routes = RouteChanges::new(routes.filter(|route| route.app == *app), canary.manifest.routes());
+        let backends = BackendChanges::new(
+            |name| desired.providers.get(name).map(Arc::as_ref),
+            &canary.manifest,
+        );
+
+        let vault = self.vault.clone();
+        let secrets = tokio::task::spawn_blocking(move || {
+            let read = |(owner, source)| match name_of(&owner, &source) {
+                Some(name) => vault.open_record(&name, desired.secrets.get(&name)?).ok(),
+                None => vault.read(&source).ok(),
+            };
+            sources
+                .into_iter()
+                .filter_map(|(name, source)| Some((name, read(source)?)))
+                .collect()
+        });
+
+        Revisions {
+            new: &canary.actors,
+            current,
+            routes,
+            backends,
+            secrets: secrets.await.unwrap_or_default(),
+            loaded: Loaded::default(),
+        }
     }
 
     /// Replays the recording `id`, which begins at `actor`.

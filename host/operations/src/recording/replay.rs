@@ -138,6 +138,7 @@ impl Replayer {
                     pass_on(callee, call);
                 }
             }
+
             let mut played = match (recording.actors.get(&original.actor), &original.incomplete) {
                 (_, Some(reason)) => Err(format!("the recording is incomplete: {reason}")),
                 (None, _) => Err("the manifest does not have the recorded actor".to_owned()),
@@ -156,6 +157,7 @@ impl Replayer {
             for call in played.iter_mut().flat_map(|played| &mut played.omitted) {
                 call.writes = may_write(call, &reading);
             }
+
             let (verdict, reason) = match &played {
                 Ok(played) => verdict::judge(&original, played),
                 Err(reason) => (Verdict::NotJudged, reason.clone()),
@@ -185,38 +187,10 @@ impl Replayer {
         }
         invocations.reverse();
         remove_uncalled(&mut invocations);
-        let (mut verdict, mut reason) = overall(&invocations);
-        let fix = invocations
-            .first()
-            .and_then(Replayed::ended)
-            .filter(|_| verdict == Verdict::Fixed);
-        if let Some((now, expected)) = fix
-            .map(verdict::outcome)
-            .zip(recording.expected.as_ref())
-            .filter(|(now, expected)| now != *expected)
-        {
-            (verdict, reason) = (
-                Verdict::Differs,
-                format!("it ends with {now}, but the saved test expects {expected}"),
-            );
-        }
-        let lacking = match used.secrets.iter().find(|name| !secrets.contains_key(*name)) {
-            Some(name) => Some(format!(
-                "{name} was replaced with a placeholder, which may change the result"
-            )),
-            None if used.lacks_credentials => Some(LACKS_CREDENTIALS.to_owned()),
-            None if recording.expected.is_none()
-                && !used.secrets.is_empty()
-                && fix.is_some_and(verdict::is_denied) =>
-            {
-                Some(DENIED.to_owned())
-            }
-            None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
-        };
-        if let Some(lacking) = lacking {
-            notes.insert(std::mem::replace(&mut reason, lacking));
-            verdict = Verdict::NotJudged;
-        }
+
+        let expected = recording.expected.as_ref();
+        let (verdict, reason) =
+            final_verdict(&invocations, expected, &used, secrets, lacks_callee, &mut notes);
         if invocations
             .iter()
             .flat_map(|one| &one.original.calls)
@@ -240,6 +214,48 @@ impl Replayer {
             invocations,
         }
     }
+}
+
+/// The verdict on a whole recording, and its reason. If the replay lacked something, the first reason becomes a note.
+fn final_verdict(
+    invocations: &[Replayed],
+    expected: Option<&String>,
+    used: &Used,
+    secrets: &Secrets,
+    lacks_callee: bool,
+    notes: &mut BTreeSet<String>,
+) -> (Verdict, String) {
+    let (mut verdict, mut reason) = overall(invocations);
+    let fix = invocations
+        .first()
+        .and_then(Replayed::ended)
+        .filter(|_| verdict == Verdict::Fixed);
+    if let Some((now, expected)) = fix
+        .map(verdict::outcome)
+        .zip(expected)
+        .filter(|(now, expected)| now != *expected)
+    {
+        (verdict, reason) = (
+            Verdict::Differs,
+            format!("it ends with {now}, but the saved test expects {expected}"),
+        );
+    }
+
+    let lacking = match used.secrets.iter().find(|name| !secrets.contains_key(*name)) {
+        Some(name) => Some(format!(
+            "{name} was replaced with a placeholder, which may change the result"
+        )),
+        None if used.lacks_credentials => Some(LACKS_CREDENTIALS.to_owned()),
+        None if expected.is_none() && !used.secrets.is_empty() && fix.is_some_and(verdict::is_denied) => {
+            Some(DENIED.to_owned())
+        }
+        None => (lacks_callee && verdict < Verdict::NotJudged).then(|| LACKS_CALLEE.to_owned()),
+    };
+    if let Some(lacking) = lacking {
+        notes.insert(std::mem::replace(&mut reason, lacking));
+        verdict = Verdict::NotJudged;
+    }
+    (verdict, reason)
 }
 
 fn sends_credential(call: &Call) -> bool {

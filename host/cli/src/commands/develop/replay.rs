@@ -17,6 +17,7 @@ use weft_control_plane::config::Deployment;
 use weft_operations::recording::replay::{Replayed, Report};
 use weft_operations::recording::verdict::{Verdict, has_failed};
 use weft_project::app::files;
+use weft_runtime::tape::format::Recording;
 
 use self::player::Player;
 use self::source::Source;
@@ -80,6 +81,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     if let Some(folder) = &args.download {
         return save::download(&recordings, &mut source, folder, output).map(|()| Exit::Ok);
     }
+
     let given = changes::replace_credentials(&mut recordings, &args.header)?;
     let originals = recordings.clone();
     for with in &args.with {
@@ -91,6 +93,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
         .map(Path::new)
         .find(|file| files::is_manifest(file));
     let mut player = Player::new(source, super::project::local_variables(manifest)?, output)?;
+
     let saved = match &args.save {
         Some(folder) => {
             let kept = if args.keep_credentials {
@@ -106,24 +109,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     let (mut exit, mut replays, mut counts) = (Exit::Ok, Vec::new(), BTreeMap::<_, usize>::new());
     for (recording, original) in std::iter::zip(&recordings, &originals) {
         let mut report = player.replay(recording)?;
-        let has_own_values = !(report.secrets.is_empty() && given.is_empty());
-        let is_initialized = original.actors.values().any(|setup| setup.actor.preinitialize);
-        // The recorded components may be unavailable. The notes then still name the secrets.
-        if (has_own_values || is_initialized)
-            && !matches!(report.verdict, Verdict::Same | Verdict::NotJudged)
-            && player
-                .replay(original)
-                .is_ok_and(|control| control.verdict != Verdict::Same)
-        {
-            let causes = [
-                has_own_values.then_some("your secrets and credentials"),
-                is_initialized.then_some("the random numbers and the time of this machine's initialization"),
-            ];
-            let causes = Vec::from_iter(causes.into_iter().flatten()).join(", and with ");
-            let reason = format!("the recorded components do not reproduce the original with {causes}");
-            report.verdict = Verdict::NotJudged;
-            report.notes.insert(std::mem::replace(&mut report.reason, reason));
-        }
+        check_against_original(&mut report, original, &mut player, !given.is_empty());
         *counts.entry(report.verdict).or_default() += 1;
         if exit != Exit::Failed && exit_of(&report) != Exit::Ok {
             exit = exit_of(&report);
@@ -138,6 +124,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
             (Output::Text, false) => print(&show::details(&report))?,
         }
     }
+
     if let Some(file) = &args.profile {
         print_stderr(&profile::write("replay", &player.profile(&recordings)?, file)?);
     }
@@ -167,6 +154,34 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     }
     // Saving a failure is what `--save` is for.
     Ok(if saved.is_empty() { exit } else { Exit::Ok })
+}
+
+/// Withdraws the verdict if values of this machine may have caused it, and the recorded components differ here too.
+fn check_against_original(
+    report: &mut Report,
+    original: &Recording,
+    player: &mut Player<'_>,
+    has_given_credentials: bool,
+) {
+    let has_own_values = has_given_credentials || !report.secrets.is_empty();
+    let is_initialized = original.actors.values().any(|setup| setup.actor.preinitialize);
+
+    // The recorded components may be unavailable. The notes then still name the secrets.
+    if (has_own_values || is_initialized)
+        && !matches!(report.verdict, Verdict::Same | Verdict::NotJudged)
+        && player
+            .replay(original)
+            .is_ok_and(|control| control.verdict != Verdict::Same)
+    {
+        let causes = [
+            has_own_values.then_some("your secrets and credentials"),
+            is_initialized.then_some("the random numbers and the time of this machine's initialization"),
+        ];
+        let causes = Vec::from_iter(causes.into_iter().flatten()).join(", and with ");
+        let reason = format!("the recorded components do not reproduce the original with {causes}");
+        report.verdict = Verdict::NotJudged;
+        report.notes.insert(std::mem::replace(&mut report.reason, reason));
+    }
 }
 
 fn exit_of(report: &Report) -> Exit {

@@ -4,7 +4,7 @@
 use serde_json::json;
 use weft_api::problems::{LatticeProblem, ProblemKind, Problems};
 use weft_api::{Diagnostics, ops};
-use weft_engine::engine::Engine;
+use weft_engine::engine::{Engine, PoolReport};
 use weft_engine::system::{SystemFacts, raise_open_files};
 
 use super::problems;
@@ -37,6 +37,7 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
     let engine =
         Engine::new(args.profile.into(), None, &facts).map_err(|error| Failure::new(Exit::Failed, &error))?;
     let report = engine.report();
+
     // An unreachable host is not an error, because this command is also run before any host is started.
     let lattice = check(&args.host).map_err(|failure| failure.message);
     let needs_person = |found: &Problems| found.problems.iter().any(|problem| problem.needs_person);
@@ -50,6 +51,7 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
         }
         _ => Ok(()),
     };
+
     if output == Output::Json {
         let error = lattice.as_ref().err();
         let (lattice, found) = lattice
@@ -64,6 +66,37 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
         }))?;
         return verdict;
     }
+
+    let mut lines = machine_lines(&facts, report);
+    match lattice {
+        Err(error) => lines.push(format!("\nno lattice was checked: {error}")),
+        Ok((Diagnostics { hosts, findings }, found)) => {
+            let problems = current(&found);
+            lines.push(format!("\nhosts checked        {}", hosts.len()));
+            lines.push(format!("current problems     {}", problems.len()));
+            lines.extend(
+                problems
+                    .iter()
+                    .map(|problem| format!("  - {}", problems::line(problem))),
+            );
+            lines.extend(problems::unchecked(&found));
+            lines.push(format!("findings             {}", findings.len()));
+            for finding in findings {
+                lines.push(text(&format!(
+                    "  - {} of {}: {}",
+                    finding.check,
+                    finding.hosts.join(", "),
+                    finding.problem
+                )));
+                lines.push(text(&format!("    {}", finding.remedy)));
+            }
+        }
+    }
+    print(&lines.join("\n")).and(verdict)
+}
+
+/// Describes the limits of this machine, and what to improve.
+fn machine_lines(facts: &SystemFacts, report: &PoolReport) -> Vec<String> {
     let number = |fact: Option<u64>| fact.map_or("unknown".to_owned(), |fact| fact.to_string());
     let yes_no = |fact: bool| if fact { "yes" } else { "no" };
     let mut lines = vec![
@@ -100,37 +133,14 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
         ),
         format!("fast resets          {}", yes_no(report.pagemap_scan)),
     ];
+
     if report.advice.is_empty() {
         lines.push("nothing to improve".to_owned());
     } else {
         lines.push("recommendations:".to_owned());
         lines.extend(report.advice.iter().map(|advice| format!("  - {advice}")));
     }
-    match lattice {
-        Err(error) => lines.push(format!("\nno lattice was checked: {error}")),
-        Ok((Diagnostics { hosts, findings }, found)) => {
-            let problems = current(&found);
-            lines.push(format!("\nhosts checked        {}", hosts.len()));
-            lines.push(format!("current problems     {}", problems.len()));
-            lines.extend(
-                problems
-                    .iter()
-                    .map(|problem| format!("  - {}", problems::line(problem))),
-            );
-            lines.extend(problems::unchecked(&found));
-            lines.push(format!("findings             {}", findings.len()));
-            for finding in findings {
-                lines.push(text(&format!(
-                    "  - {} of {}: {}",
-                    finding.check,
-                    finding.hosts.join(", "),
-                    finding.problem
-                )));
-                lines.push(text(&format!("    {}", finding.remedy)));
-            }
-        }
-    }
-    print(&lines.join("\n")).and(verdict)
+    lines
 }
 
 /// Checks the environment of all hosts, and collects their current problems.

@@ -173,6 +173,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         | Command::Jetstream { folder, .. }
         | Command::Renew { folder } => Some(folder.clone()),
     };
+
     let written = match command {
         Command::Check { .. } => Vec::new(),
         Command::Init {
@@ -182,36 +183,14 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             hosts,
             jetstream,
             root_key,
-        } => {
-            let controllers = controllers(&hosts);
-            let hosts = hosts.iter().enumerate().map(|(at, text)| {
-                let (region, name) = text
-                    .split_once('=')
-                    .map_or((None, text.as_str()), |(region, name)| (Some(region), name));
-                let region = region
-                    .map(label)
-                    .transpose()
-                    .map_err(|reason| Failure::text(Exit::Usage, reason))?;
-                User::new(
-                    Kind::Host,
-                    name,
-                    HostOptions {
-                        region,
-                        controller: controllers.contains(&at),
-                        ..HostOptions::default()
-                    },
-                )
-            });
-            let operator = User::new(Kind::Operator, "admin", HostOptions::default());
-            LatticeFolder::create(
-                &folder,
-                name,
-                servers,
-                jetstream.as_deref(),
-                root_key.as_deref(),
-                hosts.chain([operator]).collect::<Result<_, _>>()?,
-            )?
-        }
+        } => LatticeFolder::create(
+            &folder,
+            name,
+            servers,
+            jetstream.as_deref(),
+            root_key.as_deref(),
+            first_users(&hosts)?,
+        )?,
         Command::Add {
             folder,
             kind: Kind::Server,
@@ -255,6 +234,7 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         }
         Command::Renew { folder } => LatticeFolder::open(&folder)?.renew()?,
     };
+
     if let Some(folder) = changed_folder {
         print_stderr(&format!(
             "weft: the change is pending until `weft lattice check {}` passes",
@@ -270,6 +250,32 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         format!("{}  {}", paths.collect::<String>(), group[0].next)
     });
     print(&groups.collect::<Vec<_>>().join("\n"))
+}
+
+/// The users of a new lattice: its hosts, each given as `[REGION=]NAME`, and one operator.
+fn first_users(hosts: &[String]) -> Result<Vec<User>, Failure> {
+    let controllers = controllers(hosts);
+    let hosts = hosts.iter().enumerate().map(|(at, text)| {
+        let (region, name) = text
+            .split_once('=')
+            .map_or((None, text.as_str()), |(region, name)| (Some(region), name));
+        let region = region
+            .map(label)
+            .transpose()
+            .map_err(|reason| Failure::text(Exit::Usage, reason))?;
+        User::new(
+            Kind::Host,
+            name,
+            HostOptions {
+                region,
+                controller: controllers.contains(&at),
+                ..HostOptions::default()
+            },
+        )
+    });
+
+    let operator = User::new(Kind::Operator, "admin", HostOptions::default());
+    hosts.chain([operator]).collect()
 }
 
 /// Revokes the tokens of the folder's revoked members if the lattice can be reached. Returns the result for JSON output.

@@ -12,7 +12,7 @@ use weft_api::{ByName, ops};
 use weft_compose::capability::is_single_host;
 use weft_compose::capability::standbys;
 use weft_compose::credentials::shown as shown_option;
-use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, RouteRecord, Trigger};
+use weft_compose::{CommandRecord, LinkTarget, MigrationRecord, ProviderRecord, RouteRecord, Trigger};
 use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::mesh::Member;
 use weft_control_plane::progress::Progress;
@@ -271,92 +271,9 @@ pub(crate) async fn providers(
         .providers
         .iter()
         .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
-    let providers = providers.map(|(name, record)| {
-        let health = progress.guards.get(name).map(|guard| guard.health.state());
-        let state = health.as_ref().map(|health| health.as_str().to_owned());
-        let (since, reason) = match health {
-            Some(HealthState::Up(since)) => (Some(since), None),
-            Some(HealthState::Down { since, reason, .. }) => (Some(since), Some(reason)),
-            Some(HealthState::Unknown) | None => (None, None),
-        };
-        let links = desired.links.values().flat_map(|links| links.iter()).filter(
-            |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
-        );
-        let commands = admin.services.commands.as_ref();
-        // Passwords in clear text are hidden; references to secrets are shown.
-        let config = record.config.iter();
-        let config = config.map(|(key, text)| (key.clone(), shown_option(key, text)));
-        api::Provider {
-            name: name.to_string(),
-            revision: record.revision,
-            capability: record.capability,
-            exports: record
-                .exports
-                .interfaces()
-                .map(|(name, functions)| (name.clone(), functions.clone()))
-                .collect(),
-            backend: record.backend.clone(),
-            host: admin
-                .status
-                .mesh
-                .as_ref()
-                .filter(|_| is_single_host(&record.backend))
-                .and_then(|mesh| mesh.homes().home_of(record.host.as_ref()))
-                .map(|host| host.to_string()),
-            region: progress
-                .guards
-                .get(name)
-                .and_then(|guard| Some(guard.replication()?.primary_region()?.to_string()))
-                .or_else(|| record.region.clone())
-                .or_else(|| {
-                    admin
-                        .status
-                        .mesh
-                        .as_ref()?
-                        .homes()
-                        .regions_of(record, desired)
-                        .pop()
-                }),
-            survives: survives(record, admin.status.mesh.as_deref()).map(str::to_owned),
-            replicas: replicas(record, admin.status.mesh.as_deref()),
-            host_labels: desired
-                .home_labels
-                .get(name)
-                .map(|home| home.labels.clone())
-                .unwrap_or_default(),
-            allow_from: texts(record.allow_from.iter()),
-            command: record.command.clone().map(CommandRecord::without_secrets),
-            process: commands.and_then(|commands| commands.process(name)),
-            served_on: Vec::new(),
-            starting_on: None,
-            config: config.collect(),
-            open: !progress
-                .conditions
-                .iter()
-                .any(|condition| condition.concerns(ConditionKind::is_of_provider, name.as_str())),
-            linked_by: texts(links.map(|link| &link.actor)),
-            state,
-            since,
-            reason,
-            backup: record.backup.as_ref().map(|policy| {
-                let results = desired.backups.get(name);
-                let now = weft_control_plane::mesh::seconds_now();
-                api::BackupStatus {
-                    every: policy.every.clone(),
-                    to: policy.to.to_string(),
-                    keep: policy.keep,
-                    last: results.and_then(|results| Some(results.last.as_ref()?.at)),
-                    error: results.and_then(|results| Some(results.failure.as_ref()?.reason.clone())),
-                    overdue: results.is_some_and(|results| policy.overdue_since(results, now).is_some()),
-                }
-            }),
-            moving: desired
-                .migrations
-                .get(name)
-                .map(|record| migration(record, admin.services.mover.reports.report(name))),
-        }
-    });
+    let providers = providers.map(|(_, record)| provider(&admin, &progress, record));
     let mut providers: Vec<_> = providers.collect();
+
     let has_commands = providers.iter().any(|provider| provider.command.is_some());
     if let Some(mesh) = admin
         .status
@@ -364,7 +281,7 @@ pub(crate) async fn providers(
         .as_ref()
         .filter(|_| filter.hosts && has_commands)
     {
-        let others = other_hosts::ask::<api::Providers>(
+        let others = other_hosts::ask(
             mesh,
             (&scope, sender.as_str()),
             &ops::LIST_PROVIDERS.request(),
@@ -377,37 +294,134 @@ pub(crate) async fn providers(
         let by_host: BTreeMap<_, _> = others
             .chain([(mesh.name.to_string(), providers.clone())])
             .collect();
-        let mut by_name: HashMap<_, _> = providers
-            .iter_mut()
-            .map(|provider| (provider.name.clone(), provider))
-            .collect();
-        for (host, reports) in by_host {
-            for report in reports {
-                let Some(provider) = by_name.get_mut(&report.name).filter(|_| report.command.is_some())
-                else {
-                    continue;
-                };
-                let state = report.state.as_deref();
-                let is_starting = report.process.as_ref().is_some_and(|process| {
-                    // The process of a store has no health check of its own.
-                    let is_ready = process.ready.unwrap_or(state == Some("up"));
-                    !(process.serves() && is_ready && process.missing_functions == 0)
-                });
-                let starting_on = provider.starting_on.get_or_insert_default();
-                starting_on.extend((is_starting || state == Some("down")).then(|| host.clone()));
-                provider.served_on.extend(
-                    report
-                        .process
-                        .is_some_and(|process| process.serves())
-                        .then(|| host.clone()),
-                );
-            }
-        }
+        add_processes(&mut providers, by_host);
     }
+
     Ok(Json(api::Providers {
         index: desired.index.of_store().0,
         providers,
     }))
+}
+
+/// Describes a provider as this host sees it.
+fn provider(admin: &Admin, progress: &Progress, record: &ProviderRecord) -> api::Provider {
+    let name = &record.name;
+    let desired = &progress.desired;
+
+    let health = progress.guards.get(name).map(|guard| guard.health.state());
+    let state = health.as_ref().map(|health| health.as_str().to_owned());
+    let (since, reason) = match health {
+        Some(HealthState::Up(since)) => (Some(since), None),
+        Some(HealthState::Down { since, reason, .. }) => (Some(since), Some(reason)),
+        Some(HealthState::Unknown) | None => (None, None),
+    };
+    let links =
+        desired.links.values().flat_map(|links| links.iter()).filter(
+            |link| matches!(&link.target, LinkTarget::Provider { name: target, .. } if target == name),
+        );
+    let commands = admin.services.commands.as_ref();
+    // Passwords in clear text are hidden; references to secrets are shown.
+    let config = record.config.iter();
+    let config = config.map(|(key, text)| (key.clone(), shown_option(key, text)));
+
+    api::Provider {
+        name: name.to_string(),
+        revision: record.revision,
+        capability: record.capability,
+        exports: record
+            .exports
+            .interfaces()
+            .map(|(name, functions)| (name.clone(), functions.clone()))
+            .collect(),
+        backend: record.backend.clone(),
+        host: admin
+            .status
+            .mesh
+            .as_ref()
+            .filter(|_| is_single_host(&record.backend))
+            .and_then(|mesh| mesh.homes().home_of(record.host.as_ref()))
+            .map(|host| host.to_string()),
+        region: progress
+            .guards
+            .get(name)
+            .and_then(|guard| Some(guard.replication()?.primary_region()?.to_string()))
+            .or_else(|| record.region.clone())
+            .or_else(|| {
+                admin
+                    .status
+                    .mesh
+                    .as_ref()?
+                    .homes()
+                    .regions_of(record, desired)
+                    .pop()
+            }),
+        survives: survives(record, admin.status.mesh.as_deref()).map(str::to_owned),
+        replicas: replicas(record, admin.status.mesh.as_deref()),
+        host_labels: desired
+            .home_labels
+            .get(name)
+            .map(|home| home.labels.clone())
+            .unwrap_or_default(),
+        allow_from: texts(record.allow_from.iter()),
+        command: record.command.clone().map(CommandRecord::without_secrets),
+        process: commands.and_then(|commands| commands.process(name)),
+        served_on: Vec::new(),
+        starting_on: None,
+        config: config.collect(),
+        open: !progress
+            .conditions
+            .iter()
+            .any(|condition| condition.concerns(ConditionKind::is_of_provider, name.as_str())),
+        linked_by: texts(links.map(|link| &link.actor)),
+        state,
+        since,
+        reason,
+        backup: record.backup.as_ref().map(|policy| {
+            let results = desired.backups.get(name);
+            let now = weft_control_plane::mesh::seconds_now();
+            api::BackupStatus {
+                every: policy.every.clone(),
+                to: policy.to.to_string(),
+                keep: policy.keep,
+                last: results.and_then(|results| Some(results.last.as_ref()?.at)),
+                error: results.and_then(|results| Some(results.failure.as_ref()?.reason.clone())),
+                overdue: results.is_some_and(|results| policy.overdue_since(results, now).is_some()),
+            }
+        }),
+        moving: desired
+            .migrations
+            .get(name)
+            .map(|record| migration(record, admin.services.mover.reports.report(name))),
+    }
+}
+
+/// Notes on which hosts the process of each external provider serves, and on which it is still starting.
+fn add_processes(providers: &mut [api::Provider], by_host: BTreeMap<String, Vec<api::Provider>>) {
+    let mut by_name: HashMap<_, _> = providers
+        .iter_mut()
+        .map(|provider| (provider.name.clone(), provider))
+        .collect();
+    for (host, reports) in by_host {
+        for report in reports {
+            let Some(provider) = by_name.get_mut(&report.name).filter(|_| report.command.is_some()) else {
+                continue;
+            };
+            let state = report.state.as_deref();
+            let is_starting = report.process.as_ref().is_some_and(|process| {
+                // The process of a store has no health check of its own.
+                let is_ready = process.ready.unwrap_or(state == Some("up"));
+                !(process.serves() && is_ready && process.missing_functions == 0)
+            });
+            let starting_on = provider.starting_on.get_or_insert_default();
+            starting_on.extend((is_starting || state == Some("down")).then(|| host.clone()));
+            provider.served_on.extend(
+                report
+                    .process
+                    .is_some_and(|process| process.serves())
+                    .then(|| host.clone()),
+            );
+        }
+    }
 }
 
 /// A migration, without the new backend's configuration, which may contain a password.

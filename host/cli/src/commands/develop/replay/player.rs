@@ -19,7 +19,7 @@ use weft_secrets::Secret;
 use super::changes::open_credentials;
 use super::source::{Source, artifacts_of};
 use crate::commands::serve::up;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, host_failure};
 use crate::output::{Output, with_progress};
 
 /// How long the recordings are repeated for the profile of each actor. One run is usually too short for a sample.
@@ -49,7 +49,9 @@ impl<'a> Player<'a> {
             .tempdir()
             .map_err(Failure::io("write to", &std::env::temp_dir()))?;
         let (data, runtime) = (DataDir::open(folder.path())?, up::runtime()?);
-        let (replayer, threads) = runtime.block_on(async { weft_host::host::replayer(&data) })?;
+        let (replayer, threads) = runtime
+            .block_on(async { weft_host::host::replayer(&data) })
+            .map_err(host_failure)?;
         Ok(Self {
             source,
             variables,

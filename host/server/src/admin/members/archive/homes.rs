@@ -69,6 +69,7 @@ pub(super) fn adapt(
              it with `weft provider cancel {name}`"
         ));
     }
+
     let (mut notes, mut providers) = (Vec::new(), Vec::new());
     let mut adapted = BTreeMap::new();
     for mut entry in entries {
@@ -96,6 +97,7 @@ pub(super) fn adapt(
         }
         adapted.insert(entry.key.clone(), entry);
     }
+
     let mut put = |key: String, value: Vec<u8>| {
         let entry = Entry {
             key: key.clone(),
@@ -120,22 +122,11 @@ pub(super) fn adapt(
     {
         put(key::home(&name), encode(&home_record(&name, &host)));
     }
+
     for record in providers {
         let name = record.name.clone();
         let deployed = now.providers.get(&name);
-        if let Some(deployed) = deployed {
-            let here = BackendConfig {
-                host: record.host.clone(),
-                ..BackendConfig::of(deployed)
-            };
-            if !here.has_same_data(&BackendConfig::of(&record)) {
-                notes.push(format!(
-                    "{name} reverts to the archive's settings for {}; data written since it was switched to {} stays \
-                     in the newer store. To use that data again, deploy the newer manifest without --copy",
-                    record.backend, deployed.backend
-                ));
-            }
-        }
+        notes.extend(deployed.and_then(|deployed| reverted_store(&record, deployed)));
         if !is_single_host(&record.backend) {
             continue;
         }
@@ -161,6 +152,22 @@ pub(super) fn adapt(
         }
     }
     Ok((adapted.into_values().collect(), notes))
+}
+
+/// Says that the archived `record` takes a provider back to an earlier store, if it does.
+fn reverted_store(record: &ProviderRecord, deployed: &ProviderRecord) -> Option<String> {
+    let name = &record.name;
+    let here = BackendConfig {
+        host: record.host.clone(),
+        ..BackendConfig::of(deployed)
+    };
+    (!here.has_same_data(&BackendConfig::of(record))).then(|| {
+        format!(
+            "{name} reverts to the archive's settings for {}; data written since it was switched to {} stays \
+             in the newer store. To use that data again, deploy the newer manifest without --copy",
+            record.backend, deployed.backend
+        )
+    })
 }
 
 /// The warnings about the providers whose home in `adapted` is not their home in the archive.
