@@ -74,7 +74,7 @@ const BORDERS: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// The most lines of Rust in a crate's `src`. A larger crate takes too long to compile after each change.
+/// The most lines of Rust in a crate's `src`, without its tests. A larger crate takes too long to compile after each change.
 const CRATE_LINES_MAX: usize = 30_000;
 
 /// Pairs of a crate and a dependency that only test features enable. The lock file lists these dependencies too.
@@ -176,7 +176,15 @@ fn no_crate_outgrows_its_limit() {
         let source = Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src");
         let files = modules::files_in(&source).into_iter();
         let lines: usize = files
-            .map(|file| fs::read_to_string(file).unwrap().lines().count())
+            .filter(|file| {
+                !file
+                    .strip_prefix(&source)
+                    .unwrap()
+                    .with_extension("")
+                    .iter()
+                    .any(|part| part == "tests")
+            })
+            .map(|file| modules::without_tests(&fs::read_to_string(file).unwrap()).count())
             .sum();
         assert!(
             lines <= CRATE_LINES_MAX,

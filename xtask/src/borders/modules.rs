@@ -78,11 +78,15 @@ fn graph_of(source: &Path) -> Graph {
     graph
 }
 
+/// The lines of a file that come before its inline tests.
+pub(super) fn without_tests(text: &str) -> impl Iterator<Item = &str> {
+    let is_test_module = |line: &str| line.ends_with("mod tests {") && !line.starts_with(' ');
+    text.lines().take_while(move |line| !is_test_module(line))
+}
+
 /// The first name in each path from the crate's root, for the text of a file that is `depth` modules below that root.
 fn names_from_root(text: &str, depth: usize) -> BTreeSet<String> {
-    let is_test_module = |line: &str| line.ends_with("mod tests {") && !line.starts_with(' ');
-    let lines = text.lines().take_while(|line| !is_test_module(line));
-    let code: String = lines
+    let code: String = without_tests(text)
         .filter(|line| !line.trim_start().starts_with("//"))
         .collect();
     let code = code.replace(&"super::".repeat(depth), "crate::");
