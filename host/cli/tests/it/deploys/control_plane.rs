@@ -1,5 +1,9 @@
-//! Deploys, the reconciler and the leader in one process, with scripted hosts and a clock that the test advances.
+//! Deploys, moves, the reconciler and the leader in one process, with scripted hosts and a clock that the test advances.
 
+mod lattice;
+mod moves;
+mod rollouts;
+mod stages;
 mod world;
 
 use std::time::Duration;
@@ -8,7 +12,7 @@ use weft_api::ConditionKind;
 use weft_compose::release::Release;
 use weft_compose::rollout::Phase;
 
-use self::world::World;
+use self::world::{World, store};
 use crate::support::assert_has;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -144,4 +148,35 @@ async fn reconciler_retries_a_failed_provider_less_and_less_often() {
     }
     let (early, late) = (counts[1] - counts[0], counts[2] - counts[1]);
     assert!(0 < late && late < early, "{counts:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_gives_up_its_store_when_another_host_becomes_the_home() {
+    let world = World::start(&["b"]).await;
+    world
+        .deploy(
+            "",
+            "providers: { store: { capability: key-value, backend: redb } }",
+        )
+        .await
+        .unwrap();
+    let custody = world.deployer.progress().guards[&store()]
+        .health
+        .custody()
+        .unwrap();
+    assert!(!custody.is_revoked());
+
+    let home = "b".parse().unwrap();
+    let index = world
+        .mover
+        .move_without_copy(&store(), &home, true, "test")
+        .await
+        .unwrap();
+    world
+        .until("the change is applied", async || {
+            world.deployer.progress().reconciled >= index
+        })
+        .await;
+    assert!(custody.is_revoked());
+    assert!(world.gate().is_none());
 }

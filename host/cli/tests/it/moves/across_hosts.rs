@@ -224,48 +224,6 @@ mod slow {
         );
     }
 
-    #[tokio::test]
-    async fn next_leader_waits_for_the_former_one_but_not_for_itself() {
-        let (one, two) = (Redis::start(), Redis::start());
-        let mut lattice = crate::lattice::controllers::three().await;
-        lattice.cli(&["delete", "app", "first"]);
-        lattice.deploy(&on(&one)).await;
-        fill(&lattice.hosts[0], "filled", 20).await;
-        assert_eq!(
-            crate::lattice::controllers::leader_of(&lattice.hosts[0]).await,
-            "h1"
-        );
-        let (app, former) = (on(&two), lattice.hosts.remove(0));
-        let observer = &lattice.hosts[2];
-        let interrupted = async {
-            eventually("it copies", async || {
-                moving(observer)["move"]["step"] == "copying"
-            })
-            .await;
-            two.freeze();
-            let data = former.kill();
-            lattice.wait_for_members(3).await;
-            two.thaw();
-            eventually("the next leader waits for h1", async || {
-                let mut waiting = lattice
-                    .hosts
-                    .iter()
-                    .map(|host| moving(host)["move"]["waiting"].to_string());
-                waiting.any(|reason| reason.contains("h1 uses the old backend"))
-            })
-            .await;
-            Weft::host(&lattice.nats.url(), "h1", &["--controller"], data)
-        };
-        // The command may lose its answer together with the leader.
-        let (_, former) = tokio::join!(moved(&lattice, &app, &[]), interrupted);
-        eventually("the data is in the new backend", async || {
-            former.send("PUT", "/one/after", "v").await;
-            two.cli(&["get", "weft:{default/store/one}:v:after"]).trim() == "v"
-        })
-        .await;
-        assert_eq!(former.get("/filled/k19-499").await.text(), "v");
-    }
-
     /// Regression test: a host that restarted during a migration was not ready for as long as it could not apply the
     /// migration's step, although it served every app.
     #[tokio::test]

@@ -1,34 +1,29 @@
-//! The control plane of the host `a` in the test's process. Its reconciler runs every actor, as on a single host.
+//! The control plane of the host `a` in the test's process.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, ready};
-use parking_lot::{Mutex, MutexGuard};
-use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, advance};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use weft_api::RolloutHost;
-use weft_compose::HostName;
-use weft_compose::release::Release;
-use weft_compose::rollout::Phase;
+use weft_compose::rollout::{Phase, RolloutRecord};
+use weft_compose::{Manifest, ProviderName};
 use weft_control::Store;
 use weft_control_plane::config::Purpose;
 use weft_control_plane::data::DataDir;
-use weft_control_plane::deploy::{Clients, DeployOptions, Deployer};
+use weft_control_plane::deploy::{Clients, DeployOptions, Deployed, Deployer};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::lattice_identity::LatticeIdentity;
 use weft_control_plane::leader::Leader;
-use weft_control_plane::mesh::{Details, LatticeView, Member};
+use weft_control_plane::mesh::LatticeView;
 use weft_control_plane::progress::Progress;
-use weft_control_plane::reconcile::{Parts, Reconciler};
+use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
 use weft_control_plane::secret::Vault;
+use weft_control_plane::shutdown::Shutdown;
 use weft_engine::admission::PoolSlots;
 use weft_engine::component::ComponentBytes;
 use weft_engine::component::aot::AotCache;
@@ -41,188 +36,31 @@ use weft_ingress::invoke::GuestTasks;
 use weft_ingress::invoker::Invoker;
 use weft_ingress::push::hub::Hub;
 use weft_ingress::triggers::Context;
-use weft_lattice::subject::Address;
 use weft_observability::HostMetrics;
+use weft_operations::backup::Backups;
+use weft_operations::moves::{Mover, TrackedWriteCopier};
 use weft_operations::recording::Recordings;
 use weft_operations::recording::replay::Replayer;
+use weft_providers::Gate;
 use weft_runtime::artifact::{Components, Residency};
-use weft_runtime::group::RemoteHost;
 use weft_runtime::instance::idle::ReusableSlots;
 use weft_runtime::loader::Loader;
+
+use super::lattice::ScriptedLattice;
 
 /// The interval at which the leader polls.
 const STEP: Duration = Duration::from_millis(500);
 /// How long a test waits for a state, by the real clock.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 const SLOTS: u32 = 16;
-
-/// The behaviour of the other hosts.
-pub(super) struct Script {
-    hosts: BTreeMap<HostName, Details>,
-    pub leads: bool,
-    pub is_isolated: bool,
-    /// Whether other hosts answer requests.
-    pub answers: bool,
-    /// The calls of the new revision that have failed on each other host.
-    pub failed_calls: u64,
-}
-
-pub(super) struct ScriptedLattice {
-    name: HostName,
-    script: Mutex<Script>,
-    progress: watch::Receiver<Progress>,
-}
-
-impl ScriptedLattice {
-    fn new(workers: &[&str], progress: watch::Receiver<Progress>) -> Self {
-        let host = |name: &str, role: &str| {
-            let details = Details {
-                name: name.to_owned(),
-                labels: BTreeMap::from([("role".to_owned(), role.to_owned())]),
-                http: "127.0.0.1:1".to_owned(),
-                level: Release::CURRENT.level(),
-                ..Details::default()
-            };
-            (name.parse().unwrap(), details)
-        };
-        let workers = workers.iter().map(|name| host(name, "worker"));
-        let script = Script {
-            hosts: workers.chain([host("a", "controller")]).collect(),
-            leads: true,
-            is_isolated: false,
-            answers: true,
-            failed_calls: 0,
-        };
-        Self {
-            name: "a".parse().unwrap(),
-            script: Mutex::new(script),
-            progress,
-        }
-    }
-
-    pub(super) fn script(&self) -> MutexGuard<'_, Script> {
-        self.script.lock()
-    }
-
-    pub(super) fn edit(&self, host: &str, edit: impl FnOnce(&mut Details)) {
-        edit(
-            self.script()
-                .hosts
-                .get_mut(&host.parse::<HostName>().unwrap())
-                .unwrap(),
-        );
-    }
-
-    pub(super) fn remove(&self, host: &str) {
-        self.script()
-            .hosts
-            .remove(&host.parse::<HostName>().unwrap())
-            .unwrap();
-    }
-
-    fn hosts(&self) -> BTreeMap<HostName, Member> {
-        let member = |details: &Details| {
-            let host = RemoteHost {
-                name: details.name.clone(),
-                address: Address::new(&details.name, 1).unwrap(),
-                place: Default::default(),
-                controller: details.name == "a",
-                serves: true,
-            };
-            Member::alive(host, details.clone())
-        };
-        let script = self.script();
-        script
-            .hosts
-            .iter()
-            .map(|(name, details)| (name.clone(), member(details)))
-            .collect()
-    }
-
-    /// The report of `host`, which has probed each new revision at once.
-    fn rollouts(&self, host: &HostName) -> Bytes {
-        let (desired, errors) = (self.progress.borrow().desired.clone(), self.script().failed_calls);
-        let own = RolloutHost {
-            host: host.to_string(),
-            calls: errors,
-            errors,
-            ..RolloutHost::default()
-        };
-        let rollouts = desired.rollouts.iter().map(|(app, record)| {
-            json!({
-                "app": app, "revision": record.revision, "phase": record.phase, "paused": false, "percent": 0,
-                "rehearsal": [], "by": "", "at": "", "hosts": [own],
-            })
-        });
-        json!({ "index": desired.index.0, "rollouts": Vec::from_iter(rollouts) })
-            .to_string()
-            .into()
-    }
-}
-
-impl LatticeView for ScriptedLattice {
-    fn servers(&self) -> Option<&Arc<weft_providers::lattice_store::LatticeServers>> {
-        None
-    }
-
-    fn name(&self) -> &HostName {
-        &self.name
-    }
-
-    fn address(&self) -> Option<String> {
-        Some(Address::new("a", 1).unwrap().to_string())
-    }
-
-    fn members(&self) -> Arc<Vec<Member>> {
-        Arc::new(self.hosts().into_values().collect())
-    }
-
-    fn serving_hosts(&self) -> Option<BTreeMap<HostName, Member>> {
-        let is_isolated = self.script().is_isolated;
-        (!is_isolated).then(|| self.hosts())
-    }
-
-    fn silent_hosts(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn lowest_departed_level(&self) -> Option<u32> {
-        None
-    }
-
-    fn leads(&self) -> bool {
-        self.script().leads
-    }
-
-    fn controller_status(&self) -> Option<weft_control::Status> {
-        None
-    }
-
-    fn fault(&self) -> Option<String> {
-        None
-    }
-
-    fn wait_for_hosts(&self) -> BoxFuture<'_, ()> {
-        ready(()).boxed()
-    }
-
-    fn wait_for_hosts_of<'a>(&'a self, _: &'a Desired) -> BoxFuture<'a, ()> {
-        ready(()).boxed()
-    }
-
-    fn get<'a>(&'a self, host: &'a HostName, path: &'a str) -> BoxFuture<'a, Option<Bytes>> {
-        let answers = self.script().answers && path.starts_with("/v1/rollouts");
-        ready(answers.then(|| self.rollouts(host))).boxed()
-    }
-
-    fn post<'a>(&'a self, _: &'a HostName, path: &'a str, _: Bytes) -> BoxFuture<'a, Result<Bytes, String>> {
-        panic!("no answer to {path} is scripted")
-    }
-}
 
 pub(super) struct World {
     pub lattice: Arc<ScriptedLattice>,
     pub deployer: Deployer,
+    pub mover: Mover,
+    leader: Leader,
+    /// The tasks of the current leader.
+    duties: JoinSet<()>,
     /// The digest of a component without imports or exports.
     component: String,
     /// tokio advances a paused clock whenever all tasks wait, unless a blocking task runs. This sender ends that task.
@@ -244,6 +82,7 @@ impl World {
         let control = Arc::new(Store::open(&data.control(), data.host_id()).unwrap());
         let vault = Arc::new(Vault::open(None, None, &data, true).unwrap());
         let (reports, progress) = watch::channel(Progress::default());
+        let lattice = Arc::new(ScriptedLattice::new(workers, progress.clone()));
         let identity = LatticeIdentity {
             control: control.clone(),
             mesh: None,
@@ -257,7 +96,10 @@ impl World {
             control: control.clone(),
             progress: reports,
             stand_in: watch::channel(None).1,
-            checks: None,
+            checks: Some(StoreChecks {
+                host: "a".to_owned(),
+                confirmer: None,
+            }),
             newest_backups: Arc::default(),
             components: components.clone(),
             metrics: HostMetrics::default(),
@@ -273,26 +115,27 @@ impl World {
                 lattice: Arc::new(identity.clone()),
             }),
             commands: None,
-            copier: Arc::new(weft_operations::moves::TrackedWriteCopier),
-            mesh: None,
+            copier: Arc::new(TrackedWriteCopier),
+            mesh: Some(lattice.clone()),
             vault: vault.clone(),
             invoker: invoker.clone(),
             recordings: Recordings::new(&data, vault.clone(), replayer),
         });
-        tasks.spawn(reconciler.run(tokio::sync::mpsc::channel(1).1, stop.clone()));
+        let (replacements, to_replace) = tokio::sync::mpsc::channel(1);
+        tasks.spawn(reconciler.run(to_replace, stop.clone()));
+
         let file = folder.path().join("empty.wasm");
         std::fs::write(&file, wat::parse_str("(component)").unwrap()).unwrap();
         let empty = ComponentBytes::read(&file).unwrap();
         let component = components.add(empty).await.unwrap().digest.to_string();
 
-        let lattice = Arc::new(ScriptedLattice::new(workers, progress.clone()));
         let clients = Clients {
             vault,
             provider_folder: data.providers(),
             http: HttpClient::with(Default::default()),
         };
         let deployer = Deployer::new(
-            control,
+            control.clone(),
             components,
             HostMetrics::default(),
             progress.clone(),
@@ -300,6 +143,25 @@ impl World {
             invoker.clone(),
             clients,
         );
+        let shutdown = Shutdown {
+            end: stop.clone(),
+            ..Shutdown::default()
+        };
+        let mover = Mover {
+            control,
+            progress: progress.clone(),
+            mesh: Some(lattice.clone()),
+            reports: Arc::default(),
+            backups: Backups::start(
+                "a",
+                data.providers(),
+                identity.clone(),
+                Arc::default(),
+                replacements,
+                &shutdown,
+            ),
+            deployer: deployer.clone(),
+        };
         let leader = Leader {
             host: "a".to_owned(),
             deployer: deployer.clone(),
@@ -309,8 +171,11 @@ impl World {
             runs: Arc::default(),
             lattice: Arc::new(identity),
         };
-        tasks.spawn(async move { leader.run().await });
-        Self {
+
+        let mut world = Self {
+            mover,
+            leader,
+            duties: JoinSet::new(),
             lattice,
             deployer,
             component,
@@ -318,23 +183,57 @@ impl World {
             _stop: stop.drop_guard(),
             _tasks: tasks,
             _folder: (data, folder),
-        }
+        };
+        world.elect("a").await;
+        world
     }
 
-    /// Deploys the app `app`, whose one actor has the further keys `of_actor`. No time passes meanwhile.
-    pub(super) async fn deploy(&self, of_actor: &str, of_app: &str) -> Result<(), String> {
+    /// Kills the leader, and lets the host `name` lead. It knows only what the control store has, and uses this host's stores.
+    pub(super) async fn elect(&mut self, name: &str) {
+        self.duties.shutdown().await;
+        let view = self.lattice.seen_by(name);
+
+        self.mover.mesh = Some(view.clone());
+        self.mover.reports = Arc::default();
+        self.duties
+            .spawn(self.mover.clone().run(CancellationToken::new()));
+
+        let leader = Leader {
+            host: name.to_owned(),
+            mesh: Some(view),
+            ..self.leader.clone()
+        };
+        self.duties.spawn(async move { leader.run().await });
+    }
+
+    /// The manifest of the app `app`, whose one actor has the further keys `of_actor`.
+    pub(super) fn manifest(&self, of_actor: &str, of_app: &str) -> Manifest {
         let text = format!(
             "{{ apiVersion: weft/v1, name: app, actors: {{ one: {{ component: '{}', {of_actor} }} }}, {of_app} }}",
             self.component
         );
-        let (manifest, digests) = (
-            weft_compose::manifest::parse("app.yaml", &text).unwrap(),
-            BTreeMap::new(),
-        );
-        let deployed = self
-            .deployer
-            .deploy_stored(&manifest, &digests, "test", DeployOptions::default());
-        deployed.await.map(drop).map_err(|error| error.to_string())
+        weft_compose::manifest::parse("app.yaml", &text).unwrap()
+    }
+
+    /// Deploys that manifest. No time passes meanwhile.
+    pub(super) async fn deploy(&self, of_actor: &str, of_app: &str) -> Result<Deployed, String> {
+        self.deploy_with(&self.manifest(of_actor, of_app), DeployOptions::default())
+            .await
+    }
+
+    pub(super) async fn deploy_with(
+        &self,
+        manifest: &Manifest,
+        options: DeployOptions,
+    ) -> Result<Deployed, String> {
+        let digests = BTreeMap::new();
+        let deployed = self.deployer.deploy_stored(manifest, &digests, "test", options);
+        deployed.await.map_err(|error| error.to_string())
+    }
+
+    /// The gate through which actors on this host reach the provider `store`.
+    pub(super) fn gate(&self) -> Option<Gate> {
+        self.deployer.progress().guards.get(&store())?.gate.clone()
     }
 
     pub(super) async fn desired(&self) -> Arc<Desired> {
@@ -348,7 +247,11 @@ impl World {
     }
 
     pub(super) async fn phase(&self) -> Phase {
-        self.desired().await.rollouts.values().next().unwrap().phase
+        self.rollout().await.phase
+    }
+
+    pub(super) async fn rollout(&self) -> Arc<RolloutRecord> {
+        self.desired().await.rollouts.values().next().unwrap().clone()
     }
 
     /// Lets `time` pass on the paused clock.
@@ -369,6 +272,11 @@ impl World {
             self.pass(STEP).await;
         }
     }
+}
+
+/// The full name of the provider `store`.
+pub(super) fn store() -> ProviderName {
+    "default/app/store".parse().unwrap()
 }
 
 fn guests(data: &DataDir, stop: &CancellationToken) -> (Arc<Components>, Invoker) {
