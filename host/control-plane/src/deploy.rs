@@ -180,7 +180,7 @@ impl Deployer {
     /// digest must already be on this host.
     ///
     /// # Errors
-    /// [`DeployError`]; no record was changed, but schema migrations may have run.
+    /// [`DeployError`]; the app keeps its revision, but stores may have been created, and schema migrations may have run.
     pub async fn deploy(
         &self,
         manifest: &Manifest,

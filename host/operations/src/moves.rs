@@ -217,6 +217,8 @@ impl Mover {
             checked: pass.checked.clone(),
             created: state.tables.created.clone(),
             copied: pass.copied,
+            // A host applies `Draining` by copying its tracked writes. The leader then has work only if the new store may
+            // have lost keys.
             drained: pass.drained || self.tracks_writes(name) && pass.watched.is_none(),
             refused: pass.refused.clone().or(beside_rollout),
             paused_too_long: record.step.pauses_writes()

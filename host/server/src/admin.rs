@@ -72,7 +72,7 @@ pub(crate) struct Services {
     pub(crate) pool_slots: PoolSlots,
     /// Makes changes, and knows the desired state.
     pub(crate) deployer: Deployer,
-    /// Migrates providers' data.
+    /// Moves providers' data.
     pub(crate) mover: Mover,
     /// Backs up and restores providers' files.
     pub(crate) backups: weft_operations::backup::Backups,

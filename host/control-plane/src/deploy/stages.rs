@@ -107,6 +107,7 @@ impl Deployer {
 
         self.check_manifest(declared, components, &desired, options)
             .await?;
+        // A dry run does not fetch the keys that verify tokens.
         if !options.immediate && !options.dry_run {
             self.check_new_keys(manifest, &desired).await?;
         }

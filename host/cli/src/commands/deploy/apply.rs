@@ -223,7 +223,7 @@ fn required_signatures(
     let registries = registries.registries(pulled.keys().copied())?;
     let fetched = pulled
         .into_iter()
-        .map(|(request, digest)| source::signatures(request, digest, &registries));
+        .map(|(path, digest)| source::signatures(path, digest, &registries));
     Ok(fetched.collect::<Result<Vec<_>, _>>()?.concat())
 }
 

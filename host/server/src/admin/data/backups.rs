@@ -1,7 +1,7 @@
 //! The routes of backups, restores and their transfers.
 //!
 //! Any host accepts these requests, and forwards them to the host that has the provider's files. A store may contain the
-//! data of several apps and namespaces, so the routes are closed to all senders but admins (`host/api/src/operation/table.rs`).
+//! data of several apps and namespaces, so the routes are closed to all senders but admins (`host/api/src/ops.rs`).
 
 use std::io;
 use std::sync::Arc;

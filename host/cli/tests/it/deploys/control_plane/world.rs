@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use tempfile::TempDir;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -19,7 +18,6 @@ use weft_control_plane::deploy::{Clients, DeployOptions, Deployed, Deployer};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::lattice_identity::LatticeIdentity;
 use weft_control_plane::leader::Leader;
-use weft_control_plane::mesh::LatticeView;
 use weft_control_plane::progress::Progress;
 use weft_control_plane::reconcile::{Parts, Reconciler, StoreChecks};
 use weft_control_plane::secret::Vault;
