@@ -466,7 +466,13 @@ mod tests {
     // With the clock paused, timers expire as soon as nothing else can run.
     #[tokio::test(start_paused = true)]
     async fn hanging_compile_process_is_killed_at_its_time_limit() {
-        let error = compiled_by("exec sleep 1000000").await.unwrap_err();
+        // Without this jump, the host would check its memory 36,000 times.
+        let jump = async {
+            tokio::time::sleep(2 * PROGRESS_INTERVAL).await;
+            tokio::time::advance(WALL_TIME_MAX).await;
+        };
+        let (compiled, ()) = tokio::join!(compiled_by("exec sleep 1000000"), jump);
+        let error = compiled.unwrap_err();
         assert!(
             error.to_string().contains("machine is probably overloaded"),
             "{error}"

@@ -54,6 +54,15 @@ async fn message_published_on_one_host_is_handled_once_by_any_host_of_the_actor(
     lattice.deploy(&post()).await;
     lattice.place("sender", "h1").await;
     lattice.place("reader", "h2").await;
+    // The former hosts run the reader for a moment longer, and may lose a message at the instant when they stop listening.
+    for former in [&lattice.hosts[0], &lattice.hosts[2]] {
+        eventually("the reader has left", async || {
+            former.api("/v1/actors?name=reader")["actors"][0]["applied_revision"].is_null()
+        })
+        .await;
+    }
+    lattice.settle().await;
+
     lattice.publish(0, "one").await;
     lattice.wait_until_heard("one", "1 orders.created").await;
     let answered = lattice.hosts[0]

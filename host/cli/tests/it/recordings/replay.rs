@@ -1,4 +1,4 @@
-//! Recording and `weft replay` on one host, and under load. `rehearsals.rs` and `mesh/recordings.rs` test rehearsals.
+//! Recording and `weft replay` on one host, and under load. `rehearsals.rs` tests rehearsals.
 
 use std::fs;
 use std::path::Path;

@@ -6,7 +6,7 @@ use super::MINUTE;
 use super::world::World;
 use crate::support::assert_has;
 
-const ROLLOUT: &str = "rollout: { steps: [10%, 50%], each: 4m, maxErrors: 1% }";
+const ROLLOUT: &str = "rollout: { steps: [10%, 50%], each: 90s, maxErrors: 1% }";
 const STEPS: [(Phase, usize); 3] = [
     (Phase::Probing, 0),
     (Phase::Progressing, 0),
@@ -18,7 +18,7 @@ async fn position(world: &World) -> (Phase, usize) {
     (rollout.phase, rollout.step)
 }
 
-/// A rollout that has been at `step` for three minutes. The other hosts do not answer if it is to stay in its probes.
+/// A rollout that has been at `step` for a minute. The other hosts do not answer if it is to stay in its probes.
 async fn rollout_at(step: (Phase, usize)) -> World {
     let world = World::start(&["b"]).await;
     world.deploy("", ROLLOUT).await.unwrap();
@@ -29,7 +29,7 @@ async fn rollout_at(step: (Phase, usize)) -> World {
         .until("the step begins", async || position(&world).await == step)
         .await;
 
-    world.pass(3 * MINUTE).await;
+    world.pass(MINUTE).await;
     assert_eq!(position(&world).await, step);
     world
 }
@@ -48,7 +48,7 @@ async fn new_leader_begins_each_step_again_and_then_promotes() {
     for step in STEPS {
         let mut world = rollout_at(step).await;
         world.elect("b").await;
-        world.pass(3 * MINUTE).await;
+        world.pass(MINUTE).await;
         assert_eq!(position(&world).await, step);
 
         world.lattice.script().answers = true;
