@@ -178,7 +178,7 @@ impl Mover {
             return Ok(ControlFlow::Break(()));
         };
 
-        // What an earlier move of this provider observed says nothing about this move.
+        // The observations of an earlier move of this provider do not apply to this move.
         if state.started_at != current.record.at {
             *state = Move::new(&current.record, self.neighbours(name));
         }

@@ -27,7 +27,7 @@ pub struct Saved {
     pub files: Vec<PathBuf>,
     /// One line for each file that was added, changed or removed.
     pub lines: Vec<String>,
-    /// What the user should do next.
+    /// The next steps for the user.
     pub hints: Vec<String>,
 }
 

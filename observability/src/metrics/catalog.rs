@@ -15,7 +15,7 @@ const SECONDS: Unit = Unit::SecondsOfNanos;
 
 /// The number of apps, providers or namespaces that have series of a metric: the first ones by name.
 const OBJECTS_MAX: usize = 1024;
-/// The same for rollouts and for regions.
+/// The number of rollouts or regions that have series of a metric: the first ones by name.
 const FEW_OBJECTS_MAX: usize = 256;
 
 const fn count(things: &'static str) -> Unit {

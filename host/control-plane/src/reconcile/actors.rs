@@ -1,4 +1,4 @@
-//! Owns the actors that are loaded on this host: the current revisions, and those of [`rollouts`].
+//! Owns the actors that are loaded on this host: the current revisions, and the revisions in [`rollouts`].
 //!
 //! [`placing`] decides which hosts get an actor's calls, and [`link_types`] compares the two ends of its links. A new revision
 //! must pass its [`probes`], for which it may need other [`servers`].

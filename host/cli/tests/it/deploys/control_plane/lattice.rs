@@ -75,7 +75,7 @@ impl ScriptedLattice {
         }
     }
 
-    /// The same lattice, as the host `name` sees it.
+    /// Returns the view that the host `name` has of this lattice.
     pub(super) fn seen_by(&self, name: &str) -> Arc<Self> {
         Arc::new(Self {
             name: name.parse().unwrap(),
