@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use clap::ValueEnum;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use weft_api::{
     Actor, ApiRequest, App, AppQuery, Artifact, ArtifactQuery, ByName, CapacityQuery, Condition,
     ConditionQuery, Controller, Controllers, DeadMessageQuery, DeployedManifest, Empty, Host, JobQuery, Link,
@@ -266,12 +267,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
         Kind::Capacity => lister.print(
             ops::GET_CAPACITY.query(&CapacityQuery { target: get.target }),
             lifecycle::REGIONS,
-            |list| {
-                let regions = list.regions.into_iter();
-                regions
-                    .filter(|(region, _)| get.name.as_ref().is_none_or(|name| name == region))
-                    .collect()
-            },
+            |list| list.regions.into_iter().collect(),
         ),
         Kind::Artifacts => lister.print(
             ops::LIST_ARTIFACTS.query(&ArtifactQuery { name, hosts: true }),
@@ -395,7 +391,10 @@ impl Lister<'_> {
         columns: &[Column<T>],
         items: impl FnOnce(L) -> Vec<T>,
     ) -> Result<(), Failure> {
-        let answer: Answer<L> = self.get.host.client()?.get_state(&request)?;
+        let mut answer: Answer<L> = self.get.host.client()?.get_state(&request)?;
+        if let Some(name) = &self.get.name {
+            keep_named(self.get.kind, name, &mut answer.json)?;
+        }
         if self.output == Output::Json {
             return print_json(&answer.json);
         }
@@ -414,6 +413,33 @@ impl Lister<'_> {
         let name = self.get.name.clone();
         self.print(op.query(&ByName { name }), columns, items)
     }
+}
+
+/// Reduces `answer` to the object `name`, for the kinds that the admin API does not filter by name.
+fn keep_named(kind: Kind, name: &str, answer: &mut Value) -> Result<(), Failure> {
+    let (noun, field, command) = match kind {
+        Kind::Controllers => ("controller", "controllers", "controllers"),
+        Kind::Capacity => ("region", "regions", "capacity"),
+        _ => return Ok(()),
+    };
+
+    let is_unknown = match answer.get_mut(field) {
+        // Without a leader, the list can be empty although the controller exists.
+        Some(Value::Array(items)) if !items.is_empty() => {
+            items.retain(|item| item["name"] == name);
+            items.is_empty()
+        }
+        Some(Value::Object(items)) => {
+            items.retain(|key, _| key == name);
+            items.is_empty()
+        }
+        _ => false,
+    };
+    if is_unknown {
+        let text = format!("there is no {noun} `{name}`: `weft get {command}` lists the {field}");
+        return Err(Failure::text(Exit::Input, text));
+    }
+    Ok(())
 }
 
 /// Prints why a host has no connection to its lattice.

@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum as _;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event;
 use weft_api::problems::ProblemKind;
@@ -67,7 +68,11 @@ pub(crate) fn run(args: &Top, output: Output) -> Result<(), Failure> {
         ..StatsQuery::default()
     };
     if output == Output::Json {
-        return print_json(&client.send::<_, Stats>(&ops::GET_STATS.query(&query))?);
+        let mut stats: Stats = client.send(&ops::GET_STATS.query(&query))?;
+        for view in View::value_variants() {
+            view.select(&mut stats, args.sort, &filter);
+        }
+        return print_json(&stats);
     }
     let fetch = move |query: &StatsQuery| -> Result<Report, Failure> {
         let stats: Stats = client.send(&ops::GET_STATS.query(query))?;

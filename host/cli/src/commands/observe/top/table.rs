@@ -1,5 +1,7 @@
 //! The tables of `weft top`: their rows, order and cells.
 
+use std::borrow::Borrow;
+
 use clap::ValueEnum;
 use weft_api::{Stats, StatsRow};
 use weft_observability::trace::service_name;
@@ -133,19 +135,36 @@ impl View {
             Self::Endpoints => &stats.endpoints,
             Self::Statements => &stats.statements,
         };
-        let filter = service_name(filter).to_lowercase();
-        let mut rows: Vec<_> = all
-            .iter()
-            .filter(|row| self.name(row).to_lowercase().contains(&filter))
-            .collect();
-        // Sort by name first, so that equal rows keep their order from one refresh to the next.
-        rows.sort_by_cached_key(|row| self.name(row));
-        rows.sort_by(|a, b| {
-            sort.number(b)
-                .unwrap_or(-1.0)
-                .total_cmp(&sort.number(a).unwrap_or(-1.0))
-        });
+        let mut rows = Vec::from_iter(all);
+        self.arrange(&mut rows, Some(sort), filter);
         rows
+    }
+
+    /// Filters this view's rows in `stats`. Without `sort`, they keep the order of the host's answer.
+    pub(super) fn select(self, stats: &mut Stats, sort: Option<Sort>, filter: &str) {
+        let rows = match self {
+            Self::Apps => &mut stats.apps,
+            Self::Actors => &mut stats.actors,
+            Self::Routes => &mut stats.routes,
+            Self::Calls => &mut stats.calls,
+            Self::Providers => &mut stats.providers,
+            Self::Hosts => &mut stats.hosts,
+            Self::Push => &mut stats.push,
+            Self::Endpoints => &mut stats.endpoints,
+            Self::Statements => &mut stats.statements,
+        };
+        self.arrange(rows, sort, filter);
+    }
+
+    fn arrange<R: Borrow<StatsRow>>(self, rows: &mut Vec<R>, sort: Option<Sort>, filter: &str) {
+        let filter = service_name(filter).to_lowercase();
+        rows.retain(|row| self.name(row.borrow()).to_lowercase().contains(&filter));
+        let Some(sort) = sort else { return };
+
+        // Sort by name first, so that equal rows keep their order from one refresh to the next.
+        rows.sort_by_cached_key(|row| self.name(row.borrow()));
+        let number = |row: &R| sort.number(row.borrow()).unwrap_or(-1.0);
+        rows.sort_by(|a, b| number(b).total_cmp(&number(a)));
     }
 
     pub(super) fn columns(self) -> &'static [Sort] {

@@ -9,7 +9,7 @@ use weft_servers::{eventually, free_port, when};
 use super::{Running, fields, listed, run, words};
 use crate::calls::link_options::Work;
 use crate::support::guests::{FAULT, HELLO, LOGGER};
-use crate::support::lattice::one;
+use crate::support::lattice::{Lattice, one};
 use crate::support::{Weft, assert_has, empty, over_unix, request, send};
 
 /// The lines of the guest `logger` that `weft logs` prints with these flags, as a list.
@@ -195,6 +195,15 @@ async fn statistics_follow_their_view_order_filter_and_window() {
     ] {
         assert_eq!(top(&host, flags).await.join(", "), rows, "{flags}");
     }
+    for (flags, names) in [
+        ("--sort errors", "default/work/back default/work/front"),
+        ("--sort calls", "default/work/front default/work/back"),
+        ("--filter fro", "default/work/front"),
+    ] {
+        let printed = run(&host, &format!("top --window 1h --output json {flags}")).await;
+        let printed: Value = serde_json::from_str(&printed).unwrap();
+        assert_eq!(fields(&printed["actors"], "name"), words(names), "{flags}");
+    }
     assert_has(&host.cli_fails(3, &words("top --once --window 2h")).await, "3600");
 
     assert_eq!(fields(&stats("limit=1")["actors"], "name"), ["default/work/back"]);
@@ -248,5 +257,36 @@ async fn console_listens_on_its_address_and_answers_only_for_allowed_names() {
             .body(empty())
             .unwrap();
         assert_eq!(send(address, page).await.status, status, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn name_selects_one_controller_or_region_in_each_format() {
+    let lattice = Lattice::of(1).await;
+    let first = &lattice.hosts[0];
+    let _second = Weft::host(
+        &lattice.nats.url(),
+        "h2",
+        &["--controller", "--label", "region=east"],
+        tempfile::tempdir().unwrap().into(),
+    );
+    eventually("both controllers and regions are known", async || {
+        let controllers = first.api("/v1/controllers");
+        when((controllers, first.api("/v1/capacity")), |(list, capacity)| {
+            list["controllers"][1].is_object() && capacity["regions"]["east"].is_object()
+        })
+    })
+    .await;
+
+    for (kind, field, name, other) in [
+        ("controllers", "controllers", "h2", "h1"),
+        ("capacity", "regions", "east", "default"),
+    ] {
+        let table = run(first, &format!("get {kind} {name}")).await;
+        let json = lattice.json(&["get", kind, name])[field].to_string();
+        for printed in [table, json] {
+            assert!(printed.contains(name) && !printed.contains(other), "{printed}");
+        }
+        assert_has(&first.cli_fails(3, &["get", kind, "nobody"]).await, "`nobody`");
     }
 }
