@@ -44,18 +44,22 @@ pub fn parent_of(trace: Option<&Trace>) -> Parent {
 /// Stands for a space within a field of a job's trace. No header contains it.
 const STORED_SPACE: &str = "\x1f";
 
-/// The trace of a job that is stored within `span`. Its fields are the request's id, the span's id, the W3C context, and the names
-/// of the `parameters`. If there are no names, the `tracestate` and the members of the baggage that fit follow the empty field.
+/// The trace of a job that is stored within `span`. Its fields are the request's id, the span's id, the W3C context, the names
+/// of the `parameters`, and the members of the `tracestate` and of the baggage that fit.
 pub(crate) fn stored_trace(span: &Span, parameters: &str) -> String {
     let (at, Trace { parent, state, .. }) = (span.at(), wire_trace(span));
     let mut stored = format!("{:032x} {:016x} {parent}", at.root.0, at.span_id);
     let baggage = span.baggage().unwrap_or_default();
-    if !parameters.is_empty() {
-        return format!("{stored} {parameters}");
-    }
-    if state.is_empty() && baggage.is_empty() {
+    if parameters.is_empty() && state.is_empty() && baggage.is_empty() {
         return stored;
     }
+
+    stored += &format!(" {parameters}");
+    let room = TEXT_LEN_MAX.saturating_sub(stored.len() + 2);
+    if room == 0 || state.is_empty() && baggage.is_empty() {
+        return stored;
+    }
+
     let (state, baggage) = (
         state.replace(' ', STORED_SPACE),
         baggage.replace(' ', STORED_SPACE),
@@ -64,7 +68,7 @@ pub(crate) fn stored_trace(span: &Span, parameters: &str) -> String {
         Some(too_long) => too_long.rsplit_once(',').unwrap_or_default().0.to_owned(),
         None => text.to_owned(),
     };
-    stored += &format!("  {} ", fitting(&state, TEXT_LEN_MAX / 2));
+    stored += &format!(" {} ", fitting(&state, room.min(TEXT_LEN_MAX / 2)));
     let baggage = fitting(&baggage, TEXT_LEN_MAX - stored.len());
     stored + &baggage
 }
@@ -107,6 +111,8 @@ mod tests {
         for (trace, baggage, parameters) in [
             (context_of(parent, "ot=th:c, a=b c"), Some("tenant=7, a=1"), ""),
             (context_of(parent, ""), None, "from,to"),
+            (context_of(parent, "a=b"), Some("tenant=7"), "from,to"),
+            (None, Some("tenant=7"), "from,to"),
             (None, Some("tenant=7"), ""),
             (None, None, ""),
         ] {
