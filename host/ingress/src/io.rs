@@ -113,6 +113,7 @@ impl<S> TimedIo<S> {
             self.head = None;
         }
         if received > 0 && !is_open && self.head.is_none() {
+            streams.begin_head();
             self.head = Some(Head {
                 since: Instant::now(),
                 changes,

@@ -434,10 +434,29 @@ mod tests {
         tokio::join!(client, streams.idle(SECOND, 240));
         let lasted = started.elapsed();
         assert!((10 * SECOND..13 * SECOND).contains(&lasted), "{lasted:?}");
-        let old: Arc<Streams> = Arc::default();
-        drop(old.open(http::Version::HTTP_11));
-        let told = tokio::time::timeout(60 * SECOND, old.idle(SECOND, 240)).await;
-        assert!(told.is_err(), "hyper ends what is idle over HTTP/1.1");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_time_begins_with_the_end_of_the_last_request_and_ends_with_the_next_head() {
+        const LIMIT: Duration = Duration::from_secs(60);
+
+        for version in [http::Version::HTTP_11, http::Version::HTTP_2] {
+            let streams: Arc<Streams> = Arc::default();
+            let started = Instant::now();
+            let client = async {
+                tokio::time::sleep(LIMIT / 4).await;
+                drop(streams.open(version));
+            };
+            tokio::join!(client, streams.idle(LIMIT, 240));
+            assert_eq!(started.elapsed(), LIMIT + LIMIT / 4);
+
+            streams.begin_head();
+            assert!(
+                tokio::time::timeout(3 * LIMIT, streams.idle(LIMIT, 240))
+                    .await
+                    .is_err()
+            );
+        }
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Limits HTTP/2 streams whose client does not read, and connections without streams.
 //!
-//! Over HTTP/1.1, [`super::io`] closes a connection whose client does not read, and hyper closes an idle connection.
+//! Over HTTP/1.1, [`super::io`] closes a connection whose client does not read.
 //! Over HTTP/2, a client can answer pings while granting a stream no flow-control window. The body and its guest would
 //! then wait until the response times out. Only the stalled stream is reset, because a proxy may use the connection for
 //! other clients too.
 
 use std::cell::Cell;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -14,7 +14,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use http::Version;
-use tokio::time::{Sleep, sleep};
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep, sleep};
 
 /// How long a client may take to receive one piece of a stream, of some 64 KiB. A minute, as in other servers: on a
 /// slow line, many streams share the bandwidth.
@@ -70,7 +71,9 @@ pub struct Streams {
     changes: AtomicU32,
     /// Bytes that were written to the client.
     written: AtomicU64,
+    last_closed: Mutex<Option<Instant>>,
     is_http1: AtomicBool,
+    is_head_arriving: AtomicBool,
     /// Whether the body of the last request has not been read to its end.
     has_unread_body: AtomicBool,
 }
@@ -80,6 +83,7 @@ impl Streams {
     pub(super) fn open(self: &Arc<Self>, version: Version) -> OpenStream {
         if version != Version::HTTP_2 {
             self.is_http1.store(true, Relaxed);
+            self.is_head_arriving.store(false, Relaxed);
         }
         OpenStream::of(self)
     }
@@ -99,20 +103,27 @@ impl Streams {
         self.written.fetch_add(len as u64, Relaxed);
     }
 
+    /// Notes that the head of an HTTP/1.1 request has begun to arrive.
+    pub(super) fn begin_head(&self) {
+        self.is_head_arriving.store(true, Relaxed);
+    }
+
     /// Waits until no stream has been open for `limit`, and the client has read the remaining data of earlier streams
-    /// at less than `bytes_per_s`. This can take up to twice `limit`. Never returns for HTTP/1.1.
+    /// at less than `bytes_per_s`.
     pub(super) async fn idle(&self, limit: Duration, bytes_per_s: u64) {
+        let mut since = Instant::now();
         loop {
-            let (changes, written) = (self.changes.load(Relaxed), self.written.load(Relaxed));
-            sleep(limit).await;
-            if self.is_http1.load(Relaxed) {
-                return pending().await;
-            }
-            let is_same = self.open.load(Relaxed) == 0 && self.changes.load(Relaxed) == changes;
+            let written = self.written.load(Relaxed);
+            sleep(limit.saturating_sub(since.elapsed())).await;
+
+            let is_busy = self.open.load(Relaxed) > 0 || self.is_head_arriving.load(Relaxed);
             let received = self.written.load(Relaxed).saturating_sub(written);
-            if is_same && received < bytes_per_s.saturating_mul(limit.as_secs()).max(1) {
-                return;
-            }
+            let is_reading = received >= bytes_per_s.saturating_mul(limit.as_secs()).max(1);
+            since = match *self.last_closed.lock() {
+                Some(closed) if closed > since => closed,
+                _ if is_busy || is_reading => Instant::now(),
+                _ => return,
+            };
         }
     }
 }
@@ -141,6 +152,7 @@ impl Clone for OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
+        *self.0.last_closed.lock() = Some(Instant::now());
         self.0.open.fetch_sub(1, Relaxed);
         self.0.changes.fetch_add(1, Relaxed);
     }

@@ -42,6 +42,8 @@ async fn idle_timeout_ends_an_unused_connection_and_the_pause_limit_ends_a_stall
     let mut waiting = begin(&short_pause, "").await;
 
     assert_eq!(read_to_close(begin(&short_idle, "").await).await, "");
+    let used = begin(&short_idle, "GET /count HTTP/1.1\r\nhost: a\r\n\r\n").await;
+    assert_has(&read_to_close(used).await, "HTTP/1.1 200");
 
     waiting.write_all(HALF.as_bytes()).await.unwrap();
     assert_has(&read_to_close(waiting).await, "the body broke off");
