@@ -4,7 +4,7 @@
 //! the trace.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Instant;
 
@@ -14,6 +14,7 @@ use http::header::{CONTENT_LENGTH, HOST, UPGRADE};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
+use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use weft_capabilities::sql::consistency::Consistency;
 use weft_observability::metrics::{HttpRequest, NO_STATUS, Timing, Value};
@@ -67,12 +68,21 @@ pub struct Handler {
     pub push: Arc<Hub>,
     /// Whether `weft dev` runs this host, and deploys its app after the first build.
     pub awaits_build: bool,
+    /// Set once the host knows what is deployed, and serves it.
+    pub is_serving: Arc<AtomicBool>,
+    /// Cancelled when the host has been told to stop, although it may serve for some more time.
+    pub leaving: CancellationToken,
 }
 
 const NOT_BUILT: Refusal = refuse(
     StatusCode::SERVICE_UNAVAILABLE,
     "not-built",
     "the app is served after its first successful build: the terminal of `weft dev` shows the progress",
+);
+const STARTING: Refusal = refuse(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "starting",
+    "this host is starting, and may not know all routes yet: try again, or use another host",
 );
 const NO_ROUTE: Refusal = refuse(StatusCode::NOT_FOUND, "no-route", "no route matches this request");
 pub(super) const NO_WEBSOCKET: Refusal = refuse(
@@ -179,9 +189,24 @@ pub(super) struct Client {
     pub(super) handover: Arc<Handover>,
     /// Set if the connection exceeds the host's limit, and so needs a share of the spare connections.
     pub(super) spare: Option<(Shares, OnceLock<Share>)>,
+    /// A child of [`Handler::leaving`], so that connections do not contend for one lock.
+    pub(super) leaving: CancellationToken,
+    /// Cancelled to close the connection after its open requests.
+    pub(super) closing: CancellationToken,
 }
 
 impl Client {
+    /// Tells the client to use a new connection, which a load balancer will give to another host.
+    #[cold]
+    fn ask_to_close(&self, version: Version, response: &mut Response<ResponseBody>) {
+        if version >= Version::HTTP_2 {
+            self.closing.cancel();
+        } else if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(http::header::CONNECTION, close);
+        }
+    }
+
     /// Whether the connection may serve a request of `route`.
     fn has_share(&self, state: &Snapshot, route: &Route) -> bool {
         let Some((spare, own)) = self.spare.as_ref().filter(|(_, own)| own.get().is_none()) else {
@@ -214,7 +239,11 @@ impl Client {
             if has_body {
                 request.extensions_mut().insert(stream.clone());
             }
-            let finish = |response| {
+            let version = request.version();
+            let finish = |mut response| {
+                if self.leaving.is_cancelled() {
+                    self.ask_to_close(version, &mut response);
+                }
                 Ok(without_forbidden_content(&method, response).map(|body| body.of_stream(stream)))
             };
             let routed = match handler.route(&state, peer, &mut request) {
@@ -293,6 +322,9 @@ impl Handler {
             .routes
             .find(request)
             .map(|route| self.choose(state, route, peer, request, None));
+        if routed.is_none() && !self.is_serving.load(Ordering::Relaxed) {
+            return Err(STARTING);
+        }
         // A route with options makes the following checks itself, because its errors need CORS headers.
         if routed.as_ref().is_none_or(|routed| routed.route.web.is_none()) {
             if is_websocket(request) {

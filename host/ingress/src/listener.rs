@@ -229,7 +229,11 @@ impl Ingress {
         );
         let mut io = io.with_streams(streams.clone(), limits.idle_timeout);
         let handler = self.handler.clone();
+        // Polling a token takes its lock, so each connection uses a child token to avoid contention.
+        let drain = self.drain.child_token();
         let client = Arc::new(Client {
+            leaving: handler.leaving.child_token(),
+            closing: drain.clone(),
             handler,
             peer,
             handover,
@@ -238,8 +242,6 @@ impl Ingress {
         let service = service_fn(|request: Request<Incoming>| {
             client.clone().handle(streams.open(request.version()), request)
         });
-        // Polling a token takes its lock, so each connection uses a child token to avoid contention.
-        let drain = self.drain.child_token();
         let ended = match drain.run_until_cancelled(io.speaks_http2()).await {
             None => return,
             Some(Err(error)) => Err(error.to_string()),

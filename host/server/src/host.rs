@@ -396,6 +396,8 @@ fn start_status(
     setup
         .shutdown
         .spawn_until_end(utilization.clone().measure(guests.invoker.slots.clone(), cores()));
+
+    let is_serving = Arc::default();
     Ok(Arc::new(HostStatus {
         host_id: setup.data.host_id().to_owned(),
         started: setup.started,
@@ -407,9 +409,9 @@ fn start_status(
         admin_socket: setup.data.admin_socket(),
         utilization,
         capacity_target: setup.config.capacity_target,
-        ingress: guests.start_ingress(setup)?,
+        ingress: guests.start_ingress(setup, Arc::clone(&is_serving))?,
         leaving: setup.shutdown.leaving.clone(),
-        is_serving: Arc::default(),
+        is_serving,
         mesh: setup.mesh.clone(),
         components: guests.components.clone(),
     }))

@@ -1,6 +1,7 @@
 //! The stage of a start that prepares to run guests: the engine, components, threads and the HTTP handler.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -82,7 +83,11 @@ impl Guests {
     }
 
     /// Starts the threads that serve connections. They get none before the listeners are served.
-    pub(super) fn start_ingress(&self, setup: &Setup<'_>) -> Result<Arc<Ingress>, HostError> {
+    pub(super) fn start_ingress(
+        &self,
+        setup: &Setup<'_>,
+        is_serving: Arc<AtomicBool>,
+    ) -> Result<Arc<Ingress>, HostError> {
         let Setup { config, shutdown, .. } = setup;
         let workers = Workers::start(cores(), &shutdown.end).map_err(HostError::Threads)?;
         let reclaimer = MemoryReclaimer {
@@ -108,6 +113,8 @@ impl Guests {
             active: Arc::default(),
             push: self.invoker.push.clone(),
             awaits_build: config.purpose == Purpose::Development,
+            is_serving,
+            leaving: shutdown.leaving.clone(),
         });
         super::metrics::observe_requests(setup.metrics(), &handler, workers.clone());
         Ok(Ingress::new(
