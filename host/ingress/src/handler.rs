@@ -91,6 +91,10 @@ pub(super) const NO_WEBSOCKET: Refusal = refuse(
     "WebSocket is not supported on this path: only a route with `push: true` accepts it",
 );
 
+/// When a request arrived that may have waited for the keys of its token. Its deadline counts from then.
+#[derive(Clone, Copy)]
+pub(super) struct Arrived(pub(super) Instant);
+
 /// The route of a request, in the revision that was chosen for the request.
 pub(super) struct Routed<'s> {
     pub(super) route: &'s Route,
@@ -402,8 +406,11 @@ impl Handler {
         peer: &Peer,
         request: Request<B>,
     ) -> impl Future<Output = (Response<ResponseBody>, Measured)> + use<'a, B> {
-        let arrived = Instant::now();
         let (mut head, body) = request.into_parts();
+        let arrived = head
+            .extensions
+            .remove()
+            .map_or_else(Instant::now, |Arrived(at)| at);
         peer.apply(&mut head.headers);
         weft_http::join_cookies(&mut head.headers);
         let secure = peer.is_secure(&head.headers);

@@ -120,6 +120,10 @@ impl Exchange<'_> {
             self.count(request, None, now)?;
         }
         let claims = self.verify(request).await?;
+        // Each event of a held connection has its own deadline.
+        if claims.is_some() && options.push.is_none() {
+            request.extensions_mut().insert(super::handler::Arrived(now));
+        }
         if needs_claims {
             self.count(request, claims.as_ref(), now)?;
         }
@@ -215,7 +219,12 @@ impl Exchange<'_> {
             jwt::in_query(request.uri()).filter(|_| options.push.is_some() && request.method() == Method::GET)
         };
         let verified = match (jwt::bearer(request.headers()).or_else(in_query), &self.web.keys) {
-            (Some(token), Some(keys)) => Box::pin(jwt::verify(settings, keys, token)).await,
+            (Some(token), Some(keys)) => {
+                let target = self.routed.route.target;
+                let wait_max = target.map_or(Duration::MAX, |target| self.state.info(target).limits.timeout);
+                let verified = Box::pin(tokio::time::timeout(wait_max, jwt::verify(settings, keys, token)));
+                verified.await.unwrap_or(Err(Rejection::NoKeys))
+            }
             (Some(_), None) => Err(Rejection::NoKeys),
             (None, _) => Err(Rejection::Missing),
         };

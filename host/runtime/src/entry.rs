@@ -21,6 +21,9 @@ use crate::rollout::{CanaryCall, Split};
 use crate::snapshot::ActorState;
 use crate::snapshot::Snapshot;
 
+/// A waiting call is shed this long before its deadline, so that its caller learns that the call has not started.
+const SHED_MARGIN: Duration = Duration::from_millis(20);
+
 /// Where a call comes from.
 #[derive(Debug, Clone, Copy)]
 pub enum CallSource<'a> {
@@ -214,9 +217,12 @@ impl ActorState {
         if let Some(permit) = admission.try_admit(is_root) {
             return Ok(permit);
         }
-        let wait_max = self.other_hosts().map_or(Duration::MAX, |_| {
-            due.saturating_duration_since(Instant::now()) / 2
-        });
+
+        let left = due.saturating_duration_since(Instant::now());
+        let wait_max = match self.other_hosts() {
+            Some(_) => left / 2,
+            None => left - SHED_MARGIN.min(left / 4),
+        };
         admission.admit_within(is_root, wait_max).await
     }
 }

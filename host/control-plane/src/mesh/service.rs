@@ -35,7 +35,7 @@ use weft_runtime::artifact::Components;
 use weft_runtime::call;
 use weft_runtime::call::remote::failure_of;
 use weft_runtime::callee::ActorIndex;
-use weft_runtime::error::CallError;
+use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::{Invocation, RemoteCall};
 use weft_runtime::snapshot::{ActorState, Snapshot};
 use weft_runtime::trace_context::parent_of;
@@ -385,7 +385,10 @@ impl HostService {
             error.end_span(&call.span);
             failure_of(&error)
         };
-        let loaded = component.get().await.map_err(|error| unloaded(error.into()))?;
+        let loaded = tokio::time::timeout_at(call.answer_due.into(), component.get())
+            .await
+            .map_err(|_| unloaded(CallError::refused(ErrorKind::Deadline, None)))?
+            .map_err(|error| unloaded(error.into()))?;
         let signature = loaded.signature(position);
         drop(loaded);
         let denied = |error: &dyn std::fmt::Display| {

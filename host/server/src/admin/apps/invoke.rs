@@ -38,6 +38,8 @@ use crate::admin::transport::problem::{JsonBody, Problem};
 
 /// Longest function name that an error repeats, in bytes.
 const FUNCTION_LEN_MAX: usize = 256;
+/// The time that another host gets beyond the deadline of a call, so that its own answer arrives first.
+const FORWARDING_MAX: Duration = Duration::from_secs(1);
 
 /// Passes the call on to a host that runs the actor.
 async fn forward(
@@ -53,7 +55,14 @@ async fn forward(
         .header("content-type", "application/json")
         .body(axum::body::Body::from(body))
         .map_err(|error| unavailable(error.to_string()))?;
-    Ok(lattice::forward_to_host(&reach, remote.info.name.as_str(), sender.as_str(), asked).await)
+
+    let timeout = request.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+    let wait_max = timeout.min(remote.limits().timeout) + FORWARDING_MAX;
+    let answered = lattice::forward_to_host(&reach, remote.info.name.as_str(), sender.as_str(), asked);
+    tokio::time::timeout(wait_max, answered).await.map_err(|_| {
+        let detail = "the host of the actor did not answer in time, and the call may have run";
+        Problem::new(StatusCode::GATEWAY_TIMEOUT, "deadline", detail)
+    })
 }
 
 /// Calls a function and returns its result.
