@@ -10,7 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use weft_capabilities::sql::replication::Replication;
-use weft_compose::{HostName, Limits};
+use weft_compose::{HostName, InterfacePattern, Limits};
 use weft_engine::component::description::Description;
 use weft_lattice::rpc::{Candidate, Client, Locality, Targets};
 use weft_lattice::stream::Streams;
@@ -90,9 +90,9 @@ impl RemoteActor {
 /// Whether a list of entries of the form `INTERFACE.FUNCTION` contains a function.
 pub(crate) fn is_listed(functions: &[String], interface: &str, function: &str) -> bool {
     let is_it = |known: &String| {
-        known
-            .rsplit_once('.')
-            .is_some_and(|(of, name)| name == function && interface.starts_with(of))
+        known.rsplit_once('.').is_some_and(|(of, name)| {
+            name == function && of.parse().is_ok_and(|of: InterfacePattern| of.matches(interface))
+        })
     };
     functions.iter().any(is_it)
 }

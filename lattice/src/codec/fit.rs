@@ -87,6 +87,8 @@ pub enum DifferenceKind {
     Order,
     /// The callee has this name for the parameter.
     RenamedParameter(String),
+    /// The callee has this name for an optional parameter. It may have removed the caller's parameter, and added another.
+    RenamedOptionalParameter(String),
     /// The parameter has these positions in the caller and in the callee.
     MovedParameter([usize; 2]),
     /// The caller and the callee have these types, in words.
@@ -162,6 +164,7 @@ impl Difference {
             }
             DifferenceKind::Order => format!("`{place}` has another order in {callee}"),
             DifferenceKind::RenamedParameter(name) => format!("the parameter `{place}` is called `{name}` in {callee}"),
+            DifferenceKind::RenamedOptionalParameter(name) => format!("the optional parameter `{place}` is called `{name}` in {callee}"),
             DifferenceKind::MovedParameter([own, other]) => {
                 format!("`{place}` is parameter {} in {caller}, but parameter {} in {callee}", own + 1, other + 1)
             }
@@ -214,8 +217,9 @@ impl Comparison {
                     });
                 }
                 (None, Some(other)) => {
-                    self.note(Severity::Compatible, name, || {
-                        DifferenceKind::RenamedParameter(other.clone())
+                    self.note(Severity::Compatible, name, || match export.params.get(at) {
+                        Some(Type::Option(_)) => DifferenceKind::RenamedOptionalParameter(other.clone()),
+                        _ => DifferenceKind::RenamedParameter(other.clone()),
                     });
                 }
                 _ => {}

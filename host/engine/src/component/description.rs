@@ -311,8 +311,12 @@ impl Description {
 
     /// An exported function with its [position](Self::position). Versions of the interface match as they do for links.
     pub fn export(&self, interface: &str, function: &str) -> Option<(usize, &Function)> {
-        let name =
-            weft_compose::serving_export(interface, self.exports.iter().map(|export| &*export.interface))?;
+        // A name without a version stands for any version that has the function.
+        let candidates = self.exports.iter().filter(|export| {
+            interface.contains('@') || export.functions.iter().any(|own| own.name == function)
+        });
+        let name = weft_compose::serving_export(interface, candidates.map(|export| &*export.interface))?;
+
         let export = self.exports.iter().find(|export| export.interface == name)?;
         let found = export.functions.iter().find(|own| own.name == function)?;
         Some((self.position(&export.interface, function)?, found))

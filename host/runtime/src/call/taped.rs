@@ -34,7 +34,7 @@ pub(super) fn begin(
         FUNCTION,
         effect,
         &FunctionCall {
-            interface,
+            interface: without_version(interface),
             function,
             args: &args,
         },
@@ -128,13 +128,16 @@ fn under_new_rules(
 /// Records which function of `call` runs, and its arguments.
 pub(super) fn input<S: Step>(tape: &Tape, call: &Invocation, position: usize, step: &S) {
     let exports = call.target().actor.component.description.exports.iter();
-    let mut functions = exports.flat_map(|export| {
+    let mut functions = exports.clone().flat_map(|export| {
         export
             .functions
             .iter()
             .map(|function| (&export.interface, &function.name))
     });
     if let Some((interface, function)) = functions.nth(position) {
+        let name = without_version(interface);
+        let versions = exports.filter(|export| without_version(&export.interface) == name);
+        let interface = if versions.count() > 1 { interface } else { name };
         tape.input(
             S::KIND,
             &FunctionCall {
@@ -144,4 +147,9 @@ pub(super) fn input<S: Step>(tape: &Tape, call: &Invocation, position: usize, st
             },
         );
     }
+}
+
+/// A tape omits the version of an interface unless it is ambiguous, because a later build may have another version.
+fn without_version(interface: &str) -> &str {
+    interface.split_once('@').map_or(interface, |(name, _)| name)
 }

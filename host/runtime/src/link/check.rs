@@ -235,6 +235,16 @@ impl<'a> InterfaceFit<'a> {
         self.fits().any(|(_, fit)| fit.conversion.is_some()) || first != self.export && !first_fits()
     }
 
+    /// Describes each optional parameter that has another name in the callee.
+    pub fn renamed_optional_parameters(&self) -> impl Iterator<Item = String> {
+        self.fits().flat_map(|(function, fit)| {
+            let differences = fit.differences.iter();
+            differences
+                .filter(|difference| matches!(difference.kind, DifferenceKind::RenamedOptionalParameter(_)))
+                .map(|difference| format!("in `{}`, {}", function.name, difference.describe(SIDES)))
+        })
+    }
+
     /// Describes each optional field that the caller lacks in a record that it both receives and sends. `all` are the caller's
     /// imports from one target, because it may read through one interface and write through another.
     pub fn erased_fields(all: &[Self]) -> Vec<String> {

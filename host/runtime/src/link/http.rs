@@ -61,9 +61,7 @@ pub(super) fn record_of<'a>(links: &'a [LinkRecord], name: &str, import: &str) -
     links.iter().find(|link| link.interface.is_http())?;
     [import, HTTP_IMPORTS[0], HTTP_IMPORTS[1]]
         .into_iter()
-        .find_map(|import| {
-            matching(links, name, import).max_by_key(|link| link.interface.interface.specificity())
-        })
+        .find_map(|import| best_match(links, name, import))
 }
 
 /// The most specific link whose key selects `import`, with its allow-list. A deleted link allows nothing.
@@ -72,7 +70,7 @@ pub(super) fn own_list<'a>(
     name: &str,
     import: &str,
 ) -> Option<(&'a LinkRecord, &'a [AllowPattern])> {
-    let link = matching(links, name, import).max_by_key(|link| link.interface.interface.specificity())?;
+    let link = best_match(links, name, import)?;
     match &link.target {
         LinkTarget::Http { allow } => Some((link, allow)),
         LinkTarget::Removed => Some((link, &[])),
@@ -80,12 +78,18 @@ pub(super) fn own_list<'a>(
     }
 }
 
-/// The version in a link's key does not matter, because every release of an interface is served alike.
-fn matching<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> impl Iterator<Item = &'a LinkRecord> {
+/// The most specific link for `import`. A key with another version also applies, because every release of an interface is
+/// served alike, but a key with a matching version wins over it.
+fn best_match<'a>(links: &'a [LinkRecord], name: &str, import: &str) -> Option<&'a LinkRecord> {
     let interface = import.split(['/', '@']).nth(1);
-    super::of_name(links, name).filter(move |link| {
+    let candidates = super::of_name(links, name).filter(|link| {
         let own = link.interface.interface.interface();
         link.interface.is_http() && own.is_none_or(|own| Some(own) == interface)
+    });
+
+    candidates.max_by_key(|link| {
+        let pattern = &link.interface.interface;
+        (pattern.specificity(), pattern.matches(import))
     })
 }
 

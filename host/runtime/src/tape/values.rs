@@ -210,7 +210,7 @@ convert! {
         |json| KINDS.into_iter().find(|kind| json == kind.outcome().as_str()).map(Self::started);
 }
 
-/// The name of a function and its arguments. The interface's version is left out, because a later build may have another.
+/// The name of a function and its arguments.
 pub(crate) struct FunctionCall<'a> {
     pub(crate) interface: &'a str,
     pub(crate) function: &'a str,
@@ -220,7 +220,7 @@ pub(crate) struct FunctionCall<'a> {
 impl Put for FunctionCall<'_> {
     fn put(&self, out: &mut Out) {
         Fields(&[
-            ("interface", &self.interface.split('@').next()),
+            ("interface", &self.interface),
             ("function", &self.function),
             ("args", self.args),
         ])

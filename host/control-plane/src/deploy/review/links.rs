@@ -214,6 +214,14 @@ impl Comparison<'_> {
         review.warnings.extend(erased.map(|text| {
             format!("{caller} calls {target}: {text}; update the caller before anything sets the field")
         }));
+
+        let renamed = fits.iter().flat_map(InterfaceFit::renamed_optional_parameters);
+        review.warnings.extend(renamed.map(|text| {
+            format!(
+                "{caller} calls {target}: {text}, and arguments are passed by position; update the caller, unless both \
+                names mean the same thing"
+            )
+        }));
     }
 }
 

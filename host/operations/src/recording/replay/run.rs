@@ -210,12 +210,7 @@ async fn start(tasks: &GuestTasks, call: Arc<Invocation>, input: &format::Call) 
             input.args["interface"].as_str()?,
             input.args["function"].as_str()?,
         );
-        let mut versions = component
-            .description
-            .exports
-            .iter()
-            .filter(|export| export.interface.split('@').next() == Some(interface));
-        versions.find_map(|export| component.description.position(&export.interface, function))
+        Some(component.description.export(interface, function)?.0)
     };
     match input.name.as_str() {
         HTTP if component.description.http => {
