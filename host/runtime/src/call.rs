@@ -160,6 +160,8 @@ async fn call(
     if let Some(fallback) = &imported.fallback
         && links.actor(at.import).is_none()
         && links.custom(at.import).is_none()
+        && let import = &caller.target().actor.component.description.actor_imports[at.import]
+        && links.unopened_import(&import.interface).is_none()
     {
         return Ok(vec![fallback.answer(&caller, &args)?]);
     }
@@ -315,6 +317,10 @@ fn unlinked(links: &Links, interface: &str) -> CallError {
             "{interface} is linked to another app, whose `allowFrom` does not list this app"
         );
         return CallError::refused(ErrorKind::Denied, Some(cause));
+    }
+
+    if let Some(reason) = links.unopened_import(interface) {
+        return CallError::refused(ErrorKind::Unavailable, Some(wasmtime::Error::msg(reason)));
     }
 
     let cause = wasmtime::format_err!("nothing is linked to {interface}");

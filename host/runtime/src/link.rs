@@ -74,8 +74,8 @@ pub struct LinkTable {
     pub faults: Vec<Arc<Fault>>,
     /// The queues of the actor's links.
     pub(crate) queues: Vec<Arc<QueueLink>>,
-    /// Whether these are the links of a replay whose original had queues.
-    pub(crate) replays_queues: bool,
+    /// Whether a link has the option `queue`, even if the queue is not open.
+    pub(crate) has_queues: bool,
     /// Whether these are the links of a replay whose original had other links.
     pub(crate) has_new_rules: bool,
     /// Set if the actor's invocations are recorded.
@@ -111,6 +111,8 @@ pub struct Links {
     pub http_routes: [HttpRoute; HTTP_IMPORTS.len()],
     /// Links to another app that does not allow calls from this app.
     denied: Vec<InterfacePattern>,
+    /// Links to providers that this host has not opened, for example because it is starting.
+    unopened: Vec<(InterfacePattern, ProviderName)>,
 }
 
 /// The links that share a name other than the default name.
@@ -290,7 +292,9 @@ impl LinkTable {
 
     /// Whether a link that can be selected leads to a key-value store.
     pub(crate) fn has_named_store(&self) -> bool {
-        self.named.iter().any(|named| named.links.key_value.is_some())
+        self.named.iter().any(|named| {
+            named.links.key_value.is_some() || named.links.unopened(Capability::KeyValue).is_some()
+        })
     }
 
     /// Records links to apps that do not allow calls from this app. A guest can select them, but its calls are denied.
@@ -443,6 +447,9 @@ impl LinkTable {
         });
         let table = Self {
             closed_http_names: closed.map(|link| link.interface.name().to_owned()).collect(),
+            has_queues: links
+                .iter()
+                .any(|link| link.options.queue.is_some() && link.target != LinkTarget::Removed),
             has_labels: links.iter().any(is_label),
             default,
             named,
@@ -464,6 +471,23 @@ impl Links {
         self.denied
             .iter()
             .any(|link| need(link) == Need::Provider(capability))
+    }
+
+    /// Says why a capability is unavailable, if it is linked to a provider that is not open.
+    pub(crate) fn unopened(&self, capability: Capability) -> Option<String> {
+        self.find_unopened(|link| need(link) == Need::Provider(capability))
+    }
+
+    /// Like [`Self::unopened`], for an import that is linked to a custom provider.
+    pub(crate) fn unopened_import(&self, import: &str) -> Option<String> {
+        self.find_unopened(|link| link.matches(import))
+    }
+
+    fn find_unopened(&self, is_wanted: impl Fn(&InterfacePattern) -> bool) -> Option<String> {
+        let (_, name) = self.unopened.iter().find(|(link, _)| is_wanted(link))?;
+        Some(format!(
+            "the provider {name} is not open on this host: `weft get conditions` says why"
+        ))
     }
 
     /// The options of the link of an import from an actor, if that link has any.
@@ -531,6 +555,14 @@ impl Links {
             });
             faults.extend(differing.map(|fault| fault.to_string()));
             before.push(link);
+
+            if let LinkTarget::Provider { name, .. } = &link.target
+                && !targets.providers.contains_key(name)
+            {
+                resolved
+                    .unopened
+                    .push((link.interface.interface.clone(), name.clone()));
+            }
             match &link.target {
                 // Links to custom providers were resolved with the imports.
                 LinkTarget::Provider { .. } if need(&link.interface.interface) == Need::Actor => {}

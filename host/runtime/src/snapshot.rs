@@ -197,6 +197,11 @@ impl Snapshot {
         self.id
     }
 
+    /// Whether this is the empty snapshot of a host that has not applied any records.
+    pub fn is_initial(&self) -> bool {
+        self.id == 0
+    }
+
     /// The actor at an index of this snapshot.
     pub fn actor(&self, index: ActorIndex) -> &ActorState {
         &self.actors[index.0 as usize]

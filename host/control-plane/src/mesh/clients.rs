@@ -60,9 +60,19 @@ impl HostService {
                     Ok(_) => span.end(Outcome::Ok, std::time::Instant::now()),
                     Err(failure) => failed(failure.clone()).end_span(&span),
                 };
-                passed
+                // The actor is deployed, even if none of its hosts runs it yet.
+                passed.map_err(|mut failure| {
+                    if failure.detail.ends_with(NOT_HERE) {
+                        failure.kind = FailureKind::Unavailable;
+                    }
+                    failure
+                })
             }
             Some(None) => self.actor(invocation).await,
+            None if state.is_initial() => Err(Failure::not_started(
+                FailureKind::Unavailable,
+                "the host that responded is still starting",
+            )),
             None => {
                 let detail = format!(
                     "no actor `{}` is deployed, according to the host that responded",

@@ -33,7 +33,7 @@ use weft_observability::trace::{Kind, Name, Span};
 use weft_remote::{BLOB_STORE, KEY_VALUE, MIGRATION, PARTS, SQL, WATCH};
 use weft_runtime::artifact::Components;
 use weft_runtime::call;
-use weft_runtime::call::remote::failure_of;
+use weft_runtime::call::remote::{NOT_HERE, failure_of};
 use weft_runtime::callee::ActorIndex;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::invocation::{Invocation, RemoteCall};
@@ -235,7 +235,7 @@ impl HostService {
     fn find(&self, state: &Snapshot, invocation: &rpc::Invocation) -> Result<ActorIndex, Failure> {
         let target = &invocation.target;
         let not_here = || {
-            let detail = format!("`{target}` does not run on this host");
+            let detail = format!("`{target}` {NOT_HERE}");
             Failure::not_started(FailureKind::NotFound, detail)
         };
         state

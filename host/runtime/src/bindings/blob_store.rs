@@ -127,7 +127,9 @@ fn linked(call: &Invocation, link: NameIndex, name: &str) -> Result<ContainerRef
             return Err(BlobError::AccessDenied);
         }
         return Err(BlobError::Unavailable(
-            "this actor is not linked to a blob store".to_owned(),
+            links
+                .unopened(Capability::BlobStore)
+                .unwrap_or_else(|| "this actor is not linked to a blob store".to_owned()),
         ));
     };
     let name = link.container.as_deref().unwrap_or(name);

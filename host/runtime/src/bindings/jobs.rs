@@ -58,7 +58,7 @@ pub(super) fn add(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime:
 }
 
 fn schedule(call: &Invocation, Options { delay_ms, at_ms, key }: Options) -> Result<Schedule, String> {
-    if call.target().links.queues.is_empty() && !call.target().links.replays_queues {
+    if !call.target().links.has_queues {
         return Err("this actor has no link with `queue`, so its calls can't run later".to_owned());
     }
     if key

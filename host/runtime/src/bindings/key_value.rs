@@ -233,7 +233,11 @@ fn open(
     let link = call.selected.of(STORE);
     let at = match named(&call, link, &name) {
         Ok(at) => Some(at),
-        Err(KeyValueError::NoSuchStore) if call.target().links.has_named_store() => None,
+        Err(KeyValueError::NoSuchStore | KeyValueError::Unavailable(_))
+            if call.target().links.has_named_store() =>
+        {
+            None
+        }
         Err(error) => return Ok((Err(error.into()),)),
     };
     let is_notification = false;
@@ -259,7 +263,7 @@ fn named(call: &Invocation, link: NameIndex, name: &str) -> Result<BucketRef, Ke
 /// Opens a bucket as Spin does: `label` is the name of a link.
 pub(super) fn by_label(call: &Invocation, label: &str) -> Result<BucketRef, KeyValueError> {
     let links = spin::labelled(call, "spin:key-value", label, |links| {
-        links.key_value.as_ref().map(|_| links)
+        (links.key_value.is_some() || links.unopened(Capability::KeyValue).is_some()).then_some(links)
     });
     bucket_of(links.ok_or(KeyValueError::AccessDenied)?, label)
 }
@@ -269,7 +273,9 @@ fn bucket_of(links: &Links, name: &str) -> Result<BucketRef, KeyValueError> {
         return Err(if links.denies(Capability::KeyValue) {
             KeyValueError::AccessDenied
         } else {
-            KeyValueError::NoSuchStore
+            links
+                .unopened(Capability::KeyValue)
+                .map_or(KeyValueError::NoSuchStore, KeyValueError::Unavailable)
         });
     };
     let name = link.bucket.as_deref().unwrap_or(name);

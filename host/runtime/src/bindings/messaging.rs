@@ -181,6 +181,8 @@ where
             let link = links.messaging.as_ref().ok_or_else(|| {
                 if links.denies(Capability::Messaging) {
                     SendError::Denied
+                } else if let Some(reason) = links.unopened(Capability::Messaging) {
+                    SendError::Backend(MessagingError::Unavailable(reason))
                 } else {
                     SendError::Unlinked
                 }

@@ -144,7 +144,9 @@ pub(super) fn database(call: &Invocation, import: Import) -> Result<Arc<dyn Sql>
             }
         } else {
             SqlError::Unavailable {
-                message: "this actor is not linked to a database".to_owned(),
+                message: links
+                    .unopened(Capability::Sql)
+                    .unwrap_or_else(|| "this actor is not linked to a database".to_owned()),
             }
         }
     })

@@ -19,6 +19,9 @@ use crate::standbys::RemoteWrites;
 use crate::trace_context::wire_trace;
 use crate::value::wire::Signature;
 
+/// The end of the detail with which a host of any release rejects the call of an actor that it does not run.
+pub const NOT_HERE: &str = "does not run on this host";
+
 /// Calls `function` of `interface` of an actor on another host.
 ///
 /// # Errors
@@ -75,6 +78,7 @@ pub fn path(ring: Ring) -> CallPath {
 /// The caller's error for a call that failed on another host.
 pub fn failed(failure: Failure) -> CallError {
     let kind = match failure.kind {
+        FailureKind::NotFound if failure.detail.ends_with(NOT_HERE) => ErrorKind::Unavailable,
         FailureKind::NotFound => ErrorKind::NotFound,
         FailureKind::Overloaded => ErrorKind::Overloaded(ShedReason::QueueFull),
         FailureKind::Deadline => ErrorKind::Deadline,

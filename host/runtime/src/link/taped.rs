@@ -62,7 +62,6 @@ impl LinkTable {
             .collect();
         table.config = config.into_iter().collect();
         table.deny(&Vec::from_iter(&setup.denied));
-        table.replays_queues = setup.links.iter().any(|link| link.options.queue.is_some());
         table.has_new_rules = setup.has_new_links;
         if setup.has_new_links {
             table.add_handling(component, &setup.links, rules_of);

@@ -132,7 +132,7 @@ fn failed(why: impl Into<String>) -> BlobError {
 }
 
 fn unlinked() -> BlobError {
-    failed("this actor is not linked to a blob store")
+    failed("this actor is not linked to a blob store, or its provider is not open")
 }
 
 impl Outgoing {

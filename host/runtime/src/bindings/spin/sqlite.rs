@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::tables::{calls, verb};
 use weft_capabilities::sql::{Rows, Sql, SqlError, SqlTransaction, SqlValue};
+use weft_compose::Capability;
 use weft_engine::engine::Abi;
 use weft_observability::metrics::Operation;
 use weft_providers::statements::control::Control;
@@ -95,6 +96,11 @@ pub(super) fn add(sqlite: &mut Interface<'_>, abi: Abi) -> wasmtime::Result<()> 
 }
 
 fn open(call: &Invocation, label: &str) -> Result<Connection, Error> {
+    let links = call.target().links.named(label);
+    if let Some(message) = links.and_then(|links| links.unopened(Capability::Sql)) {
+        return Err(Error::Io(message));
+    }
+
     let link = labelled(call, "spin:sqlite", label, |links| links.sql.as_ref()).ok_or(Error::AccessDenied)?;
     Ok(Arc::new(Mutex::new(Session {
         database: link.database.clone(),
