@@ -22,3 +22,12 @@ pub struct Region {
     pub end: u64,
     categories: u64,
 }
+
+/// Whether [`thread_page_faults`] counts the first write to each page.
+pub fn counts_page_faults() -> bool {
+    // Every running thread has had page faults. A count of 0 means that a sandbox emulates Linux without counting.
+    static COUNTS: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
+        are_huge_pages_off() && thread_page_faults().is_some_and(|count| count > 0)
+    });
+    *COUNTS
+}

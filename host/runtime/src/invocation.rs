@@ -25,6 +25,7 @@ use weft_capabilities::sql::consistency::Consistency;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
+use weft_engine::memory::guests::image::WriteMeter;
 use weft_observability::logs;
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
@@ -528,6 +529,8 @@ pub struct CpuAccount {
     /// The time that had been used when the running poll began.
     used_before_poll_ns: AtomicU64,
     had_long_poll: AtomicBool,
+    /// Measures the writes to a large initial memory, during the polls that this account measures.
+    pub(crate) writes: OnceLock<Box<parking_lot::Mutex<WriteMeter>>>,
 }
 
 impl CpuAccount {
@@ -543,6 +546,7 @@ impl CpuAccount {
             exhausted: AtomicBool::new(false),
             used_before_poll_ns: AtomicU64::new(0),
             had_long_poll: AtomicBool::new(false),
+            writes: OnceLock::new(),
         }
     }
 
@@ -626,10 +630,17 @@ impl CpuAccount {
         keep_ticking();
         self.poll_started_ns.store(now_ns(), Ordering::Relaxed);
         self.ticked_ns.store(NOT_TICKED, Ordering::Relaxed);
+        if let Some(writes) = self.writes.get() {
+            writes.lock().resume();
+        }
     }
 
     /// Stops charging this account.
     pub(crate) fn end_poll(&self) {
+        if let Some(writes) = self.writes.get() {
+            writes.lock().pause();
+        }
+
         let now = now_ns();
         let elapsed = now.saturating_sub(self.poll_started_ns.load(Ordering::Relaxed));
         if elapsed > nanos(2 * EPOCH_TICK) {

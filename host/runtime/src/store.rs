@@ -4,7 +4,7 @@
 //! Unless the instance is reused, everything except the account is recreated for each invocation, so each part must be
 //! cheap or created on first use.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use wasmtime::component::{GuestTaskId, ResourceTable};
 use wasmtime::{ResourceLimiter, Store, StoreContextMut, UpdateDeadline};
@@ -117,6 +117,7 @@ impl InstanceState {
     /// Starts an invocation.
     pub fn begin(&mut self, call: Arc<Invocation>) {
         self.memory.begin();
+        self.memory.watch_writes(&call);
         if let Some(wasi) = &self.wasi {
             wasi.begin(call.clone());
         }
@@ -168,6 +169,15 @@ impl InstanceState {
         }
     }
 
+    /// Traps if guests have written so much of their initial memories that the host's memory is nearly used up.
+    fn check_writes(&mut self) -> wasmtime::Result<()> {
+        if !may_write(self.call()) {
+            self.memory.is_shed = true;
+            wasmtime::bail!("the guests of this host have used up the memory of its container");
+        }
+        Ok(())
+    }
+
     /// Notes that a request in a shared instance has ended.
     pub(crate) fn end_request(&mut self, call: &Arc<Invocation>) {
         let ended = self
@@ -201,6 +211,13 @@ impl InstanceState {
     pub fn table(&mut self) -> &mut ResourceTable {
         &mut self.table
     }
+}
+
+fn may_write(call: &Invocation) -> bool {
+    call.cpu
+        .writes
+        .get()
+        .is_none_or(|writes| writes.lock().may_continue())
 }
 
 /// The invocation for which the guest calls a host function.
@@ -256,6 +273,7 @@ pub(crate) fn new_store(
         Reserve::Composed(len) => MemoryAccount::new(max.saturating_add(len), 0),
     });
     state.memory.share = Share::of(&call.target().actor.memory);
+    state.memory.creator = Arc::downgrade(&call);
     state.begin(call);
     let mut store = Store::new(engine, state);
     store.limiter(|state| &mut state.memory);
@@ -268,6 +286,7 @@ pub(crate) fn new_store(
     store.epoch_deadline_callback(|mut store| {
         weft_engine::engine::keep_ticking();
         store.data_mut().check_heads()?;
+        store.data_mut().check_writes()?;
         let call = store.data().call();
         profiler::sample(&store, &call.actor.name, |tick| call.cpu.runs_since(tick));
         Ok(match call.cpu.check() {
@@ -310,6 +329,8 @@ pub struct MemoryAccount {
     has_grown: bool,
     /// This store's share of the memory budget of all guests.
     share: Share,
+    /// The invocation that creates the memories.
+    creator: Weak<Invocation>,
     peak: u64,
     max: u64,
     table_elements: usize,
@@ -331,6 +352,23 @@ impl MemoryAccount {
     /// Starts accounting for the next invocation. Memory that is in use stays counted.
     fn begin(&mut self) {
         (self.peak, self.refused, self.is_shed) = (self.used, false, false);
+    }
+
+    /// Makes `call` measure its writes to the initial memory, if the instance is charged for them.
+    #[inline]
+    fn watch_writes(&self, call: &Invocation) {
+        if let Some(image) = self.share.image() {
+            call.cpu.writes.get_or_init(Box::default).lock().watch(image);
+        }
+    }
+
+    /// Notes a new memory of `len` bytes. Returns `false` if the host has no room for the writes to it.
+    fn begin_memory(&mut self, len: u64) -> bool {
+        self.creator.upgrade().is_none_or(|call| {
+            self.share.begin_memory(len);
+            self.watch_writes(&call);
+            may_write(&call)
+        })
     }
 
     /// Takes the store's share of the guests' budget, so that the share can outlive the account.
@@ -392,9 +430,10 @@ impl ResourceLimiter for MemoryAccount {
         let mapped =
             (self.used + hidden(self.reserved_memory_len)).saturating_add(desired.saturating_sub(current));
         let used = mapped - hidden(reserved_memory_len);
-        // The host is not notified when the guest uses its reserve, so the budget of all guests is charged in advance.
+        // The host is not notified when the guest uses its reserve, so the reserve counts as a part of the memory.
         let charged = used.max(mapped.saturating_sub(UNCHARGED_RESERVE));
-        self.is_shed = used <= self.max && !self.share.grow_to(charged);
+        self.is_shed =
+            used <= self.max && (current == 0 && !self.begin_memory(desired) || !self.share.grow_to(charged));
         if used > self.max || self.is_shed {
             self.refused = true;
             return Ok(false);

@@ -6,9 +6,13 @@
 //! restored instances are dropped first. Without a cgroup limit, nothing is counted. If the host runs several apps,
 //! each has an [`Account`] that cannot grow far enough to get the invocations of the others rejected.
 //!
+//! A large initial memory counts only as far as the instance has written to it (see [`image`]).
+//!
 //! The counter is an estimate, because the host does not know how much of its memory a guest has touched.
 //! [`GuestMemoryMonitor`] therefore also reads the cgroup's real usage, and lowers the budget while the cgroup is
 //! nearly full. This module must not know who requests memory, or what happens to a rejected invocation.
+
+pub mod image;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -18,6 +22,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use weft_os::cgroup::{Cgroups, MemoryBound};
 
+use self::image::ImageWrites;
 use super::restored::drop_restored;
 
 /// A typical guest touches less than a quarter of its first [`SHARED_BYTES`]: its stack, its data and some heap.
@@ -86,18 +91,56 @@ fn count_apps(accounts: &mut BTreeMap<String, Weak<Account>>) {
 pub struct Share {
     bytes: u64,
     account: Option<Arc<Account>>,
+    /// The total size with which the instance's memories began.
+    initial_len: u64,
+    /// Set if the initial memory is charged as the instance writes to it.
+    image: Option<Arc<ImageWrites>>,
 }
 
 impl Share {
     /// Creates an empty share that counts for `account`.
     pub fn of(account: &Arc<Account>) -> Self {
         let account = (GUESTS.max.load(Relaxed) != u64::MAX).then(|| account.clone());
-        Self { bytes: 0, account }
+        Self::empty(account)
+    }
+
+    fn empty(account: Option<Arc<Account>>) -> Self {
+        Self {
+            bytes: 0,
+            account,
+            initial_len: 0,
+            image: None,
+        }
+    }
+
+    /// Notes that the instance gets a memory that begins with `len` bytes. Call this before [`Self::grow_to`].
+    pub fn begin_memory(&mut self, len: u64) {
+        self.initial_len += len;
+        if self.image.is_none()
+            && let Some(account) = &self.account
+        {
+            self.image = ImageWrites::of(account, self.initial_len);
+        }
+    }
+
+    /// The writes to the initial memory, if each invocation must measure them.
+    #[inline]
+    pub fn image(&self) -> Option<&Arc<ImageWrites>> {
+        self.image.as_ref()
     }
 
     /// Grows the share to cover a memory of `bytes` in total. Returns `false` if the budget does not allow that.
     pub fn grow_to(&mut self, bytes: u64) -> bool {
-        self.grow(&GUESTS, bytes) || drop_restored() && self.grow(&GUESTS, bytes)
+        let counted = match self.image {
+            Some(_) => SHARED_BYTES + bytes.saturating_sub(self.initial_len),
+            None => bytes,
+        };
+        let has_grown = self.grow(&GUESTS, counted) || drop_restored() && self.grow(&GUESTS, counted);
+
+        if let Some(image) = &self.image {
+            image.resize(self.initial_len, bytes, self.bytes);
+        }
+        has_grown
     }
 
     fn grow(&mut self, guests: &Guests, bytes: u64) -> bool {
@@ -107,11 +150,7 @@ impl Share {
             return true;
         }
         let used = guests.used.fetch_add(more, Relaxed).saturating_add(more);
-        let is_unfair = guests.apps.load(Relaxed) > 1
-            && self.account.as_ref().is_some_and(|account| {
-                account.0.load(Relaxed) + more > OWN_PER_FREE * full_from(max).saturating_sub(used)
-            });
-        if used > max || is_unfair {
+        if used > max || self.is_unfair(guests, more, OWN_PER_FREE) {
             guests.used.fetch_sub(more, Relaxed);
             return false;
         }
@@ -120,6 +159,26 @@ impl Share {
             account.0.fetch_add(more, Relaxed);
         }
         true
+    }
+
+    /// Whether the app, with `more` bytes, has more than `own_per_free` times the memory that is left for other apps.
+    fn is_unfair(&self, guests: &Guests, more: u64, own_per_free: u64) -> bool {
+        let free = full_from(guests.max.load(Relaxed)).saturating_sub(guests.used.load(Relaxed));
+        let own = self
+            .account
+            .as_ref()
+            .map_or(0, |account| account.0.load(Relaxed) + more);
+        guests.apps.load(Relaxed) > 1 && own > free.saturating_mul(own_per_free)
+    }
+
+    /// Grows the share to `bytes` that are in use already, whatever the budget allows.
+    fn raise_to(&mut self, bytes: u64) {
+        let more = bytes.saturating_sub(self.bytes);
+        self.bytes += more;
+        GUESTS.used.fetch_add(more, Relaxed);
+        if let Some(account) = &self.account {
+            account.0.fetch_add(more, Relaxed);
+        }
     }
 }
 
@@ -292,10 +351,7 @@ mod tests {
                 used: AtomicU64::new(0),
                 max: AtomicU64::new(100 * MIB),
             };
-            let share = || Share {
-                bytes: 0,
-                account: Some(Arc::default()),
-            };
+            let share = || Share::empty(Some(Arc::default()));
             let (mut greedy, mut other) = (share(), share());
             let _ = (1..).find(|size| !greedy.grow(&guests, size * MIB + MIB / 2));
             assert_eq!(guests.used.load(Relaxed), most_mib * MIB);

@@ -14,7 +14,6 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::LazyLock;
 use std::thread::ThreadId;
 
 use weft_os::platform;
@@ -26,11 +25,6 @@ fn this_thread() -> ThreadId {
     thread_local!(static ID: ThreadId = std::thread::current().id());
     ID.with(|id| *id)
 }
-
-static COUNTS_ARE_RELIABLE: LazyLock<bool> = LazyLock::new(|| {
-    // Every running thread has had page faults. A count of 0 means that a sandbox emulates Linux without counting.
-    platform::are_huge_pages_off() && platform::thread_page_faults().is_some_and(|count| count > 0)
-});
 
 /// The thread on which an invocation ran, or `None` if it ran on several threads.
 #[derive(Debug, Clone, Copy, Default)]
@@ -57,7 +51,7 @@ pub(super) struct Faults {
 impl Faults {
     /// Reads the current thread's count. Returns `None` if the count could miss a write by the invocation.
     pub(super) fn after(ran_on: InvocationThread) -> Option<Self> {
-        let is_here = |thread: &ThreadId| *COUNTS_ARE_RELIABLE && *thread == this_thread();
+        let is_here = |thread: &ThreadId| platform::counts_page_faults() && *thread == this_thread();
         Some(Self {
             thread: ran_on.0.filter(is_here)?,
             count: platform::thread_page_faults()?,
