@@ -11,7 +11,7 @@ use weft_observability::metrics::{CallResult, InvocationRecord, Outcome, ShedRea
 use crate::error::{CallError, ErrorKind};
 use crate::invocation::{ActivityEnding, Caller, Invocation};
 use crate::spy::Capture;
-use crate::store::InstanceState;
+use crate::store::{InstanceState, explain_large_values};
 use crate::tape::format::Ending;
 
 /// Measurements of one invocation, recorded when it ends, even if it is dropped.
@@ -278,23 +278,29 @@ pub fn classify(error: wasmtime::Error, store: &Store<InstanceState>) -> CallErr
     } else {
         ErrorKind::Trap
     };
+
+    let call = state.call();
+    let cause = call
+        .causes
+        .take_panic()
+        .or_else(|| explain_large_values(&error, &call.actor.limits));
     CallError {
         kind,
         // An instance that got no memory at all has not run.
         may_have_started: !memory.is_shed || memory.used() > 0,
-        source: Some(match state.call().causes.take_panic() {
-            Some(panic) => caused_by(&error, panic),
+        source: Some(match cause {
+            Some(cause) => caused_by(&error, cause),
             None => error,
         }),
     }
 }
 
-/// Returns the chain of `trap` with the message of a panic as its first cause.
+/// Returns the chain of `trap` with `cause` as its first cause.
 #[cold]
-fn caused_by(trap: &wasmtime::Error, panic: String) -> wasmtime::Error {
+fn caused_by(trap: &wasmtime::Error, cause: String) -> wasmtime::Error {
     let chain: Vec<String> = trap.chain().map(ToString::to_string).collect();
     chain
         .into_iter()
         .rev()
-        .fold(wasmtime::Error::msg(panic), wasmtime::Error::context)
+        .fold(wasmtime::Error::msg(cause), wasmtime::Error::context)
 }

@@ -12,6 +12,7 @@ use wasmtime_wasi::filesystem::Descriptor;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable, Network};
 use wasmtime_wasi::{WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+use weft_compose::Limits;
 use weft_engine::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
 use weft_engine::memory::guests::Share;
 use weft_engine::profiler;
@@ -258,15 +259,37 @@ pub(crate) enum Reserve {
     Composed(u64),
 }
 
+fn host_call_bytes(limits: &Limits) -> u64 {
+    (limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end())
+}
+
+/// Names the limit and its setting, if `trap` says that the values of one call were too large.
+pub(crate) fn explain_large_values(trap: &wasmtime::Error, limits: &Limits) -> Option<String> {
+    // wasmtime does not export the type of this error.
+    let is_caused = trap
+        .root_cause()
+        .to_string()
+        .contains("fuel allocated for hostcalls");
+    is_caused.then(|| {
+        format!(
+            "the values of one call need more than {} MiB in the host, where each element of a list other than `list<u8>` takes \
+            at least {} bytes: pass fewer values, or pass them as bytes. The limit is half of the sender's `limits.memory`, \
+            from {} to {} MiB",
+            host_call_bytes(limits) >> 20,
+            size_of::<weft_lattice::codec::Value>(),
+            HOST_CALL_BYTES.start() >> 20,
+            HOST_CALL_BYTES.end() >> 20,
+        )
+    })
+}
+
 /// Creates a store for one invocation, with all limits set.
 pub(crate) fn new_store(
     engine: &wasmtime::Engine,
     reserve: Reserve,
     call: Arc<Invocation>,
 ) -> Store<InstanceState> {
-    let host_call_bytes =
-        (call.actor.limits.memory_bytes / 2).clamp(*HOST_CALL_BYTES.start(), *HOST_CALL_BYTES.end());
-    let host_call_bytes = usize::try_from(host_call_bytes).unwrap_or(usize::MAX);
+    let host_call_bytes = usize::try_from(host_call_bytes(&call.actor.limits)).unwrap_or(usize::MAX);
     let max = call.actor.limits.memory_bytes;
     let mut state = InstanceState::new(match reserve {
         Reserve::Single(len) => MemoryAccount::new(max, len),
