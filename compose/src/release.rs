@@ -79,6 +79,7 @@ pub enum Feature {
     SeveralIssuers,
     RedirectParameters,
     SiteRules,
+    NamedRevisions,
 }
 
 impl Feature {
@@ -112,6 +113,7 @@ impl Feature {
             Self::RedirectParameters => (Release::V0_4, "parameters in a `redirect`"),
             Self::SiteRules => (Release::V0_4, "`_headers` and `_redirects`"),
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
+            Self::NamedRevisions => (Release::V0_5, "calls that name their revision outside a rollout"),
             Self::StorePromises => (
                 Release::V0_4,
                 "markers of deleted keys, streams for single apps, or cursors that stand for a key",

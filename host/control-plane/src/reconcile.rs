@@ -48,7 +48,7 @@ use self::conditions::LiveConditions;
 use self::routes::LoadedRoutes;
 pub use self::scope::link_subject;
 pub use self::snapshot::RecordingStore;
-use self::snapshot::SnapshotBuilder;
+use self::snapshot::{Addresses, SnapshotBuilder};
 pub use self::stores::{CopyTrackedWrites, Replacement, StoreChecks, refuse_during_move};
 use self::stores::{OpenStores, Opening};
 use crate::command::ProviderProcesses;
@@ -78,6 +78,7 @@ pub struct Reconciler {
     triggers: Triggers,
     secrets: OpenSecrets,
     quotas: Arc<Quotas>,
+    addresses: Addresses,
     /// When the reconciler started, in seconds since 1970.
     started: u64,
 }
@@ -130,6 +131,7 @@ impl Reconciler {
             triggers: Triggers::new(parts.triggers.clone()),
             secrets: OpenSecrets::new(parts.vault.clone()),
             quotas: Arc::default(),
+            addresses: Addresses::default(),
             started: seconds_now(),
             parts,
         }
@@ -362,6 +364,7 @@ impl Reconciler {
             routes: &self.routes,
             secrets: &self.secrets,
             quotas: &self.quotas,
+            addresses: &self.addresses,
         }
     }
 

@@ -33,11 +33,55 @@ pub struct RemoteActor {
     /// The revision of its app, for spans.
     pub app_revision: u64,
     /// The hosts that it runs on.
-    pub hosts: Arc<HostGroup>,
+    pub hosts: Arc<ActorHosts>,
     /// Its exports, if an actor of this host calls it, and another host has described it.
     pub description: Option<Arc<Description>>,
     /// Its hosts by region, if it is placed near a database with standbys.
     pub near: Option<NearDatabase>,
+}
+
+/// The hosts that run one revision of an actor now. All snapshots share it, so that a running request follows a callee that moves.
+#[derive(Default)]
+pub struct ActorHosts(ArcSwapOption<HostGroup>);
+
+impl ActorHosts {
+    /// Sends all further calls to `group`.
+    pub fn set(&self, group: Arc<HostGroup>) {
+        // A store visits every thread, and most snapshots move no actor.
+        if !self.0.load().as_ref().is_some_and(|own| Arc::ptr_eq(own, &group)) {
+            self.0.store(Some(group));
+        }
+    }
+
+    /// Returns the client for the hosts, or `None` if no host can be reached.
+    pub fn reach(&self) -> Option<Arc<GroupClient>> {
+        self.0.load().as_ref()?.reach()
+    }
+
+    /// See [`HostGroup::is_responsible_for`].
+    pub fn is_responsible_for(&self, own: &HostName, key: &str) -> bool {
+        self.0
+            .load()
+            .as_ref()
+            .is_none_or(|group| group.is_responsible_for(own, key))
+    }
+}
+
+impl From<Arc<HostGroup>> for ActorHosts {
+    fn from(group: Arc<HostGroup>) -> Self {
+        Self(Some(group).into())
+    }
+}
+
+/// Selects among the hosts of a placement.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Among {
+    /// All hosts except this one.
+    Others,
+    /// The other hosts in one region.
+    Region(String),
+    /// All hosts, including this one.
+    All,
 }
 
 /// The hosts of an actor that is placed near a database with standbys.
@@ -114,8 +158,7 @@ pub struct HostGroup {
     namespace: String,
     /// Their names; `None` for all hosts of the lattice.
     hosts: Option<Arc<BTreeSet<HostName>>>,
-    /// The region to which the group is limited.
-    region: Option<String>,
+    among: Among,
     reach: ArcSwapOption<GroupClient>,
     /// The names of the other hosts.
     names: ArcSwap<Vec<String>>,
@@ -166,13 +209,12 @@ impl HostGroup {
             let is_named =
                 |hosts: &Arc<BTreeSet<HostName>>| hosts.iter().any(|host| host.as_str() == neighbour.name);
             self.hosts.as_ref().is_none_or(is_named)
-                && self
-                    .region
-                    .as_ref()
-                    .is_none_or(|region| *region == neighbour.place.region)
+                && !matches!(&self.among, Among::Region(region) if *region != neighbour.place.region)
         });
         let takes_all = self.namespace == HOST_NAMESPACE || !own.clone().any(|neighbour| neighbour.serves);
+        let this_host = view.own.iter().filter(|_| self.among == Among::All);
         own.filter(move |neighbour| takes_all || neighbour.serves)
+            .chain(this_host)
     }
 
     fn reach_in(&self, view: &View) -> Option<Arc<GroupClient>> {
@@ -206,6 +248,8 @@ pub struct View {
     pub streams: Streams,
     /// The other live hosts.
     pub neighbours: Vec<RemoteHost>,
+    /// This host.
+    pub own: Option<RemoteHost>,
 }
 
 /// All groups of this host's actors.
@@ -218,31 +262,31 @@ struct Known {
     groups: HashMap<GroupKey, Weak<HostGroup>>,
 }
 
-/// A namespace, the names of hosts, and a region.
-type GroupKey = (String, Option<Arc<BTreeSet<HostName>>>, Option<String>);
+/// A namespace, the names of hosts, and a selection among them.
+type GroupKey = (String, Option<Arc<BTreeSet<HostName>>>, Among);
 
 impl HostGroups {
     /// The group of these hosts, or of all if `hosts` is `None`.
     pub fn of(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>) -> Arc<HostGroup> {
-        self.in_region(namespace, hosts, None)
+        self.select(namespace, hosts, Among::Others)
     }
 
-    /// Like [`Self::of`], for those of the hosts that are in `region`, if it is given.
-    pub fn in_region(
+    /// Like [`Self::of`], for a selection `among` the hosts.
+    pub fn select(
         &self,
         namespace: &str,
         hosts: Option<Arc<BTreeSet<HostName>>>,
-        region: Option<String>,
+        among: Among,
     ) -> Arc<HostGroup> {
         let mut known = self.0.lock();
-        let key = (namespace.to_owned(), hosts.clone(), region.clone());
+        let key = (namespace.to_owned(), hosts.clone(), among.clone());
         if let Some(group) = known.groups.get(&key).and_then(Weak::upgrade) {
             return group;
         }
         let group = Arc::new(HostGroup {
             namespace: namespace.to_owned(),
             hosts,
-            region,
+            among,
             reach: ArcSwapOption::empty(),
             names: ArcSwap::default(),
         });

@@ -175,6 +175,14 @@ impl Snapshot {
         }
     }
 
+    /// Whether another host names a revision of the app of the actor `name` that this snapshot does not have yet.
+    pub fn is_behind(&self, name: &str, revision: Option<u64>) -> bool {
+        let known = name.rfind('/').and_then(|end| self.revisions.get(&name[..=end]));
+        known
+            .zip(revision)
+            .is_some_and(|(known, wanted)| wanted > known.current && !known.others.contains_key(&wanted))
+    }
+
     /// The name, limits and metrics of an actor.
     #[inline]
     pub fn info(&self, callee: Callee) -> &Arc<ActorInfo> {

@@ -144,7 +144,7 @@ struct Returned {
 enum Next {
     /// Retry the same host with this timestamp of its clock: it asked for an echo, and only accepts the call with one.
     Same(u64),
-    /// Try another host at no cost to the retry budget: this one is draining or gone.
+    /// Try another host at no cost to the retry budget: this one is draining, is gone, or does not run the target.
     Other,
     /// This host is full. Try one with room at no cost to the retry budget, or any other if the budget allows it.
     OtherWithRoom,
@@ -683,9 +683,8 @@ impl Shared {
                 row.peer.record_full(target, *sent_ms, now_ms);
                 Next::OtherWithRoom
             }
-            (FailureKind::NotFound | FailureKind::Unavailable | FailureKind::Deadline, _) => {
-                Next::OtherForBudget
-            }
+            (FailureKind::NotFound, _) => Next::Other,
+            (FailureKind::Unavailable | FailureKind::Deadline, _) => Next::OtherForBudget,
             _ => Next::Nothing,
         };
         Err((failure, next))

@@ -583,6 +583,11 @@ impl Participant {
                 client: self.joined.client.clone(),
                 streams: self.joined.streams.clone(),
                 neighbours,
+                own: members
+                    .iter()
+                    .map(|member| &member.host)
+                    .find(|host| host.address == *own)
+                    .cloned(),
             }));
             let group = (!controllers.is_empty())
                 .then(|| self.mesh.group(HOST_NAMESPACE, Some(Arc::new(controllers))));

@@ -14,7 +14,7 @@ use weft_lattice::rpc::Locality;
 use weft_lattice::transport::nats::Exposure;
 use weft_providers::RemoteUse;
 use weft_remote::{External, LatticeMessaging, Provided, Remote};
-use weft_runtime::group::HostGroup;
+use weft_runtime::group::{Among, HostGroup};
 
 use super::homes::Homes;
 use super::{LatticeView, Mesh, ProviderLocation, ServedProvider};
@@ -61,12 +61,12 @@ pub trait Participation: LatticeView {
     /// Messaging between the hosts, for the provider `name`.
     fn lattice_messaging(self: Arc<Self>, name: &ProviderName) -> LatticeMessaging;
 
-    /// The group of the named `hosts`, or of all hosts. With a `region`, it has only the hosts of that region.
+    /// The group for a selection `among` the named `hosts`, or among all hosts.
     fn group_in(
         &self,
         namespace: &str,
         hosts: Option<Arc<BTreeSet<HostName>>>,
-        region: Option<&str>,
+        among: Among,
     ) -> Arc<HostGroup>;
 
     /// The conditions of this host's connection, credentials and control store.
@@ -147,11 +147,9 @@ impl Participation for Mesh {
         &self,
         namespace: &str,
         hosts: Option<Arc<BTreeSet<HostName>>>,
-        region: Option<&str>,
+        among: Among,
     ) -> Arc<HostGroup> {
-        self.roster
-            .groups
-            .in_region(namespace, hosts, region.map(str::to_owned))
+        self.roster.groups.select(namespace, hosts, among)
     }
 
     fn connection_conditions(&self) -> Vec<Condition> {

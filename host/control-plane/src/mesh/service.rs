@@ -51,6 +51,8 @@ pub(super) const DESCRIPTIONS: &str = "weft:host/descriptions@1.0.0";
 /// How long a denied call waits for this host's records to catch up with the caller's. Changes arrive within
 /// milliseconds.
 const STALE_RECORDS_WAIT: Duration = Duration::from_millis(500);
+/// How long a call waits for a revision that its caller has already. Opening the revision's providers can take seconds.
+const REVISION_WAIT: Duration = Duration::from_secs(10);
 /// How often a waiting call checks the records.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -243,11 +245,31 @@ impl HostService {
             .ok_or_else(not_here)
     }
 
+    /// Waits until this host has the revision that a call names, because the caller may have applied a deploy a moment earlier.
+    async fn wait_for_revision(&self, invocation: &rpc::Invocation) {
+        let is_behind = || {
+            self.state
+                .load()
+                .is_behind(&invocation.target, invocation.revision)
+        };
+        if !is_behind() {
+            return;
+        }
+
+        // Half of the time is left for another host.
+        let now = tokio::time::Instant::now();
+        let until = now + REVISION_WAIT.min(invocation.deadline.saturating_duration_since(now) / 2);
+        while is_behind() && self.mesh.staleness().is_none() && tokio::time::Instant::now() < until {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+        }
+    }
+
     /// Like [`Self::find`] in the current snapshot, but also checks that the caller may call the actor.
     async fn find_allowed(
         &self,
         invocation: &rpc::Invocation,
     ) -> Result<(Arc<Snapshot>, ActorIndex), Failure> {
+        self.wait_for_revision(invocation).await;
         let allowed = retry_while_denied(invocation.deadline, || {
             let state = self.state.load_full();
             let at = self.find(&state, invocation)?;
@@ -298,6 +320,7 @@ impl HostService {
     }
 
     async fn schedule(&self, invocation: &rpc::Invocation) -> Result<Bytes, Failure> {
+        self.wait_for_revision(invocation).await;
         let state = self.state.load_full();
         let at = self.find(&state, invocation)?;
         let call = String::from_utf8_lossy(&invocation.body).parse();

@@ -1,11 +1,13 @@
 //! Builds a snapshot of what the reconciler has opened and loaded: links, routes, and the revisions of rollouts.
 
+mod addresses;
 pub(super) mod handling;
 mod recorders;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use weft_compose::release::Feature;
 use weft_compose::rollout::Phase;
 use weft_compose::{
     ActorName, ActorRecord, AppName, FaultKind, LinkRecord, LinkTarget, ProviderName, Trigger,
@@ -16,11 +18,13 @@ use weft_runtime::actor::Actor;
 use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::call::command;
 use weft_runtime::callee::Callee;
-use weft_runtime::group::RemoteActor;
+use weft_runtime::group::{Among, RemoteActor};
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
 
+pub(super) use self::addresses::Addresses;
+use self::addresses::Destination;
 use self::recorders::Recorders;
 pub use self::recorders::RecordingStore;
 use super::actors::{Hosts, SideRevision};
@@ -28,6 +32,7 @@ use super::scope::allowed_links;
 use super::{LoadedActors, LoadedRoutes, OpenStores, Parts, link_subject};
 use crate::condition::{Condition, ConditionKind};
 use crate::desired::Desired;
+use crate::mesh::Participation;
 use crate::secret::opened::OpenSecrets;
 
 /// The parts that a snapshot is built from.
@@ -38,6 +43,7 @@ pub(super) struct SnapshotBuilder<'a> {
     pub routes: &'a LoadedRoutes,
     pub secrets: &'a OpenSecrets,
     pub quotas: &'a Quotas,
+    pub addresses: &'a Addresses,
 }
 
 impl SnapshotBuilder<'_> {
@@ -48,13 +54,16 @@ impl SnapshotBuilder<'_> {
         replaced: &BTreeMap<ProviderName, Arc<Provider>>,
         found: &mut Vec<Condition>,
     ) -> Snapshot {
+        self.addresses.forget_unused();
+        let mesh = self.parts.mesh.as_ref();
+        let has_older_hosts = mesh.is_some_and(|mesh| mesh.view().require(Feature::NamedRevisions).is_err());
         let remote = |record: &ActorRecord, here: Option<&Actor>| {
             let name = &record.name;
             self.remote(
                 (record, app_revision(desired, name)),
                 here,
                 self.actors.placing().hosts(name),
-                revision_to_name(desired, &name.app_name()),
+                revision_to_name(desired, &name.app_name(), has_older_hosts),
             )
         };
         let elsewhere = desired.actors.iter().filter(|(name, _)| {
@@ -128,7 +137,14 @@ impl SnapshotBuilder<'_> {
         }
         for (_, revision) in &self.actors.rollouts().ended {
             // Discard the conditions, because anything that an ended revision lacks was removed on purpose.
+            let first = state.actors().len();
             self.add_revision(state, desired, revision, current, &mut Vec::new());
+
+            // An app that has lost its permission must not keep it by naming an earlier revision.
+            for added in &mut state.actors_mut()[first..] {
+                let now = desired.actors.get(&added.actor.info.name);
+                added.allow_from = now.map(|now| now.allow_from.clone()).unwrap_or_default();
+            }
         }
         for (app, running) in &self.actors.rollouts().canaries {
             let Some(record) = desired.rollouts.get(app) else {
@@ -189,10 +205,11 @@ impl SnapshotBuilder<'_> {
         let index = state.next_indices(here().map(|(own, _)| &own.record.name));
         let (mut actors, mut remotes) = (HashMap::new(), HashMap::new());
         for (name, own) in &revision.actors {
+            // The new hosts of an actor may not have a revision that has ended.
             if let Some(actor) = own
                 .loaded
                 .as_ref()
-                .filter(|_| !self.actors.has_left(desired, name))
+                .filter(|_| revision.has_ended(desired) || !self.actors.has_left(desired, name))
             {
                 actors.insert(name.clone(), (index[name], &actor.component.description));
             } else if let Some(remote) = self.remote(
@@ -297,8 +314,8 @@ impl SnapshotBuilder<'_> {
         }
     }
 
-    /// Returns the handle for calling an actor on other hosts, or `None` outside a lattice. `here` is the local actor,
-    /// if this host runs it too.
+    /// Returns the handle for calling an actor on other hosts. `here` is the local actor, if this host runs it too. Outside a
+    /// lattice, only an actor that could not be loaded has a handle, whose calls fail as unavailable.
     fn remote(
         &self,
         (record, app_revision): (&ActorRecord, u64),
@@ -307,7 +324,27 @@ impl SnapshotBuilder<'_> {
         revision: Option<u64>,
     ) -> Option<Arc<RemoteActor>> {
         let name = &record.name;
-        let mesh = self.parts.mesh.as_ref()?;
+        let mesh = self.parts.mesh.as_ref();
+        if mesh.is_none() && here.is_some() {
+            return None;
+        }
+
+        let destination = |among| Destination {
+            actor: name.clone(),
+            app_revision,
+            among,
+        };
+        let group =
+            |mesh: &Arc<dyn Participation>, among| mesh.group_in(name.namespace(), hosts.clone(), among);
+        // A snapshot from before the actor moved to this host reaches it over the lattice.
+        if let Some(mesh) = mesh
+            && here.is_some()
+            && hosts.as_ref().is_none_or(|hosts| hosts.contains(mesh.name()))
+        {
+            self.addresses
+                .update(&destination(Among::All), || group(mesh, Among::All));
+        }
+
         let info = || {
             ActorInfo::new(
                 name.clone(),
@@ -316,8 +353,10 @@ impl SnapshotBuilder<'_> {
             )
         };
         let info = here.map_or_else(info, |actor| actor.info.clone());
-        let in_region = |region: Option<&str>| RemoteActor {
-            hosts: mesh.group_in(name.namespace(), hosts.clone(), region),
+        let handle = |purpose: Among, among: Among| RemoteActor {
+            hosts: mesh.map_or_else(Arc::default, |mesh| {
+                self.addresses.set(destination(purpose), group(mesh, among))
+            }),
             idempotent: record.idempotent.clone().into(),
             description: self.actors.descriptions().get(record).cloned(),
             info: info.clone(),
@@ -325,20 +364,25 @@ impl SnapshotBuilder<'_> {
             app_revision,
             near: None,
         };
+        let in_region =
+            |region: &str| handle(Among::Region(region.to_owned()), Among::Region(region.to_owned()));
+        let purpose = if here.is_some() { Among::Others } else { Among::All };
         Some(Arc::new(RemoteActor {
-            near: self
-                .stores
-                .near_database(record, |region| in_region(Some(region))),
-            ..in_region(None)
+            near: self.stores.near_database(record, in_region),
+            ..handle(purpose, Among::Others)
         }))
     }
 }
 
-/// Returns an app's current revision if calls to other hosts must name it. At the end of a rollout, other hosts may be
-/// briefly ahead or behind, but each has both revisions loaded. After a deploy without a rollout, a host has only one
-/// revision, so calls do not name it.
-fn revision_to_name(desired: &Desired, app: &AppName) -> Option<u64> {
-    let (rollout, current) = (desired.rollouts.get(app)?, desired.apps.get(app)?.revision);
+/// Returns the revision of an app that calls to other hosts name, so that a request stays in its revision. Hosts up to 0.4 reject
+/// a revision that they do not have yet, so they get a name only around a rollout, when every host has both revisions.
+fn revision_to_name(desired: &Desired, app: &AppName, has_older_hosts: bool) -> Option<u64> {
+    let current = desired.apps.get(app)?.revision;
+    if !has_older_hosts {
+        return Some(current);
+    }
+
+    let rollout = desired.rollouts.get(app)?;
     let is_named = match rollout.phase {
         Phase::Probing => rollout.strategy.steps.is_empty() || rollout.paused,
         Phase::Progressing => true,

@@ -1,6 +1,6 @@
 //! Loads the new revision of a rollout beside the current revision on this host, and starts its probes.
 //!
-//! Hosts learn at different moments that a rollout has ended, and running calls continue. The replaced or aborted
+//! Hosts learn at different moments that a revision has ended, and running calls continue. The replaced or aborted
 //! revision therefore stays loaded for a while, for calls from other hosts that name it.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::error_chain;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::journal::GroupRecord;
-use weft_compose::{ActorName, ActorRecord, AppName, LinkRecord, ProviderName, ProviderRecord};
+use weft_compose::{ActorName, ActorRecord, AppName, Limits, LinkRecord, ProviderName, ProviderRecord};
 use weft_ingress::invoker::Invoker;
 use weft_providers::Provider;
 use weft_runtime::actor::Actor;
@@ -105,10 +105,14 @@ impl Rollouts {
         if let Some(oldest) = of_app.nth_back(ENDED_MAX - 1) {
             self.ended.remove(oldest);
         }
+
+        // A stream calls other hosts only if its app has placed actors, or is overloaded.
+        let is_spread = revision.actors.values().any(|actor| actor.hosts.is_some());
+        let lifetime = |limits: &Limits| limits.timeout + limits.stream_timeout * u32::from(is_spread);
         let longest = revision
             .actors
             .values()
-            .map(|actor| actor.record.limits.timeout)
+            .map(|actor| lifetime(&actor.record.limits))
             .max();
         self.ended.push((
             Instant::now() + longest.unwrap_or_default() + ENDED_GRACE,
@@ -118,12 +122,27 @@ impl Rollouts {
 }
 
 impl LoadedActors {
-    /// Notes which rollouts have begun and ended. Must be called before the current actors are replaced.
+    /// Notes which revisions have begun and ended. Must be called before the current actors are replaced.
     pub(crate) fn follow_rollouts(&mut self, applied: &Desired, desired: &Desired) {
         let now = Instant::now();
-        self.rollouts
-            .ended
-            .retain(|(until, revision)| *until > now && desired.rollouts.contains_key(&revision.app));
+        self.rollouts.ended.retain(|(until, revision)| {
+            *until > now
+                && desired
+                    .apps
+                    .get(&revision.app)
+                    .is_some_and(|app| app.revision != revision.number)
+        });
+
+        for (name, app) in desired.apps.iter().filter(|_| self.mesh.is_some()) {
+            if applied
+                .apps
+                .get(name)
+                .is_some_and(|before| before.revision < app.revision)
+                && let Some(replaced) = self.applied_revision(applied, name)
+            {
+                self.rollouts.retain(replaced);
+            }
+        }
 
         let ended = self.rollouts.canaries.extract_if(.., |app, running| {
             desired.canaries.get(app) != Some(&running.canary)
@@ -132,12 +151,6 @@ impl LoadedActors {
             let Some(current) = desired.apps.get(&app).filter(|_| self.mesh.is_some()) else {
                 continue;
             };
-            if let Some(replaced) = self
-                .applied_revision(applied, &app)
-                .filter(|applied| applied.number != current.revision)
-            {
-                self.rollouts.retain(replaced);
-            }
             if running.revision.number != current.revision {
                 self.rollouts.retain(running.revision);
             }

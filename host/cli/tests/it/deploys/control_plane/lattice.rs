@@ -23,7 +23,7 @@ use weft_lattice::rpc::Locality;
 use weft_lattice::subject::Address;
 use weft_providers::RemoteUse;
 use weft_remote::{External, LatticeMessaging, Remote};
-use weft_runtime::group::{HostGroup, HostGroups, RemoteHost};
+use weft_runtime::group::{Among, HostGroup, HostGroups, RemoteHost};
 
 /// The behaviour of the other hosts.
 pub(super) struct Script {
@@ -262,12 +262,7 @@ impl Participation for ScriptedLattice {
         panic!("no messages of {name} are scripted")
     }
 
-    fn group_in(
-        &self,
-        namespace: &str,
-        hosts: Option<Arc<BTreeSet<HostName>>>,
-        _: Option<&str>,
-    ) -> Arc<HostGroup> {
+    fn group_in(&self, namespace: &str, hosts: Option<Arc<BTreeSet<HostName>>>, _: Among) -> Arc<HostGroup> {
         HostGroups::default().of(namespace, hosts)
     }
 
