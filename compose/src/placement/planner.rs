@@ -51,6 +51,12 @@ pub struct Wanted<'a> {
     pub current: Option<(&'a BTreeSet<HostName>, Option<&'a str>)>,
 }
 
+impl Wanted<'_> {
+    fn runs_on(&self, host: &HostName) -> bool {
+        self.current.is_some_and(|(hosts, _)| hosts.contains(host))
+    }
+}
+
 /// A new choice for an actor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
@@ -72,6 +78,68 @@ pub fn is_mass_failure(vanished: usize, left: usize) -> bool {
 /// actor is moved between the remaining hosts.
 #[must_use]
 pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: bool) -> Vec<Choice> {
+    plan_with_load(hosts, wanted, only_add, load_of(hosts, wanted))
+}
+
+/// Returns the actors that `successor` would get if any one of the other hosts were lost.
+#[must_use]
+pub fn takeovers(
+    hosts: &BTreeMap<HostName, Host>,
+    wanted: &[Wanted<'_>],
+    successor: &HostName,
+) -> BTreeSet<ActorName> {
+    let load = load_of(hosts, wanted);
+    let mut remaining = hosts.clone();
+
+    let mut taken = BTreeSet::new();
+    for (at, (lost, host)) in hosts
+        .iter()
+        .enumerate()
+        .filter(|(_, (name, _))| *name != successor)
+    {
+        let homeless = Vec::from_iter(wanted.iter().filter(|wanted| wanted.runs_on(lost)).cloned());
+        let mut load = load.clone();
+        load.remove(at);
+
+        remaining.remove(lost);
+        let choices = plan_with_load(&remaining, &homeless, false, load).into_iter();
+        taken.extend(
+            choices
+                .filter(|choice| choice.hosts.contains(successor))
+                .map(|choice| choice.actor),
+        );
+        remaining.insert(lost.clone(), host.clone());
+    }
+
+    for running in wanted.iter().filter(|wanted| wanted.runs_on(successor)) {
+        taken.remove(running.actor);
+    }
+    taken
+}
+
+/// The number of actors on each host, in the order of `hosts`.
+fn load_of(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>]) -> Vec<usize> {
+    let mut counts = HashMap::<&HostName, usize>::new();
+    for name in wanted
+        .iter()
+        .filter_map(|wanted| wanted.current)
+        .flat_map(|(names, _)| names)
+    {
+        *counts.entry(name).or_default() += 1;
+    }
+    hosts
+        .keys()
+        .map(|name| counts.get(name).copied().unwrap_or_default())
+        .collect()
+}
+
+/// Like [`plan`], but `load` may also count actors that are not in `wanted`.
+fn plan_with_load(
+    hosts: &BTreeMap<HostName, Host>,
+    wanted: &[Wanted<'_>],
+    only_add: bool,
+    mut load: Vec<usize>,
+) -> Vec<Choice> {
     let numbers: HashMap<&HostName, usize> = hosts.keys().zip(0..).collect();
     let hosts: Vec<_> = hosts.iter().collect();
     let present = |wanted: &Wanted<'_>| -> Vec<usize> {
@@ -79,8 +147,6 @@ pub fn plan(hosts: &BTreeMap<HostName, Host>, wanted: &[Wanted<'_>], only_add: b
         names.filter_map(|name| numbers.get(name).copied()).collect()
     };
     let present: Vec<_> = wanted.iter().map(present).collect();
-    let mut load = vec![0; hosts.len()];
-    present.iter().flatten().for_each(|host| load[*host] += 1);
 
     let mut pools = HashMap::new();
     let mut choices = Vec::new();

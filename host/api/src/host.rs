@@ -87,6 +87,10 @@ pub struct Seen {
     /// Only in `/v1/hosts`: whether the host is cordoned, so that the planner places no more actors on it.
     #[serde(default)]
     pub cordoned: bool,
+    /// Only in `/v1/hosts`: number of components that the host has yet to fetch and compile, including those that it would need
+    /// for a takeover or a rollback.
+    #[serde(default)]
+    pub pending_components: u64,
 }
 
 /// A host's membership in a lattice.

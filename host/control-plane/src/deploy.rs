@@ -20,6 +20,7 @@ mod links;
 mod outcome;
 pub(crate) mod placements;
 mod policies;
+mod precompile;
 mod quotas;
 mod regions;
 pub mod repeat;

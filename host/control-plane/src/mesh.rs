@@ -31,6 +31,7 @@ mod monitoring;
 mod participation;
 mod permissions;
 pub(crate) mod planning;
+mod preparation;
 mod providers;
 mod records;
 mod regions;

@@ -21,7 +21,8 @@ pub struct Progress {
     /// The number of completed rounds.
     pub rounds: u64,
     /// The index of the control store that the last round reconciled (see [`Index::of_store`]). A failure becomes a
-    /// condition and does not hold this index back, so a host is ready once it serves everything else.
+    /// condition and does not hold this index back, so a host is ready once it serves everything else. The index waits
+    /// for the compilation of a deployed actor, although later changes take effect meanwhile.
     pub reconciled: Index,
     /// The index of the control store up to which this host has applied every migration step. It stays behind
     /// `reconciled` while a step fails here, because a migration advances when every host has reported the step as

@@ -150,6 +150,8 @@ impl Reconciler {
                 if let Some(proofs) = proofs.as_mut().filter(|_| self.stores.has_files()) {
                     drop(proofs.wait_for(Option::is_some).await);
                 }
+                // An actor may be leaving one of the other hosts.
+                mesh.wait_for_hosts().await;
             };
             let _ = stop.run_until_cancelled(timeout(CATCH_UP_MAX, caught_up)).await;
         }
@@ -213,7 +215,7 @@ impl Reconciler {
         };
 
         async move {
-            let progress = &self.parts.progress;
+            let progress = self.actors.holds_at().is_none().then_some(&self.parts.progress);
             let changed_or_due = async {
                 match changes {
                     Some(mut watch) if settled => tokio::select! {
@@ -269,6 +271,7 @@ impl Reconciler {
         let has_applied_moves = self.serve_stores(&applied, &desired, &mut found).await;
 
         self.actors.load_current(&applied, &desired, &mut found).await;
+        self.actors.follow_with_ended(&desired).await;
         self.routes.load(&desired, &mut found).await;
         self.actors
             .load_canaries(&desired, &self.stores, &self.routes, &mut found)
@@ -371,7 +374,8 @@ impl Reconciler {
     /// Tells the other parts of the host about the round that has applied `desired`.
     fn publish(&self, desired: Arc<Desired>, found: Vec<Condition>, has_applied_moves: bool) {
         let before = self.parts.progress.borrow().clone();
-        let index = desired.index.of_store();
+        let newest = desired.index.of_store();
+        let index = self.actors.holds_at().map_or(newest, |held| held.min(newest));
         let reveal = |name: &SecretName| self.secrets.sealed(name);
 
         self.parts.progress.send_replace(Progress {
@@ -444,11 +448,12 @@ impl Reconciler {
     }
 }
 
-/// Waits until the desired state changes. Commits to the journal need no round, and count as applied at once.
-async fn next_change(watch: &mut Watch, progress: &watch::Sender<Progress>) {
+/// Waits until the desired state changes. Commits to the journal need no round, and count as applied in `progress` at once.
+async fn next_change(watch: &mut Watch, progress: Option<&watch::Sender<Progress>>) {
     while let Ok(event) = watch.next().await
         && event.is_journal_only()
     {
+        let Some(progress) = progress else { continue };
         progress.send_modify(|progress| {
             if progress.applied == progress.reconciled {
                 progress.applied = event.index.of_store();

@@ -5,7 +5,8 @@
 //! component share it. This module must not know actors.
 //!
 //! [`stored`] decides which artifacts stay on disk, [`exchange`] transfers components between hosts, and [`files`]
-//! unpacks the files of actors. [`preinitialized`] provides the components of actors with `preinitialize`.
+//! unpacks the files of actors. [`preinitialized`] provides the components of actors with `preinitialize`, and [`prepare`]
+//! compiles components before calls need them.
 //!
 //! Each `<sha256>.wasm` has its [`Description`] in `<sha256>.json`. That file begins with an authentication code that
 //! only this host can create, because the types in the description decide which links are accepted.
@@ -15,6 +16,7 @@ mod exchange;
 pub mod files;
 pub mod lazy;
 mod preinitialized;
+pub mod prepare;
 mod stored;
 
 use std::collections::HashMap;
@@ -43,6 +45,7 @@ use weft_observability::{HostMetrics, step};
 use weft_os::files::write_whole;
 
 use self::lazy::{LazyComponent, Loaded};
+use self::prepare::Preparations;
 pub use self::stored::{Artifact, BYTES_MAX, Pins};
 use crate::loader::{LoadedComponent, Loader};
 
@@ -115,6 +118,7 @@ pub struct Components {
     clock: Arc<AtomicU32>,
     /// Loads that calls have started.
     loads: TaskTracker,
+    preparations: Preparations,
     runtime: Handle,
     stop: CancellationToken,
     /// The size limit, in bytes, for stored components that no record refers to.
@@ -234,6 +238,7 @@ impl Components {
             loaded: Mutex::default(),
             clock: Arc::default(),
             loads: TaskTracker::new(),
+            preparations: Preparations::default(),
             runtime: Handle::current(),
             stop: CancellationToken::new(),
             bytes_max: AtomicU64::new(BYTES_MAX),
@@ -325,6 +330,20 @@ impl Components {
         };
         *slot = Arc::downgrade(&found);
         Ok(found)
+    }
+
+    /// Like [`Self::get`], but also compiles a component whose machine code was evicted, or belongs to another engine.
+    ///
+    /// # Errors
+    /// [`ArtifactError`].
+    pub async fn compiled(&self, digest: Digest) -> Result<Arc<LazyComponent>, ArtifactError> {
+        let found = self.get(digest).await?;
+
+        let _locked = self.slot(digest).lock_owned().await;
+        if self.loader.is_compiled(digest, found.description.abi) {
+            return Ok(found);
+        }
+        Ok(self.make(&self.bytes_of(digest).await?, Some(found)).await?)
     }
 
     /// Whether the component is stored here.

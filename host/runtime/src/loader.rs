@@ -1,6 +1,7 @@
 //! Loads a component: gets its machine code, and links its imports, so that it can be instantiated.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once};
@@ -215,6 +216,25 @@ impl Loader {
     pub(crate) fn is_compiled(&self, digest: Digest, abi: Abi) -> bool {
         self.target(abi)
             .is_ok_and(|target| self.cache.has(&target.engine, digest))
+    }
+
+    /// Like [`Self::is_compiled`], for any of the engines that exist so far.
+    pub(crate) fn has_code(&self, digest: Digest) -> bool {
+        self.engines().iter().any(|engine| self.cache.has(engine, digest))
+    }
+
+    /// See [`AotCache::has_room_beside`].
+    pub(crate) fn has_room_beside(&self, needed: &HashSet<Digest>) -> bool {
+        self.cache.has_room_beside(&self.engines(), needed)
+    }
+
+    fn engines(&self) -> Vec<Arc<Engine>> {
+        let second = self.target.for_async.lock();
+        [&self.target]
+            .into_iter()
+            .chain(&*second)
+            .map(|target| target.engine.clone())
+            .collect()
     }
 
     /// Loads a component: compiles it in a child process unless the cache has it, maps its machine code, resolves its

@@ -48,6 +48,9 @@ use crate::status::HostStatus;
 /// How long tasks may take to end after they were told to.
 const ABORT_MAX: Duration = Duration::from_secs(2);
 
+/// The part of the drain timeout that is left for running requests, even if no other host has taken the actors yet.
+const LAST_REQUESTS_TIME: Duration = Duration::from_secs(5);
+
 /// A running host.
 pub struct Host {
     status: Arc<HostStatus>,
@@ -328,10 +331,12 @@ impl Host {
         let mut rest = drain_timeout;
         if let Some(mesh) = &status.mesh {
             let (began, deployer) = (tokio::time::Instant::now(), &services.deployer);
-            let replaced = mesh.hand_over_actors(|| deployer.progress().desired, &deployer.invoker.state);
-            if timeout(drain_timeout / 3, replaced).await.is_err() {
+            let replaced = mesh.hand_over_actors(|| deployer.progress(), &deployer.invoker.state);
+            let wait_max = drain_timeout - LAST_REQUESTS_TIME.min(drain_timeout * 2 / 3);
+            if timeout(wait_max, replaced).await.is_err() {
                 tracing::warn!(
-                    "other hosts have not taken this host's actors within a third of the drain timeout"
+                    "other hosts have not taken this host's actors in time, so their calls may fail: raise --drain-timeout, \
+                    or run `weft drain` before stopping a host"
                 );
             }
             rest = rest.saturating_sub(began.elapsed());

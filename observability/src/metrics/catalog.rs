@@ -256,6 +256,8 @@ catalog! {
             "Time to make a compiled component ready for instantiation.";
         COMPONENT_LOADED: Gauge, count("{component}"), "weft.component.loaded", [],
             "Components whose machine code is mapped. Others are loaded at their next call.";
+        COMPONENT_PENDING: Gauge, count("{component}"), "weft.component.pending", [],
+            "Components that the host has yet to fetch and compile, for its actors or for a takeover or a rollback.";
         COMPONENT_LOADS: Counter, count("{load}"), "weft.component.loads", [WEFT_OUTCOME],
             "Loads of components: `ok`, `failed`.";
         COMPONENT_EVICTIONS: Counter, count("{eviction}"), "weft.component.evictions", [WEFT_REASON],

@@ -65,7 +65,7 @@ impl Deployer {
         Ok(match (file, digest) {
             (Some(file), _) => Some(self.components.add(file).await?),
             (None, Some(digest)) if self.components.has(digest) || self.components.fetches() => {
-                Some(self.components.get(digest).await?)
+                Some(self.components.compiled(digest).await?)
             }
             (None, _) => None,
         })

@@ -1,8 +1,8 @@
 //! Deploys an app in three stages. Each takes the result of the one before, so they cannot run in another order.
 //!
 //! 1. **Check** compares the manifest with its components, the other apps, the hosts and the servers. It changes nothing.
-//! 2. **Prepare** has the effects outside the control store, which are not undone if the deploy fails later. It creates
-//!    replicated stores, and runs schema migrations.
+//! 2. **Prepare** has the effects outside the control store, which are not undone if the deploy fails later. It lets the
+//!    other hosts compile, creates replicated stores, and runs schema migrations.
 //! 3. **Commit** plans the change from the newest records, writes it in one transaction, and waits until this host has
 //!    applied it. That transaction either replaces the revision, or starts a rollout that the leader completes.
 //!
@@ -18,6 +18,7 @@ use weft_capabilities::sql::replication::LAG_MAX;
 use weft_compose::deploy::revision::NewRevision;
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::deploy::{Change, Claims, CurrentApp, Stored, difference};
+use weft_compose::release::Feature;
 use weft_compose::{AppName, HostName, Manifest};
 use weft_runtime::artifact::lazy::LazyComponent;
 
@@ -157,6 +158,8 @@ impl Deployer {
     }
 
     async fn prepare_deploy<'a>(&self, mut checked: Checked<'a>) -> Result<Prepared<'a>, DeployError> {
+        self.compile_on_hosts(&mut checked.draft).await?;
+
         let Draft {
             request,
             desired,
@@ -186,6 +189,26 @@ impl Deployer {
             migrated,
             warnings,
         })
+    }
+
+    /// Lets the hosts compile a revision that replaces another without a rollout. If they are slow, a rollout waits for them.
+    async fn compile_on_hosts(&self, draft: &mut Draft<'_>) -> Result<(), DeployError> {
+        let Request {
+            manifest, options, ..
+        } = draft.request;
+        let app = &manifest.app.value;
+        let has_other_hosts = self.mesh.as_ref().is_some_and(|mesh| mesh.members().len() > 1);
+        if !has_other_hosts || options.dry_run || !draft.desired.apps.contains_key(app) {
+            return Ok(());
+        }
+
+        let (change, _) = self
+            .planned(app, |current, foreign| self.plan_change(draft, current, foreign))
+            .await?;
+        if change.rollout.is_none() && !self.precompile(&change, &draft.desired).await {
+            draft.needs_rollout = !options.immediate && self.require(Feature::Rollouts).is_ok();
+        }
+        Ok(())
     }
 
     async fn commit_deploy(&self, prepared: Prepared<'_>) -> Result<Deployed, DeployError> {

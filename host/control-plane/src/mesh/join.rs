@@ -389,6 +389,7 @@ impl Mesh {
                 .map(|status| status.home)
                 .filter(|home| !home.is_empty()),
             is_copy,
+            pending_components: links.components.pending_len(),
             max_payload: Some(max_payload),
             is_stopping: *self.is_stopping.borrow(),
             mount_id: links.provenance.mount_id().to_owned(),

@@ -41,6 +41,7 @@ use weft_runtime::snapshot::{ActorState, Snapshot};
 use weft_runtime::trace_context::parent_of;
 
 use super::control_store::COPY;
+use super::preparation::PREPARATION;
 use super::{Mesh, permissions};
 
 /// The records of the control store.
@@ -138,6 +139,7 @@ impl HostService {
             API => async move { self.api(invocation).await }.boxed(),
             ADDRESS => async move { self.address() }.boxed(),
             DESCRIPTIONS => async move { Ok(self.description(&invocation.body).unwrap_or_default()) }.boxed(),
+            PREPARATION => async move { self.prepare(&invocation.body).await }.boxed(),
             HTTP => self.http(invocation).boxed(),
             SCHEDULE => async move { self.schedule(&invocation).await }.boxed(),
             KEY_VALUE | SQL | BLOB_STORE | PARTS | MIGRATION => {

@@ -4,7 +4,6 @@
 //! once the other hosts have had time to learn of its replacement.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -15,9 +14,10 @@ use weft_compose::{ActorName, HostName};
 use weft_lattice::timer::Timer;
 use weft_runtime::snapshot::Snapshot;
 
-use super::Mesh;
 use super::planning::{actors_to_plan, hosts_to_plan};
+use super::{Member, Mesh};
 use crate::desired::Desired;
+use crate::progress::Progress;
 
 /// How long it takes until this host knows that another host stops too: a heartbeat and a digest.
 const NOTICE_MAX: Timer = Timer::from_millis(2_500);
@@ -28,30 +28,49 @@ type Companions = BTreeMap<ActorName, BTreeSet<HostName>>;
 
 impl Mesh {
     /// Announces that this host stops. Returns when no actor needs it any more, or when no other host can take its actors.
-    pub async fn hand_over_actors(&self, applied: impl Fn() -> Arc<Desired>, state: &ArcSwap<Snapshot>) {
+    pub async fn hand_over_actors(&self, progress: impl Fn() -> Progress, state: &ArcSwap<Snapshot>) {
         self.is_stopping.send_replace(true);
-        let (began, desired) = (Instant::now(), applied());
+        let began = Instant::now();
+        let Progress {
+            desired,
+            pending_hosts,
+            ..
+        } = progress();
         let companions = desired.plans_in_effect().map(|(actor, plan)| {
             let mut others = plan.hosts.clone();
             // An actor that is already moving away needs this host until its callers know the new hosts.
             if !others.remove(&self.name) {
                 others.clear();
             }
+            // A host that is still compiling the actor counts as a successor.
+            if let Some(pending) = pending_hosts.get(actor) {
+                others = &others - &pending.hosts;
+            }
             (actor.clone(), others)
         });
         let mut companions: Companions = companions.collect();
         loop {
             companions.retain(|actor, _| state.load().find(actor).is_some());
-            let desired = applied();
             let is_informed = began.elapsed() > NOTICE_MAX.get();
             // A host that has just joined cannot tell yet whether another host can take its actors.
             let may_be_replaced = self.is_new() && !self.was_first()
-                || self.can_replan() && self.awaits_replacement(&companions, &desired, is_informed);
-            if companions.is_empty() || !may_be_replaced {
+                || self.can_replan()
+                    && self.awaits_replacement(&companions, &progress().desired, is_informed);
+            let is_needed_by_all = !state.load().actors().is_empty() && self.are_others_starting();
+            if (companions.is_empty() || !may_be_replaced) && !is_needed_by_all {
                 return;
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whether all other hosts are still compiling the actors with which they start.
+    fn are_others_starting(&self) -> bool {
+        let mut others = self.serving_hosts().unwrap_or_default();
+        others.retain(|name, member| *name != self.name && !member.details.is_stopping);
+
+        let is_starting = |member: &Member| !member.host.serves && member.details.pending_components > 0;
+        !others.is_empty() && others.values().all(is_starting)
     }
 
     /// Whether there probably is a leader that knows what the announcement means.

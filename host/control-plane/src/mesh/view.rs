@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use weft_api::{Actors, ApiRequest, ByName, Diagnostics, DiagnosticsQuery, HostFacts, ops};
 use weft_compose::record::CommandRecord;
 use weft_compose::release::{Feature, Requirement};
-use weft_compose::{ActorName, HostName};
+use weft_compose::{ActorName, ActorRecord, HostName};
 use weft_providers::lattice_store::LatticeServers;
 use weft_providers::{LatticeContext, OlderHosts};
 
@@ -59,6 +59,9 @@ pub trait LatticeView: Send + Sync + 'static {
 
     /// Waits until this host can call the hosts that `desired` names, or until they would have reported.
     fn wait_for_hosts_of<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()>;
+
+    /// Waits until `host` has fetched and compiled `actor`, has failed to, or has fallen silent.
+    fn prepare_on<'a>(&'a self, host: &'a HostName, actor: &'a ActorRecord) -> BoxFuture<'a, ()>;
 
     /// The response of `host` to a `GET` of its admin API, or `None` if it fails or takes too long.
     fn get<'a>(&'a self, host: &'a HostName, path: &'a str) -> BoxFuture<'a, Option<Bytes>>;
@@ -243,6 +246,10 @@ impl LatticeView for Mesh {
 
     fn wait_for_hosts_of<'a>(&'a self, desired: &'a Desired) -> BoxFuture<'a, ()> {
         self.wait_for_hosts_of(desired).boxed()
+    }
+
+    fn prepare_on<'a>(&'a self, host: &'a HostName, actor: &'a ActorRecord) -> BoxFuture<'a, ()> {
+        self.prepare_on(host, actor).boxed()
     }
 
     fn get<'a>(&'a self, host: &'a HostName, path: &'a str) -> BoxFuture<'a, Option<Bytes>> {

@@ -1,21 +1,27 @@
 //! Owns the actors that are loaded on this host: the current revisions, and the revisions in [`rollouts`].
 //!
 //! [`placing`] decides which hosts get an actor's calls, and [`link_types`] compares the two ends of its links. A new revision
-//! must pass its [`probes`], for which it may need other [`servers`].
+//! must pass its [`probes`], for which it may need other [`servers`]. [`loads`] keeps compilations out of the rounds, and
+//! [`takeover`] compiles the actors that this host may get next.
 
 pub(super) mod link_types;
+mod loads;
 mod placing;
 mod probes;
 mod rollouts;
 mod servers;
+mod takeover;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
+use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::error_chain;
 use weft_compose::ActorName;
 use weft_compose::record::ActorRecord;
 use weft_ingress::invoker::Invoker;
+use weft_lattice::control::Index;
 use weft_observability::trace::step::traced_as;
 use weft_observability::{HostMetrics, step};
 use weft_runtime::actor::Actor;
@@ -23,6 +29,7 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
 
+use self::loads::Loads;
 pub(super) use self::placing::Hosts;
 use self::placing::PlacementTracker;
 use self::rollouts::Rollouts;
@@ -41,10 +48,12 @@ pub(super) struct LoadedActors {
     invoker: Invoker,
     reusable_slots: ReusableSlots,
     current: BTreeMap<ActorName, (Arc<ActorRecord>, Arc<Actor>)>,
+    loads: Loads,
     placing: PlacementTracker,
     rollouts: Rollouts,
     /// The types of the callers on this host, and of their callees.
     descriptions: Descriptions,
+    _takeover: Option<AbortOnDropHandle<()>>,
 }
 
 impl LoadedActors {
@@ -59,6 +68,11 @@ impl LoadedActors {
             placing: PlacementTracker::new(),
             rollouts: Rollouts::default(),
             descriptions: Descriptions::default(),
+            loads: Loads::new(
+                parts.components.clone(),
+                parts.mesh.as_ref().map(|mesh| mesh.name().clone()),
+            ),
+            _takeover: takeover::spawn(parts),
         }
     }
 
@@ -79,12 +93,18 @@ impl LoadedActors {
         &self.descriptions
     }
 
-    /// Waits until an actor's calls may go to other hosts, or until an actor or a revision may be unloaded.
+    /// The last index that this host serves, if the actors of a later change are still being compiled.
+    pub(super) fn holds_at(&self) -> Option<Index> {
+        self.loads.holds_at()
+    }
+
+    /// Waits until an actor's calls may go to other hosts, or until an actor or a revision may be loaded or unloaded.
     pub(super) async fn changed(&mut self, applied: &Desired) {
         let is_displaced = |actor: &&ActorName| !self.is_placed(applied, actor);
         let displaced: Vec<_> = self.current.keys().filter(is_displaced).cloned().collect();
 
         tokio::select! {
+            () = self.loads.ended() => {}
             () = self.rollouts.expired() => {}
             () = self.placing.changed(self.mesh.as_deref(), &displaced) => {}
         }
@@ -99,6 +119,7 @@ impl LoadedActors {
     ) {
         let reserves = desired.apps.iter().map(|(name, app)| (name.clone(), app.reserve));
         self.invoker.slots.reserve(&reserves.collect());
+        self.loads.begin_round();
 
         for (name, record) in &desired.actors {
             // An actor that is moving away still runs here until its new hosts run it, so it needs the new revision
@@ -114,7 +135,20 @@ impl LoadedActors {
                 continue;
             }
 
-            match self.load(record).await {
+            // Other hosts serve an actor that only moves here, so only a deploy or the host's start waits for the compiler.
+            let holds_at = (applied.actors.get(name) != Some(record)).then(|| applied.index.of_store());
+            let Poll::Ready(loaded) = self.load_if_prepared(record, desired, holds_at).await else {
+                // Forwarding keeps the calls in one revision. Without another host, the running revision stays in use.
+                if self.current.contains_key(name) && self.runs_elsewhere(name, self.loads.holds_at()) {
+                    self.current.remove(name);
+                }
+                continue;
+            };
+            if loaded.is_ok() && self.awaits_canary(name, desired).await {
+                continue;
+            }
+
+            match loaded {
                 Ok(mut actor) => {
                     if let Some((_, previous)) = self.current.get(name) {
                         actor.replace(previous);
@@ -163,6 +197,48 @@ impl LoadedActors {
         mesh.is_none_or(|mesh| desired.is_placed(actor, mesh.name()))
     }
 
+    /// Whether another available host gets an actor's calls, and has applied a change after `index`.
+    fn runs_elsewhere(&self, actor: &ActorName, index: Option<Index>) -> bool {
+        let Some(mesh) = &self.mesh else { return false };
+        let hosts = self.placing.hosts(actor);
+
+        mesh.members().iter().any(|member| {
+            let name = member.host.name.as_str();
+            name != mesh.name().as_str()
+                && member.is_available()
+                && member.details.applied > index.unwrap_or_default().0
+                && hosts
+                    .as_ref()
+                    .is_none_or(|hosts| hosts.iter().any(|host| host.as_str() == name))
+        })
+    }
+
+    /// Whether an actor that moves here during a rollout must wait for its new revision, because its old host gives up both.
+    async fn awaits_canary(&mut self, actor: &ActorName, desired: &Desired) -> bool {
+        if desired.canaries.is_empty()
+            || self.current.contains_key(actor)
+            || !desired.placements.contains_key(actor)
+        {
+            return false;
+        }
+
+        let canary = desired.canaries.get(&actor.app_name());
+        let Some((record, _)) = canary.and_then(|canary| canary.actors.get(actor)) else {
+            return false;
+        };
+        self.runs_elsewhere(actor, None) && self.loads.poll(record, desired, None).await.is_pending()
+    }
+
+    async fn load_if_prepared(
+        &mut self,
+        record: &ActorRecord,
+        desired: &Desired,
+        holds_at: Option<Index>,
+    ) -> Poll<Result<Actor, String>> {
+        ready!(self.loads.poll(record, desired, holds_at).await)?;
+        Poll::Ready(self.load(record).await)
+    }
+
     async fn load(&self, record: &ActorRecord) -> Result<Actor, String> {
         let step = step!(
             "load actor",
@@ -173,10 +249,11 @@ impl LoadedActors {
     }
 
     async fn new_actor(&self, record: &ActorRecord) -> Result<Actor, String> {
-        let digest = record.component.parse().map_err(|error| error_chain(&error))?;
-        let files = record.files.as_deref().map(str::parse).transpose();
-        let files = files.map_err(|error| error_chain(&error))?;
-        let loaded = self.components.of_actor(record, digest, files).await;
+        let needs = self.components.needs(record)?;
+        let loaded = self
+            .components
+            .of_actor(record, needs.component, needs.files)
+            .await;
         let (component, files) = loaded.map_err(|error| error_chain(&error))?;
         let metrics = self.metrics.actor(record.name.as_str());
         let info = ActorInfo::new(record.name.clone(), record.limits.clone(), metrics);

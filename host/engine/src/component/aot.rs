@@ -10,9 +10,11 @@
 //! A file is opened by name only once, so the bytes that are verified are the bytes that are mapped. wasmtime keeps a
 //! descriptor open while the component is loaded, because it maps the initial memory of instances from the file.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use hmac::{Hmac, Mac as _};
@@ -189,6 +191,27 @@ impl AotCache {
     /// Whether the cache contains a file for the component. Does not verify the file.
     pub fn has(&self, engine: &Engine, digest: Digest) -> bool {
         self.path(engine, digest).exists()
+    }
+
+    /// Whether the machine code of `needed` leaves room for more. If so, that code is marked as used, so that more code evicts
+    /// other files first.
+    pub fn has_room_beside(&self, engines: &[Arc<Engine>], needed: &HashSet<Digest>) -> bool {
+        let paths = || {
+            engines
+                .iter()
+                .flat_map(|engine| needed.iter().map(|digest| self.path(engine, *digest)))
+        };
+        let bytes: u64 = paths().filter_map(|path| Some(path.metadata().ok()?.len())).sum();
+        // The largest components take an eighth of the default size.
+        if bytes > self.bytes_max - self.bytes_max / 8 {
+            return false;
+        }
+
+        for file in paths().filter(|path| path.is_file()).flat_map(File::open) {
+            // If this fails, the file only looks older than it is.
+            let _ = file.set_modified(SystemTime::now());
+        }
+        true
     }
 
     fn path(&self, engine: &Engine, digest: Digest) -> PathBuf {

@@ -58,6 +58,17 @@ const STDERR_LEN_MAX: u64 = 16 << 10;
 /// The most child processes that run at once. Each child uses all processors.
 const CHILDREN_MAX: usize = 2;
 
+tokio::task_local! {
+    /// Set while a task compiles in the background. It says whether something has begun to wait for a compilation.
+    static BACKGROUND: Box<dyn Fn() -> bool + Send>;
+}
+
+/// Runs `work` in the background: its compilations delay no others, and keep their low priority until `is_awaited`. The caller must
+/// run only one such future at a time.
+pub async fn in_background<F: Future>(work: F, is_awaited: impl Fn() -> bool + Send + 'static) -> F::Output {
+    BACKGROUND.scope(Box::new(is_awaited), work).await
+}
+
 /// Runs compile processes.
 pub struct Compiler {
     executable: PathBuf,
@@ -152,7 +163,12 @@ impl Compiler {
         inputs: Option<&Inputs>,
         output: &Path,
     ) -> Result<(), CompileError> {
-        let _slot = self.slots.acquire().await;
+        let is_background = BACKGROUND.try_with(|_| ()).is_ok();
+        let _slot = if is_background {
+            None
+        } else {
+            Some(self.slots.acquire().await)
+        };
         tracing::info!(
             component = %component.digest,
             path = %component.path.display(),
@@ -296,7 +312,8 @@ async fn until_starved(pid: Option<u32>) {
         let Some(used) = pid.and_then(platform::cpu_time_of) else {
             return std::future::pending().await;
         };
-        if used.div_duration_f64(started.elapsed()) < PROGRESS_MIN {
+        let is_awaited = BACKGROUND.try_with(|is_awaited| is_awaited()).unwrap_or(true);
+        if is_awaited && used.div_duration_f64(started.elapsed()) < PROGRESS_MIN {
             return;
         }
     }

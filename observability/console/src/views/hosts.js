@@ -24,6 +24,7 @@ function byRegion({ hosts, gone = [] }) {
       host.standing === "suspect" && "suspect",
       host.conditions && count(host.conditions, "condition"),
       host.cordoned && "cordoned",
+      host.state === "ready" && host.pending_components && `${count(host.pending_components, "component")} to compile`,
       host.state,
     ].filter(Boolean);
     return { ...host, state, tone: /** @type {"good" | "warn" | "bad"} */ (state === "ready" ? "good" : "warn") };

@@ -1,6 +1,6 @@
 //! Decides which hosts receive an actor's calls while its placement changes.
 //!
-//! A newly placed host receives calls only after it reports that it runs the actor. Until one of the new hosts does,
+//! A newly placed host receives calls only after it reports that it runs the actor. Until the new hosts do,
 //! calls go to the old hosts, which keep running the actor. Each calling host polls the new hosts directly, because
 //! heartbeats would report the change a second later.
 
@@ -49,7 +49,7 @@ struct TrackedActor {
     /// The hosts of its placement that have reported that they run it.
     running: BTreeSet<HostName>,
     pending_hosts: PendingHosts,
-    /// When the first host of its placement was known to run it; `None` while calls go to where it ran before.
+    /// When the hosts of its placement had taken it over; `None` while calls go to where it ran before.
     since: Option<Instant>,
 }
 
@@ -76,6 +76,11 @@ impl PlacementTracker {
             .filter(|member| member.standing != Standing::Leaving)
             .map(|member| member.host.name.as_str())
             .collect();
+        let leaving = if self.has_read_placements {
+            BTreeSet::new()
+        } else {
+            leaving_hosts(mesh, desired)
+        };
         let had_pending_hosts = self.actors.values().any(TrackedActor::has_pending_hosts);
         let mut has_more = false;
         let mut before = std::mem::take(&mut self.actors);
@@ -85,11 +90,12 @@ impl PlacementTracker {
                 // everywhere.
                 continue;
             }
-            let placed = before.remove(actor).unwrap_or_else(|| TrackedActor {
+            let mut placed = before.remove(actor).unwrap_or_else(|| TrackedActor {
                 // A new actor ran nowhere before. An existing actor without a placement ran on every host.
-                hosts: (!applied.actors.contains_key(actor)).then(|| wanted.clone()),
-                // For placements from before this host's start, it is not known where the actor ran before.
-                running: if self.has_read_placements {
+                hosts: (!applied.actors.contains_key(actor)).then(|| Arc::new(&**wanted | &leaving)),
+                // For placements from before this host's start, it is not known where the actor ran before. It may
+                // still run only on a host that is leaving.
+                running: if self.has_read_placements || !leaving.is_empty() {
                     BTreeSet::new()
                 } else {
                     BTreeSet::clone(wanted)
@@ -97,6 +103,7 @@ impl PlacementTracker {
                 pending_hosts: PendingHosts::default(),
                 since: None,
             });
+            placed.running.remove(mesh.name());
             let is_own = |host: &HostName| *host == *mesh.name();
             let placed = placed.with_placement(wanted, |host| {
                 if is_own(host) {
@@ -201,6 +208,17 @@ impl PlacementTracker {
     }
 }
 
+/// The other running hosts that are drained or stopping.
+fn leaving_hosts(mesh: &dyn Participation, desired: &Desired) -> BTreeSet<HostName> {
+    let members = mesh.members();
+    let leaving = members.iter().filter_map(|member| {
+        let name: HostName = member.host.name.parse().ok()?;
+        let is_drained = desired.cordons.get(&name).is_some_and(|cordon| cordon.drain);
+        (name != *mesh.name() && (is_drained || member.details.is_stopping)).then_some(name)
+    });
+    leaving.collect()
+}
+
 impl TrackedActor {
     fn has_pending_hosts(&self) -> bool {
         !self.pending_hosts.hosts.is_empty()
@@ -213,20 +231,23 @@ impl TrackedActor {
         wanted: &Arc<BTreeSet<HostName>>,
         runs: impl Fn(&HostName) -> Option<bool>,
     ) -> Self {
-        let (mut running, mut pending_hosts, mut serves) = (BTreeSet::new(), BTreeSet::new(), false);
+        let (mut running, mut pending_hosts, mut serving) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for host in &**wanted {
             let has_reported = self.running.contains(host);
             if has_reported {
                 running.insert(host.clone());
             }
             match runs(host) {
-                Some(known) if known || has_reported => serves = true,
+                Some(known) if known || has_reported => drop(serving.insert(host.clone())),
                 Some(_) => drop(pending_hosts.insert(host.clone())),
                 // The host receives calls as soon as it joins.
                 None => {}
             }
         }
-        let is_over = serves || pending_hosts.is_empty();
+        // An old host is given up only when a successor has taken its place.
+        let replaced = self.hosts.as_ref().map_or(1, |hosts| hosts.len().max(1));
+        let is_over = serving.len() >= replaced || pending_hosts.is_empty();
         let since = if self.has_pending_hosts() {
             self.pending_hosts.since
         } else {
@@ -235,7 +256,7 @@ impl TrackedActor {
         let hosts = match (is_over, pending_hosts.is_empty()) {
             (true, true) => Some(wanted.clone()),
             (true, false) => Some(Arc::new(wanted.difference(&pending_hosts).cloned().collect())),
-            (false, _) => self.hosts,
+            (false, _) => self.hosts.map(|hosts| Arc::new(&*hosts | &serving)),
         };
         let pending_hosts = PendingHosts {
             since,
@@ -295,6 +316,19 @@ mod tests {
         assert_eq!(placed.hosts, Some(hosts("b")));
         let placed = place(placed, "c", "b c");
         assert_eq!((placed.hosts.clone(), placed.since), (Some(hosts("b")), None));
+    }
+
+    #[test]
+    fn one_of_two_hosts_keeps_its_calls_until_its_successor_runs_the_actor() {
+        let mut placed = everywhere();
+        placed.running = BTreeSet::clone(&hosts("a b"));
+        let placed = place(placed, "a b", "a b c");
+
+        let mut placed = place(placed, "a c", "a b c");
+        assert_eq!((placed.hosts.clone(), placed.since), (Some(hosts("a b")), None));
+
+        placed.running.insert("c".parse().unwrap());
+        assert_eq!(place(placed, "a c", "a b c").hosts, Some(hosts("a c")));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -64,6 +65,16 @@ pub(crate) struct SideRevision {
     pub(crate) app: AppName,
     pub(crate) number: u64,
     pub(crate) actors: BTreeMap<ActorName, SideActor>,
+}
+
+impl SideRevision {
+    /// Whether it only serves the calls of requests that are still running.
+    pub(crate) fn has_ended(&self, desired: &Desired) -> bool {
+        desired
+            .canaries
+            .get(&self.app)
+            .is_none_or(|canary| canary.revision != self.number)
+    }
 }
 
 pub(crate) struct SideActor {
@@ -247,13 +258,20 @@ impl LoadedActors {
                 if !self.current.contains_key(name) && !self.is_placed(desired, name) {
                     actor.loaded = None;
                 } else if actor.loaded.is_none() {
-                    match self.load(&actor.record).await {
-                        Ok(loaded) => {
+                    match self.load_if_prepared(&actor.record, desired, None).await {
+                        Poll::Pending => {
+                            running.is_loaded = false;
+                            running.probes = None;
+                            running
+                                .status
+                                .set_waiting(format!("the host is fetching and compiling {}", name.name()));
+                        }
+                        Poll::Ready(Ok(loaded)) => {
                             actor.loaded = Some(Arc::new(loaded));
                             // It may have been placed here after the others were probed.
                             running.probes = None;
                         }
-                        Err(reason) => {
+                        Poll::Ready(Err(reason)) => {
                             running.is_loaded = false;
                             running.probes = None;
                             running.status.set_waiting(format!("{}: {reason}", name.name()));
@@ -266,6 +284,31 @@ impl LoadedActors {
             }
         }
         self.rollouts.canaries = canaries;
+        self.loads.end_round();
+    }
+
+    /// Lets ended revisions follow their actors to new hosts, because the old hosts may stop before the last request ends.
+    pub(crate) async fn follow_with_ended(&mut self, desired: &Desired) {
+        let mut ended = std::mem::take(&mut self.rollouts.ended);
+        let actors = ended.iter_mut().flat_map(|(_, revision)| &mut revision.actors);
+        for (name, actor) in actors.filter(|(name, _)| desired.actors.contains_key(*name)) {
+            if let Some((before, now)) = actor.hosts.as_mut().zip(self.placing.hosts(name))
+                && !now.is_subset(before)
+            {
+                *before = Arc::new(&**before | &*now);
+            }
+
+            if actor.loaded.is_none()
+                && self.current.contains_key(name)
+                && self
+                    .components
+                    .needs(&actor.record)
+                    .is_ok_and(|needs| self.components.is_prepared(needs))
+            {
+                actor.loaded = self.load(&actor.record).await.ok().map(Arc::new);
+            }
+        }
+        self.rollouts.ended = ended;
     }
 
     /// Connects to the servers that new revisions use and the current ones do not.

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use weft_api::RolloutHost;
 use weft_compose::migration::Step;
 use weft_compose::release::Release;
-use weft_compose::{ActorName, HostName, ProviderName, ProviderRecord};
+use weft_compose::{ActorName, ActorRecord, HostName, ProviderName, ProviderRecord};
 use weft_control_plane::condition::Condition;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::{
@@ -215,6 +215,10 @@ impl LatticeView for ScriptedLattice {
     }
 
     fn wait_for_hosts_of<'a>(&'a self, _: &'a Desired) -> BoxFuture<'a, ()> {
+        ready(()).boxed()
+    }
+
+    fn prepare_on<'a>(&'a self, _: &'a HostName, _: &'a ActorRecord) -> BoxFuture<'a, ()> {
         ready(()).boxed()
     }
 

@@ -1,0 +1,164 @@
+//! Follows the preparations that the actors of this host wait for, so that no round waits for a compiler.
+//!
+//! A round asks for each actor whether it is prepared. If not, the round goes on without the actor, and the end of the preparation
+//! starts another round. A host without a lattice has nowhere to send the actor's calls, so its round waits.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::select_all;
+use tokio::time::{Instant, timeout_at};
+use weft_compose::{ActorRecord, HostName};
+use weft_lattice::control::Index;
+use weft_runtime::artifact::Components;
+use weft_runtime::artifact::prepare::{Needs, Preparation, Prepared};
+
+use crate::desired::Desired;
+
+/// How long a round waits for all its new preparations together. That is enough to fetch and unpack small artifacts.
+const ROUND_WAIT: Duration = Duration::from_millis(200);
+
+/// The preparations that the last round asked for.
+pub(super) struct Loads {
+    components: Arc<Components>,
+    /// This host's name, if it is in a lattice.
+    host: Option<HostName>,
+    earlier: HashMap<Needs, Load>,
+    round: Round,
+}
+
+#[derive(Default)]
+struct Round {
+    loads: HashMap<Needs, Load>,
+    wait_until: Option<Instant>,
+    /// Whether the cache has room beside the machine code of this host's actors.
+    has_room: Option<bool>,
+}
+
+struct Load {
+    preparation: Preparation,
+    /// The outcome, once a round has seen it.
+    outcome: Option<Prepared>,
+    /// Why the previous attempt has failed. The condition stays while the next attempt runs.
+    failure: Option<String>,
+    /// The last index that counts as applied until the preparation ends.
+    holds_at: Option<Index>,
+}
+
+impl Loads {
+    pub(super) fn new(components: Arc<Components>, host: Option<HostName>) -> Self {
+        Self {
+            components,
+            host,
+            earlier: HashMap::new(),
+            round: Round::default(),
+        }
+    }
+
+    /// Forgets the preparations that this round has not asked for.
+    pub(super) fn end_round(&mut self) {
+        self.earlier.clear();
+    }
+
+    pub(super) fn begin_round(&mut self) {
+        self.earlier = std::mem::take(&mut self.round).loads;
+    }
+
+    /// Returns whether `record` can be loaded, and starts to prepare it if not. With `holds_at`, later changes do not count as
+    /// applied meanwhile.
+    pub(super) async fn poll(
+        &mut self,
+        record: &ActorRecord,
+        desired: &Desired,
+        holds_at: Option<Index>,
+    ) -> Poll<Result<(), String>> {
+        let needs = self.components.needs(record)?;
+        let mut load = match self.round.loads.remove(&needs) {
+            Some(load) => load,
+            None => match self.resume_or_start(record, needs, desired).await {
+                Some(load) => load,
+                None => return Poll::Ready(Ok(())),
+            },
+        };
+
+        load.holds_at = load.holds_at.or(holds_at);
+        let polled = match (&load.outcome, &load.failure) {
+            (Some(Ok(_)), _) => Poll::Ready(Ok(())),
+            (Some(Err(reason)), _) | (None, Some(reason)) => Poll::Ready(Err(reason.clone())),
+            (None, None) => Poll::Pending,
+        };
+        self.round.loads.insert(needs, load);
+        polled
+    }
+
+    /// Returns `None` if the actor needs no preparation.
+    async fn resume_or_start(
+        &mut self,
+        record: &ActorRecord,
+        needs: Needs,
+        desired: &Desired,
+    ) -> Option<Load> {
+        let failure = match self.earlier.remove(&needs) {
+            Some(mut running) if running.outcome.is_none() => {
+                running.outcome = running.preparation.clone().now_or_never();
+                return Some(running);
+            }
+            ended => ended.and_then(|ended| ended.outcome?.err()),
+        };
+        // If the cache cannot hold all actors, compiling one would evict another, so the first call compiles.
+        if self.components.is_prepared(needs) || self.components.is_loadable(needs) && !self.has_room(desired)
+        {
+            return None;
+        }
+
+        let preparation = self.components.prepare(record, needs);
+        let until = *self
+            .round
+            .wait_until
+            .get_or_insert_with(|| Instant::now() + ROUND_WAIT);
+        let outcome = match self.host {
+            None => Some(preparation.clone().await),
+            Some(_) if Instant::now() < until => timeout_at(until, preparation.clone()).await.ok(),
+            Some(_) => None,
+        };
+        Some(Load {
+            preparation,
+            outcome,
+            failure,
+            holds_at: None,
+        })
+    }
+
+    fn has_room(&mut self, desired: &Desired) -> bool {
+        let is_here = |actor: &&ActorRecord| {
+            self.host
+                .as_ref()
+                .is_none_or(|host| desired.is_placed(&actor.name, host))
+        };
+        let actors = desired.actors.values().map(|actor| &**actor).filter(is_here);
+        *self
+            .round
+            .has_room
+            .get_or_insert_with(|| self.components.has_room_beside(actors))
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Load> {
+        self.round.loads.values().filter(|load| load.outcome.is_none())
+    }
+
+    /// The last index whose actors are loaded or have failed, if a later change is still being compiled.
+    pub(super) fn holds_at(&self) -> Option<Index> {
+        self.running().filter_map(|load| load.holds_at).min()
+    }
+
+    /// Waits until a running preparation ends.
+    pub(super) async fn ended(&self) {
+        if self.running().next().is_none() {
+            return std::future::pending().await;
+        }
+        drop(select_all(self.running().map(|load| load.preparation.clone())).await);
+    }
+}

@@ -1,0 +1,176 @@
+//! Compiles in the background what this host would need after the loss of another host, or after a rollback.
+//!
+//! The planner is a pure function, so each host finds out by itself which actors it would get. No record names a successor.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use weft_capabilities::Backoff;
+use weft_compose::placement::planner::{self, Host, HostState};
+use weft_compose::{ActorRecord, HostName};
+use weft_lattice::control::Index;
+use weft_lattice::timer::Timer;
+use weft_runtime::artifact::Components;
+use weft_runtime::artifact::prepare::Needs;
+
+use crate::desired::Desired;
+use crate::mesh::Participation;
+use crate::mesh::planning::{actors_to_plan, hosts_to_plan};
+use crate::progress::Progress;
+use crate::reconcile::Parts;
+
+/// How often the records and the hosts are checked for changes.
+const POLL_INTERVAL: Timer = Timer::from_secs(1);
+/// The first and the longest pause after a failure. A compilation that fails may have taken minutes.
+const RETRY_MIN: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_hours(1);
+
+/// Starts the task of a host that is in a lattice.
+pub(super) fn spawn(parts: &Parts) -> Option<AbortOnDropHandle<()>> {
+    let takeover = Takeover {
+        mesh: parts.mesh.clone()?,
+        components: parts.components.clone(),
+        progress: parts.progress.subscribe(),
+        failed: HashSet::new(),
+    };
+    Some(AbortOnDropHandle::new(
+        parts.invoker.tasks.shared.spawn(takeover.run()),
+    ))
+}
+
+struct Takeover {
+    mesh: Arc<dyn Participation>,
+    components: Arc<Components>,
+    progress: watch::Receiver<Progress>,
+    /// The preparations that have failed since the last retry.
+    failed: HashSet<Needs>,
+}
+
+/// The facts from which a host's future actors follow.
+#[derive(PartialEq)]
+struct Situation {
+    index: Index,
+    hosts: BTreeMap<HostName, Host>,
+}
+
+impl Takeover {
+    async fn run(mut self) {
+        let mut prepared_for = None;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+        let mut retry_at = None;
+        loop {
+            sleep(POLL_INTERVAL.get()).await;
+            if retry_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.failed.clear();
+                prepared_for = None;
+            }
+
+            let Some(situation) = self.situation().filter(|now| Some(now) != prepared_for.as_ref()) else {
+                continue;
+            };
+            prepared_for = self.prepare_for(&situation).await.then_some(situation);
+
+            if !self.failed.is_empty() {
+                retry_at.get_or_insert_with(|| Instant::now() + backoff.next_pause());
+            } else if prepared_for.is_some() {
+                backoff.reset();
+            }
+        }
+    }
+
+    /// Returns `None` while this host cannot see the others, or compiles an actor that is needed now.
+    fn situation(&self) -> Option<Situation> {
+        let desired = self.progress.borrow().desired.clone();
+        let mut hosts = hosts_to_plan(&self.mesh.serving_hosts()?, &desired);
+        // A missed heartbeat must not make other hosts compile.
+        for host in hosts.values_mut().filter(|host| host.state == HostState::Suspect) {
+            host.state = HostState::Ready;
+        }
+
+        let index = desired.index;
+        (!self.components.is_preparing()).then_some(Situation { index, hosts })
+    }
+
+    /// Prepares one actor after another. Returns `false` if the situation has changed before the last one.
+    async fn prepare_for(&mut self, situation: &Situation) -> bool {
+        let desired = self.progress.borrow().desired.clone();
+        let own = desired.actors.values().map(|actor| &**actor);
+        let own = Vec::from_iter(own.filter(|actor| desired.is_placed(&actor.name, self.mesh.name())));
+        let mut future = self.takeovers(&desired, situation);
+        future.extend(own.iter().filter_map(|actor| before_last_deploy(&desired, actor)));
+
+        let mut seen = HashSet::new();
+        let missing = future
+            .iter()
+            .filter_map(|actor| Some((actor, self.components.needs(actor).ok()?)));
+        let missing = Vec::from_iter(
+            missing.filter(|(_, needs)| seen.insert(*needs) && !self.components.is_prepared(*needs)),
+        );
+        let mut backlog = missing.len();
+        self.components.set_backlog(backlog);
+
+        for (actor, needs) in missing {
+            if self.situation().as_ref() != Some(situation) {
+                return false;
+            }
+            if self.failed.contains(&needs) {
+                continue;
+            }
+            if !self
+                .components
+                .has_room_beside(own.iter().copied().chain(&future))
+            {
+                tracing::warn!(
+                    backlog,
+                    "the cache of machine code is full, so some actors are compiled only when they move here"
+                );
+                break;
+            }
+
+            match self.components.prepare_in_background(actor, needs).await {
+                Ok(_) => backlog -= 1,
+                Err(reason) => {
+                    tracing::warn!(
+                        actor = actor.name.as_str(),
+                        reason,
+                        "failed to compile an actor in advance: retrying later"
+                    );
+                    self.failed.insert(needs);
+                }
+            }
+            self.components.set_backlog(backlog);
+        }
+        true
+    }
+
+    /// The actors that this host would get from another host, with the revisions that are being rolled out.
+    fn takeovers(&self, desired: &Desired, situation: &Situation) -> Vec<ActorRecord> {
+        let wanted = actors_to_plan(desired, self.mesh.homes());
+        let names = planner::takeovers(&situation.hosts, &wanted, self.mesh.name());
+        let planned = names
+            .iter()
+            .filter(|name| !desired.manual_placements.contains_key(*name));
+
+        let current = planned
+            .clone()
+            .filter_map(|name| Some(&**desired.actors.get(name)?));
+        let new =
+            planned.filter_map(|name| Some(&desired.canaries.get(&name.app_name())?.actors.get(name)?.0));
+        current.chain(new).cloned().collect()
+    }
+}
+
+/// An actor with the component that a rollback would give it. The inputs of an earlier initialization are unknown.
+fn before_last_deploy(desired: &Desired, actor: &ActorRecord) -> Option<ActorRecord> {
+    let before = desired.apps.get(&actor.name.app_name())?.before.as_ref()?;
+    let component = before.components.get(actor.name.name())?;
+
+    (*component != actor.component && !actor.preinitialize).then(|| ActorRecord {
+        component: component.clone(),
+        ..actor.clone()
+    })
+}
