@@ -15,7 +15,7 @@ use weft_lattice::envelope::{Failure, FailureKind};
 use weft_lattice::rpc::{CLIENT_CALLER, Call, CallOrigin, Invocation};
 use weft_observability::Outcome;
 use weft_observability::trace::{Name, Span};
-use weft_runtime::call::remote::{failed, failure_of, path};
+use weft_runtime::call::remote::{NOT_HERE, failed, failure_of, path};
 use weft_runtime::entry::{CallEnding, CallSource};
 use weft_runtime::group::RemoteActor;
 use weft_runtime::trace_context::wire_trace;

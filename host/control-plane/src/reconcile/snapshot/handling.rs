@@ -39,6 +39,8 @@ impl SnapshotBuilder<'_> {
             .map(|link| (identity(link), link))
             .collect();
         let mut link_states = HashMap::new();
+        // No call may come to close a circuit of an ended revision, so it must not be a condition.
+        let mut unreported = HashMap::new();
         for actor in state.actors_mut() {
             let (name, revision) = (&actor.actor.info.name, actor.app_revision);
             let side = self
@@ -55,6 +57,7 @@ impl SnapshotBuilder<'_> {
             if own_faults.is_empty() && records.iter().all(|link| link.options.is_empty()) {
                 continue;
             }
+            let has_ended = side.is_some_and(|side| side.has_ended(desired));
             let is_in_namespace = |fault: &&Arc<Fault>| fault.record.actor.namespace() == name.namespace();
             let namespace_faults: Vec<_> = faults.iter().filter(is_in_namespace).cloned().collect();
             actor
@@ -75,7 +78,12 @@ impl SnapshotBuilder<'_> {
                         .map(|app| app.revision);
                     let version = format!("{revision} {callee_revision:?} {:?}", link.target);
                     let new = LinkState::new(name.clone(), link.interface.clone(), version);
-                    let state = link_states.entry(identity(&new)).or_insert_with_key(|key| {
+                    let states = if has_ended {
+                        &mut unreported
+                    } else {
+                        &mut link_states
+                    };
+                    let state = states.entry(identity(&new)).or_insert_with_key(|key| {
                         known
                             .get(key)
                             .map_or_else(|| Arc::new(new), |known| Arc::clone(known))

@@ -78,10 +78,10 @@ pub(crate) async fn call(
     let state = admin.services.state.load_full();
     let here = state.actors().iter().map(|state| &state.actor.info.name);
     let there = state.remotes().iter().map(|remote| &remote.info.name);
-    // An actor that has just left this host is in both lists.
+    // An actor that has just left this host is in both lists, and so are the actors of replaced revisions.
     let names: BTreeSet<_> = here
         .chain(there)
-        .filter(|name| scope.has(name.namespace()))
+        .filter(|name| scope.has(name.namespace()) && state.callee(name).is_some())
         .collect();
     let name = scope.complete("actor", &request.actor, names.iter().copied())?;
     // Another host might complete a short name differently.

@@ -2,6 +2,7 @@
 
 mod sums;
 
+use std::collections::HashSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -229,6 +230,8 @@ impl Filter<'_> {
                 self.add(&mut sums, sample, &totals);
             }
         }
+        // A replaced revision shares its slots with its successor.
+        let mut counted = HashSet::new();
         for actor in admin
             .services
             .state
@@ -236,7 +239,9 @@ impl Filter<'_> {
             .actors()
             .iter()
             .map(|state| &state.actor)
-            .filter(|actor| self.is_wanted(&actor.info.caller))
+            .filter(|actor| {
+                self.is_wanted(&actor.info.caller) && counted.insert(Arc::as_ptr(&actor.admission))
+            })
         {
             let load = Load {
                 in_flight: actor.admission.running().into(),
