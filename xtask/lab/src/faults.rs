@@ -7,7 +7,7 @@
 //! failure, add a function and a line in `failures`.
 //!
 //! A second table covers bad releases, drains and lost regions (`releases`), each in a separate lattice (`site`).
-//! `chaos` combines random failures with random operations.
+//! `chaos` combines random failures with random operations, and `handover` moves actors of real size.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
@@ -15,6 +15,7 @@ mod changes;
 mod chaos;
 mod disk;
 mod failures;
+mod handover;
 mod load;
 mod releases;
 mod site;
@@ -70,6 +71,8 @@ enum Part {
     Controllers,
     /// Bad releases, drains, dead hosts and lost regions: how long recovery takes, and which requests fail
     Releases,
+    /// The example `checkout` on hosts with empty caches, during a drain, a stop, a new host, a rollback, restarts and a crash
+    Handover,
     /// Random failures, deploys, copies, moves and restores under load, checked against a model
     Chaos,
     /// Random operations on every backend while its server fails, checked against a model: 20 seeds from `--seed` on
@@ -92,6 +95,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         Some(Part::Jobs) => return long_tests::jobs(project),
         Some(Part::Regions) => return long_tests::regions(project, None),
         Some(Part::Backends) => return backends(project, args),
+        Some(Part::Handover) => return handover::run(project, &prepare(project, args)?),
         Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => long_tests::faults(project, args.seeds, &args.args)?,
@@ -104,6 +108,9 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         releases::run(project, &prepare(project, args)?)?;
     }
     let has_missed = args.only.is_none() && chaos(project, args)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none()
+        && handover::run(project, &prepare(project, args)?)? != ExitCode::SUCCESS
+        || has_missed;
     let has_missed = args.only.is_none() && long_tests::signals(project)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && backends(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && long_tests::jobs(project)? != ExitCode::SUCCESS || has_missed;

@@ -145,6 +145,11 @@ impl Host {
         request(self.http, "GET", path, "").map(drop)
     }
 
+    /// Fails unless a load balancer may send requests to the host.
+    pub(crate) fn check_ready(&self) -> anyhow::Result<()> {
+        request(self.running.monitor, "GET", "/ready", "").map(drop)
+    }
+
     /// Repeats `attempt` until it succeeds, and returns its result. After a minute it fails, with the reason of the last
     /// attempt and the end of this host's log.
     pub(crate) fn wait_until<T>(
@@ -209,7 +214,7 @@ pub(crate) fn free_address() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }
 
-/// Sends a request to an app, and returns the body of the response. Fails unless the status is 200.
+/// Sends a request to an app, and returns the body of the response. Fails unless the status is 200 or 201.
 pub(crate) fn request(host: SocketAddr, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
     request_within(ANSWER_LIMIT, host, method, path, body)
 }
@@ -233,6 +238,10 @@ pub(crate) fn request_within(
     let response = io::read_to_string(stream)?;
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     let status = head.split(' ').nth(1).unwrap_or("nothing");
-    ensure!(status == "200", "{path} answered {status}: {}", body.trim_end());
+    ensure!(
+        matches!(status, "200" | "201"),
+        "{path} answered {status}: {}",
+        body.trim_end()
+    );
     Ok(body.to_owned())
 }

@@ -302,6 +302,7 @@ fn prepare(project: &Project, args: &Args) -> anyhow::Result<Subjects> {
                 "callee",
                 "fault",
                 "hostile",
+                "large-image",
                 "pricing-sale",
             ];
             guests.extend(actors::SHOP);

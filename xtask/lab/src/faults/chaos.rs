@@ -163,7 +163,7 @@ fn start(run: Run<'_>) -> anyhow::Result<(Testbed, Operator)> {
     let token = testbed.weft(&["token", "create", "checks", "--role", "admin"])?;
     let operator = Operator::new(
         weft,
-        entry.data.clone(),
+        entry,
         manifests,
         Effects::new(testbed.admin_addresses.clone(), token)?,
     );

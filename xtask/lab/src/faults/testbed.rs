@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use weft_servers::{Nats, Proxy};
+use weft_servers::{Nats, Proxy, StalledCompiler};
 use xtask::cache;
 
 use super::disk::Disk;
@@ -93,11 +93,31 @@ routes:
 
     /// Starts a host with the data that it left, if any.
     pub(super) fn launch(&mut self, name: &str) -> anyhow::Result<()> {
+        self.launch_with(name, None)
+    }
+
+    /// Restarts a host without its machine code. Its compiler makes no progress until the result is dropped.
+    pub(super) fn restart_with_slow_compiler(&mut self, name: &str) -> anyhow::Result<StalledCompiler> {
+        let cache = self.scratch.join("slow-cache");
+        let stalled = StalledCompiler::of(&cache, &self.observer()?.data);
+
+        // A small disk can be reached only while its host runs.
+        cache::remove(&self.host(name)?.data.join("aot"))?;
+        self.stop(&[name])?;
+        self.launch_with(name, Some(&cache))?;
+        Ok(stalled)
+    }
+
+    fn launch_with(&mut self, name: &str, cache: Option<&Path>) -> anyhow::Result<()> {
+        let with_cache = |mut command: Command| {
+            command.envs(cache.map(|cache| ("WEFT_CACHE_DIR", cache)));
+            command
+        };
         let host = match self.disks.get(name) {
             Some(disk) => self
-                .launch_by(disk.command(&self.programs.weft), name)?
+                .launch_by(with_cache(disk.command(&self.programs.weft)), name)?
                 .with_own_mounts(),
-            None => self.launch_by(Command::new(&self.programs.weft), name)?,
+            None => self.launch_by(with_cache(Command::new(&self.programs.weft)), name)?,
         };
         self.addresses.insert(name.to_owned(), host.http);
         self.hosts.insert(name.to_owned(), host);

@@ -1,6 +1,8 @@
 //! A host in a container whose guests want more memory than there is: calls are refused, and the kernel kills no
 //! process. During the test the machine appears to get swap, so that instances have to be reset in another way.
 
+mod images;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,7 +43,7 @@ struct Cgroup {
 }
 
 impl Cgroup {
-    fn make() -> anyhow::Result<Self> {
+    fn make(limit_mib: u64) -> anyhow::Result<Self> {
         let v1 = Path::new("/sys/fs/cgroup/memory");
         let (root, limit, peak) = if v1.exists() {
             (v1, "memory.limit_in_bytes", "memory.max_usage_in_bytes")
@@ -53,7 +55,7 @@ impl Cgroup {
             peak,
         };
         let made = fs::create_dir_all(this.inner())
-            .and_then(|()| fs::write(this.outer.join(limit), (LIMIT_MIB << 20).to_string()));
+            .and_then(|()| fs::write(this.outer.join(limit), (limit_mib << 20).to_string()));
         made.with_context(|| {
             let outer = this.outer.display();
             format!("failed to make the cgroup {outer} with a limit of memory: run this part as root")
@@ -85,8 +87,14 @@ impl Drop for Cgroup {
 }
 
 pub(super) fn run(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
+    let mut findings = growing_guests(subjects)?;
+    findings.extend(images::run(subjects)?);
+    Ok(findings)
+}
+
+fn growing_guests(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
     eprintln!("Memory: {} s", DURATION.as_secs());
-    let cgroup = Cgroup::make()?;
+    let cgroup = Cgroup::make(LIMIT_MIB)?;
     let files = [subjects.manifest("memory.yaml", MANIFEST)?];
     // The host reads this file as `/proc/swaps`.
     let swaps = subjects.scratch.join("swaps");

@@ -91,6 +91,11 @@ impl Request {
     }
 }
 
+/// Sends a request that works for 20 s, and then calls an actor on one host. It fails if that actor has another revision.
+pub(super) fn long_request(host: SocketAddr) -> anyhow::Result<String> {
+    request_within(CLIENT_PATIENCE, host, "GET", "/number?after=20000", "")
+}
+
 /// The key of the job of the transaction `number`.
 pub(super) fn job_key(number: u64) -> u64 {
     number / JOBS_PER_KEY
@@ -184,16 +189,18 @@ actors:
         };
         let resilient = |work: &str| {
             format!(
-                "{{ component: {guests}/resilient.wasm, config: {{ n: '{number}' }}, links: {{ 'wasi:keyvalue': \
+                "{{ component: {guests}/resilient.wasm, env: {{ NUMBER: '{number}' }}, links: {{ 'wasi:keyvalue': \
                  {{ provider: values }}, 'weft:sql': {{ provider: db }}, 'test:resilient/work': {{ {work} }} }} }}"
             )
         };
-        let [front, back, caller] = [
+        let [front, back, caller, patient] = [
             "actor: back, queue: db, retries: 100",
             "actor: back",
             "actor: default/other/service",
+            "actor: distant",
         ]
         .map(resilient);
+        let distant = patient.replacen("{ ", "{ placement: { hosts: 1 }, ", 1);
         let text = format!(
             "\
 apiVersion: weft/v1
@@ -207,6 +214,8 @@ actors:
   front: {front}
   back: {back}
   caller: {caller}
+  patient: {patient}
+  distant: {distant}
   kv: {{ component: {guests}/kv.wasm, links: {{ 'wasi:keyvalue': {{ provider: values }} }} }}
   sql: {{ component: {guests}/sql.wasm, links: {{ 'weft:sql': {{ provider: db }} }} }}
   blob: {{ component: {guests}/blob.wasm, links: {{ 'wasi:blobstore': {{ provider: blobs }} }} }}
@@ -216,6 +225,7 @@ schedules:
 routes:
   - {{ actor: front, path: /enqueue }}
   - {{ actor: caller, path: /call }}
+  - {{ actor: patient, path: /number }}
   - {{ actor: kv, path: /default }}
   - {{ actor: sql, path: /query }}
   - {{ actor: blob, path: /object }}

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::AtomicU64;
@@ -16,10 +17,11 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 use xtask::sh;
 
-use super::app::{Manifests, Revision};
+use super::app::{Manifests, Revision, long_request};
 use super::effects::Effects;
 use super::plan::{Operation, Store};
 use crate::faults::testbed::OBSERVER;
+use crate::hosts::Host;
 
 pub(super) const CONTROLLERS: [&str; 3] = ["h1", "h2", "h3"];
 /// A command that waits longer than this has hung. A host gives up on a lost reply to a deploy after three minutes.
@@ -31,6 +33,8 @@ pub(super) struct Operator {
     weft: PathBuf,
     /// The data folder of the host that never fails.
     data: PathBuf,
+    /// The address at which that host serves apps.
+    http: SocketAddr,
     manifests: Manifests,
     pub(super) effects: Effects,
     /// The number of the last manifest.
@@ -43,10 +47,11 @@ pub(super) struct Operator {
 pub(super) type Outcome = Result<String, String>;
 
 impl Operator {
-    pub(super) fn new(weft: PathBuf, data: PathBuf, manifests: Manifests, effects: Effects) -> Self {
+    pub(super) fn new(weft: PathBuf, host: &Host, manifests: Manifests, effects: Effects) -> Self {
         Self {
             weft,
-            data,
+            data: host.data.clone(),
+            http: host.http,
             manifests,
             effects,
             revisions: AtomicU64::new(0),
@@ -132,6 +137,7 @@ impl Operator {
         match operation {
             Operation::Deploy | Operation::Rollout | Operation::Copy => self.deploy(operation),
             Operation::Rollback => self.change(&["rollback", "chaos"]),
+            Operation::LongRequest => Ok(long_request(self.http).map_err(|error| error.to_string())),
             Operation::Revoke => self.revoke(),
             Operation::Move(store, to) => {
                 self.run(&["provider", "move", store.name(), "--to", CONTROLLERS[to]])

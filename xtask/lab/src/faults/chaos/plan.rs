@@ -51,9 +51,11 @@ pub(super) enum Failure {
     CutOffHome,
     /// A running controller is replaced by a new host, and gets its vote back later.
     Replace,
+    /// A host restarts without its machine code, and compiles slowly.
+    SlowCompiler,
 }
 
-const FAILURES: [(Failure, &str); 12] = [
+const FAILURES: [(Failure, &str); 13] = [
     (Failure::Kill, "kill"),
     (Failure::Pause, "pause"),
     (Failure::CutOff, "cut-off"),
@@ -66,6 +68,7 @@ const FAILURES: [(Failure, &str); 12] = [
     (Failure::PausedHome, "paused-home"),
     (Failure::CutOffHome, "cut-off-home"),
     (Failure::Replace, "replace"),
+    (Failure::SlowCompiler, "slow-compiler"),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,14 +83,17 @@ pub(super) enum Operation {
     Backup(Store),
     /// Creates a token, and revokes it.
     Revoke,
+    /// Sends a request that calls a placed actor after 20 s.
+    LongRequest,
 }
 
-const PLAIN_OPERATIONS: [(Operation, &str); 5] = [
+const PLAIN_OPERATIONS: [(Operation, &str); 6] = [
     (Operation::Deploy, "deploy"),
     (Operation::Rollout, "rollout"),
     (Operation::Rollback, "rollback"),
     (Operation::Copy, "copy"),
     (Operation::Revoke, "revoke"),
+    (Operation::LongRequest, "long-request"),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]

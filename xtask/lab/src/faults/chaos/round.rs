@@ -20,6 +20,9 @@ const ISOLATED_RETURN: Duration = Duration::from_secs(2);
 /// How long the operator repeats a drain or a restore. The other hosts must first notice that a home is lost.
 const PATIENCE: Duration = Duration::from_secs(25);
 
+/// How long a host may take to compile all guests on a busy machine.
+const COMPILING_MAX: Duration = Duration::from_mins(5);
+
 /// The host that takes the vote of a replaced controller.
 const SUBSTITUTE: &str = "h5";
 
@@ -66,6 +69,17 @@ impl Rounds<'_> {
                 Ok(_) => {}
                 Err(why) => {
                     eprintln!("  {operation} failed: {why}");
+                    let is_orderly = matches!(
+                        round.failure,
+                        Failure::Restart | Failure::Drain | Failure::SlowCompiler
+                    );
+                    if *operation == Operation::LongRequest
+                        && (is_orderly || why.contains("revisions are mixed"))
+                    {
+                        self.results
+                            .violations
+                            .push(format!("a long request failed in {round}: {why}"));
+                    }
                     continue;
                 }
             }
@@ -125,6 +139,18 @@ impl Rounds<'_> {
                 .testbed
                 .stop(&[name])
                 .and_then(|()| self.testbed.launch(name)),
+            Failure::SlowCompiler => {
+                let stalled = self.testbed.restart_with_slow_compiler(name)?;
+                self.wait(round.lasts)?;
+                let host = self.testbed.host(name)?;
+                ensure!(
+                    host.check_ready().is_err(),
+                    "{name} is ready before it has compiled"
+                );
+
+                drop(stalled);
+                host.wait_at_most(COMPILING_MAX, "it is ready", || host.check_ready())
+            }
             Failure::Drain => self.drain(name),
             Failure::Replace => self.replace(target, round.lasts),
             Failure::FullDisk => {
