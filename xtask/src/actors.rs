@@ -47,6 +47,7 @@ const NOT_IN_DEFAULT_SUITE: &[&str] = &[
     "bench-types-next",
     "greedy",
     "initialized",
+    "large-image",
     "mail",
     "messenger-streams",
 ];

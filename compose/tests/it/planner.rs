@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use weft_compose::placement::planner::{Host, HostState, Wanted, is_mass_failure, plan};
+use weft_compose::placement::planner::{Host, HostState, Wanted, is_mass_failure, plan, takeovers};
 use weft_compose::placement::{Placement, has_labels};
 use weft_compose::{ActorName, HostName};
 
@@ -29,15 +29,19 @@ impl World {
         }
     }
 
-    /// Applies a plan, and returns the number of its choices.
-    fn plan(&mut self, only_add: bool) -> usize {
+    fn wanted(&self) -> Vec<Wanted<'_>> {
         let wanted = self.actors.iter().map(|(actor, own)| Wanted {
             actor,
             placement: &own.rules,
             regions: Vec::new(),
             current: Some((&own.hosts, own.unmet.as_deref())),
         });
-        let choices = plan(&self.hosts, &wanted.collect::<Vec<_>>(), only_add);
+        wanted.collect()
+    }
+
+    /// Applies a plan, and returns the number of its choices.
+    fn plan(&mut self, only_add: bool) -> usize {
+        let choices = plan(&self.hosts, &self.wanted(), only_add);
         for choice in choices.iter().cloned() {
             let actor = self.actors.get_mut(&choice.actor).unwrap();
             (actor.hosts, actor.unmet) = (choice.hosts, choice.unmet);
@@ -105,6 +109,24 @@ const ANY: &[HostState] = &[
 ];
 
 proptest! {
+    #[test]
+    fn takeovers_are_the_actors_that_a_host_gets_when_another_is_lost(mut world in worlds(READY)) {
+        world.plan(false);
+        let without = |lost| {
+            let mut after = world.clone();
+            after.hosts.remove(lost);
+            after.plan(false);
+            after.actors
+        };
+        let outcomes = Vec::from_iter(world.hosts.keys().flat_map(without));
+
+        for host in world.hosts.keys() {
+            let gained = outcomes.iter().filter(|(name, after)| after.hosts.contains(host) && !world.actors[name].hosts.contains(host));
+            let gained: BTreeSet<_> = gained.map(|(name, _)| name.clone()).collect();
+            prop_assert_eq!(takeovers(&world.hosts, &world.wanted(), host), gained);
+        }
+    }
+
     #[test]
     fn the_plan_of_a_planned_state_is_empty(mut world in worlds(ANY), only_add: bool) {
         world.plan(only_add);

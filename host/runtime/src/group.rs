@@ -307,3 +307,26 @@ impl HostGroups {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listed_functions_match_interfaces_as_links_do() {
+        for (listed, called, expected) in [
+            ("a:b/stock.update", "a:b/stock@1.2.0", true),
+            ("a:b/stock.update", "a:b/stock-ledger@1.2.0", false),
+            ("a:b/stock.updated", "a:b/stock", false),
+            ("a:b/stock@1.0.0.update", "a:b/stock@1.2.0", true),
+            ("a:b/stock@1.0.0.update", "a:b/stock@2.0.0", false),
+            ("a:b/stock@0.0.1.update", "a:b/stock@0.0.12", false),
+        ] {
+            assert_eq!(
+                is_listed(&[listed.to_owned()], called, "update"),
+                expected,
+                "{listed} and {called}"
+            );
+        }
+    }
+}

@@ -11,6 +11,7 @@
 mod azure;
 mod certificate;
 mod collector;
+mod compiler;
 mod host;
 mod mosquitto;
 mod nats;
@@ -39,6 +40,7 @@ pub use rustix::process::Signal;
 pub use crate::azure::Azure;
 pub use crate::certificate::Certificate;
 pub use crate::collector::Collector;
+pub use crate::compiler::StalledCompiler;
 pub use crate::host::{Host, HostLog};
 pub use crate::mosquitto::Mosquitto;
 pub use crate::nats::Nats;

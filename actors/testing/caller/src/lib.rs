@@ -36,6 +36,7 @@ impl Guest for Caller {
             },
             (Method::Get, "/mix") => mixed(),
             (Method::Get, "/sum") => echo::sum(number("first"), &[1, 2, 3], Some(-4)).to_string(),
+            (Method::Get, "/ones") => echo::sum(0, &vec![1; number("n") as usize], None).to_string(),
             (Method::Get, "/nothing") => {
                 echo::nothing();
                 "nothing".to_owned()

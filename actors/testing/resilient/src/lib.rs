@@ -4,6 +4,8 @@
 //! - `/enqueue?name=&how=&times=&pad=&delay=&key=&end=` calls `job`. With `end` (`commit`, `rollback`, `drop` or `trap`),
 //!   it does so in a transaction that also inserts the name into the table `committed`. `end=batch` commits without
 //!   that insert. `before=` and `after=` are statements that the transaction runs around the call.
+//! - `/number?after=` reads its body, waits that many milliseconds, and responds with the variable `NUMBER`. It fails if the
+//!   linked actor has another number.
 //! - `/afterwards` responds, waits for two seconds, runs a query and prints the result.
 //! - `/kv/FUNCTION?key=&value=&expected=&ttl=` calls a function of a key-value store.
 
@@ -55,6 +57,7 @@ impl Guest for Resilient {
             "/call/typed" => Ok(format!("{:?}", work::typed(&how))),
             "/call/nested" => Ok(format!("{:?}", work::nested(&how))),
             "/call/plain" => Ok(format!("{:?}", work::plain(&how))),
+            "/number" => shared_number(&request, &target),
             "/" | "/plain" => Ok(String::new()),
             "/enqueue" => enqueue(&target, &how),
             path => key_value(path.trim_start_matches("/kv/"), &target),
@@ -63,6 +66,18 @@ impl Guest for Resilient {
             Ok(text) => respond(response_out, 200, &text),
             Err(error) => respond(response_out, 409, &error.to_string()),
         }
+    }
+}
+
+fn shared_number(request: &IncomingRequest, target: &Target) -> Answer {
+    let body = request.consume().map_err(|()| "the body was taken")?;
+    let stream = body.stream().map_err(|()| "the stream was taken")?;
+    while stream.blocking_read(1).is_ok() {}
+    sleep(target.millis("after", 0));
+
+    match [behave("number"), work::plain("number")] {
+        [own, other] if own == other => Ok(own.to_string()),
+        [own, other] => Err(format!("revisions are mixed: {own} has called {other}").into()),
     }
 }
 
@@ -134,10 +149,11 @@ fn key_value(function: &str, target: &Target) -> Answer {
 }
 
 /// Behaves as `how` says: `trap`, `hang`, `spin`, or `flaky-N-KEY`, which counts its calls in `KEY` and traps in the first `N`.
-/// `env` stands for the variable `HOW`.
+/// `env` stands for the variable `HOW`, and `number` returns the variable `NUMBER`.
 fn behave(how: &str) -> u32 {
     match how.trim_end().split('-').collect::<Vec<_>>()[..] {
         ["env"] => return behave(&std::env::var("HOW").unwrap_or_default()),
+        ["number"] => return std::env::var("NUMBER").map_or(0, |text| text.parse().unwrap_or_default()),
         ["trap"] => panic!("it was told to trap"),
         ["hang"] => sleep(Duration::from_secs(3_600)),
         ["slow", ms] => sleep(Duration::from_millis(ms.parse().unwrap_or_default())),

@@ -1,5 +1,6 @@
 //! What a guest or a client cannot do to a host, to another app or to the next invocation.
 
+mod container;
 mod density;
 mod faults;
 mod fuzz;

@@ -1,6 +1,7 @@
 //! Lattices of several host processes with a real nats-server between them.
 
 mod archive;
+mod compiling;
 mod control_stores;
 pub(crate) mod controllers;
 mod drain;
@@ -12,6 +13,7 @@ mod nats;
 mod placement;
 mod recovery;
 mod regions;
+mod running_requests;
 mod start_and_stop;
 
 use std::collections::BTreeSet;

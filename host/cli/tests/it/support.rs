@@ -60,6 +60,7 @@ pub(crate) mod guests {
     pub(crate) const INITIALIZED: &str = "initialized";
     pub(crate) const KV2: &str = "kv2";
     pub(crate) const KV: &str = "kv";
+    pub(crate) const LARGE_IMAGE: &str = "large-image";
     pub(crate) const LOGGER: &str = "logger";
     pub(crate) const MAIL: &str = "mail";
     pub(crate) const MEMO: &str = "memo";

@@ -228,3 +228,17 @@ mod slow {
         );
     }
 }
+
+#[tokio::test]
+async fn deploy_warns_if_a_new_optional_parameter_takes_the_place_of_a_removed_one() {
+    let ending_with = |name: &str| with(["payee: string", &format!("payee: string, {name}: option<u32>")]);
+    let host = Weft::app(&pay(&ending_with("tip"), PROTECTED), &[]);
+    deploy(&host, &book("1.0.0", &ending_with("tip"))).await;
+
+    assert_eq!(deploy(&host, &pay(BASE, PROTECTED)).await, "");
+    let said = deploy(&host, &pay(&ending_with("fee"), PROTECTED)).await;
+    assert_has(
+        &said,
+        "in `transfer`, the optional parameter `tip` is called `fee` in the callee",
+    );
+}

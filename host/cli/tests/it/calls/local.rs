@@ -213,3 +213,13 @@ async fn a_chain_of_calls_is_one_trace_with_a_client_and_a_server_span_for_each_
     }
     assert_eq!(child_of(parent), None);
 }
+
+#[tokio::test]
+async fn error_for_a_long_list_names_the_limit_and_its_setting() {
+    let host = Weft::app(&crate::support::lattice::calls(), &[]);
+    assert_eq!(host.get("/ones?n=1000").await.text(), "1000\n");
+
+    assert_eq!(host.get("/ones?n=5000000").await.status, 500);
+    host.wait_for_log("need more than 128 MiB").await;
+    host.wait_for_log("half of the sender's `limits.memory`").await;
+}

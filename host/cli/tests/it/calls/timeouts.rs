@@ -8,7 +8,7 @@ use weft_servers::{Nats, eventually};
 
 use crate::support::guests::{CALLEE, CALLER};
 use crate::support::lattice::{Lattice, calls_with, component};
-use crate::support::{AppFile, Weft, empty, request, try_send};
+use crate::support::{AppFile, WAIT_MAX, Weft, empty, http1, request, try_send};
 
 /// `caller` runs on every host, and has the given limits and options of its link.
 fn app(caller: &str, link: &str, callee: &str) -> AppFile {
@@ -135,4 +135,15 @@ mod slow {
         let (reply, ()) = tokio::join!(lattice.hosts[0].get("/wait?ms=29000"), dies);
         assert_eq!(reply.problem(), (503, "unavailable".to_owned()));
     }
+}
+
+#[tokio::test]
+async fn request_waits_for_a_slot_only_until_its_deadline() {
+    let host = Weft::app(&app("concurrency: 1, timeout: 2s, queueWait: 10m", "", ""), &[]);
+    let mut occupant = http1(host.http).await;
+    let stream = request("GET", "/stream?after=600000").body(empty()).unwrap();
+    let _stream = occupant.sender.send_request(stream).await.unwrap();
+
+    let waiting = tokio::time::timeout(WAIT_MAX, host.get("/nothing")).await;
+    assert_eq!(waiting.unwrap().problem(), (503, "overloaded".to_owned()));
 }

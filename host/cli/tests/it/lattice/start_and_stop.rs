@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use weft_servers::{free_port, wait_for};
+use weft_servers::{eventually, free_port, wait_for, when};
 
 use crate::support::guests::FAULT;
 use crate::support::lattice::Lattice;
@@ -107,5 +107,22 @@ mod slow {
         assert_ne!(own.map(|reply| reply.status), Some(200));
         lattice.hosts[1].wait();
         assert!(lattice.hosts[1].log().contains("drain timeout"));
+    }
+}
+
+#[tokio::test]
+async fn store_that_is_not_open_yet_is_unavailable_and_not_unlinked() {
+    let mut lattice = Lattice::of(2).await;
+    lattice.deploy(&super::running_requests::app(1)).await;
+    let data = lattice.hosts.remove(1).stop();
+    lattice.nats.kill();
+
+    let host = Weft::host(&lattice.nats.url(), "h2", &[], data);
+    for (path, provider) in [("/kv/get?key=a", "keys"), ("/enqueue?end=commit", "db")] {
+        let reason = format!("the provider default/app/{provider} is not open");
+        eventually("the error names the provider", async || {
+            when(host.get(path).await, |reply| reply.text().contains(&reason))
+        })
+        .await;
     }
 }

@@ -11,7 +11,9 @@ use weft_servers::{Nats, eventually, free_port, when};
 use crate::support::apps::component;
 use crate::support::guests::{ECHO, FAULT, MEMO, SCRIPTED, SECRET};
 use crate::support::lattice::{hosts_of, monitor, monitored};
-use crate::support::{AppFile, WAIT_MAX, Weft, assert_has, command, get, weft};
+use crate::support::{
+    AppFile, Reply, WAIT_MAX, Weft, assert_has, command, empty, get, http1, http2, request, weft,
+};
 
 /// Opens a connection and sends `text` on it.
 async fn begin(host: &Weft, text: &str) -> TcpStream {
@@ -216,4 +218,24 @@ routes: [{{ actor: web }}]
     })
     .await;
     assert_eq!(host.get("/key").await.status, 200);
+}
+
+#[tokio::test]
+async fn responses_end_their_connections_during_the_shutdown_delay() {
+    let host = Weft::start(&[ECHO], &["--shutdown-delay=10m"]);
+    let count = || request("GET", "http://localhost/count").body(empty()).unwrap();
+    let mut first = http1(host.http).await;
+    let mut second = http2(host.http).await;
+    let before = Reply::read(first.sender.send_request(count()).await.unwrap()).await;
+    assert_eq!(before.status, 200);
+
+    host.signal("TERM");
+    eventually("the host is leaving", async || {
+        get(host.monitor, "/ready").await.status == 503
+    })
+    .await;
+    let last = Reply::read(first.sender.send_request(count()).await.unwrap()).await;
+    assert!(last.status == 200 && last.header("connection") == "close");
+    assert_eq!(second.send_request(count()).await.unwrap().status(), 200);
+    eventually("HTTP/2 is closed too", async || second.is_closed()).await;
 }
