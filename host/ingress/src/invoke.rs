@@ -308,7 +308,12 @@ async fn invoke(
         record.admitted = Some(Duration::ZERO);
         slot
     } else {
-        match call.target().admit(call.hops == 0, call.answer_due).await {
+        let admitted = call.target().admit(call.hops == 0, call.answer_due);
+        // Boxed, so that the timer does not enlarge the future of every request.
+        let Ok(admitted) = Box::pin(tokio::time::timeout_at(call.answer_due.into(), admitted)).await else {
+            return record.finish(Err(CallError::refused(ErrorKind::Deadline, None)));
+        };
+        match admitted {
             Ok(slot) => {
                 record.admitted = Some(call.arrived.elapsed());
                 slot

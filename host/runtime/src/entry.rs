@@ -21,7 +21,7 @@ use crate::rollout::{CanaryCall, Split};
 use crate::snapshot::ActorState;
 use crate::snapshot::Snapshot;
 
-/// A waiting call is shed this long before its deadline, so that its caller learns that the call has not started.
+/// A waiting root call is shed this long before its deadline, so that its caller learns that the call has not started.
 const SHED_MARGIN: Duration = Duration::from_millis(20);
 
 /// Where a call comes from.
@@ -221,7 +221,9 @@ impl ActorState {
         let left = due.saturating_duration_since(Instant::now());
         let wait_max = match self.other_hosts() {
             Some(_) => left / 2,
-            None => left - SHED_MARGIN.min(left / 4),
+            None if is_root => left - SHED_MARGIN.min(left / 4),
+            // The timer of its deadline ends the wait of a nested call.
+            None => Duration::MAX,
         };
         admission.admit_within(is_root, wait_max).await
     }
