@@ -282,7 +282,7 @@ fn with_companions(action: Action, companions: &[Companion], record: &MigrationR
     awaited.map_or(action, Action::Wait)
 }
 
-/// The next action of a move by itself.
+/// Returns the next action of one move, without regard to other moves.
 fn next(record: &MigrationRecord, seen: &Observed) -> Action {
     let is_switched = seen.provider.as_ref() == Some(&record.to);
     match record.step {

@@ -109,6 +109,7 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &ARTIFACT_KEPT,
         &ARTIFACT_SIZE,
         &COMPONENT_LOADED,
+        &COMPONENT_PENDING,
         &POOL_SLOTS,
         &MEMORIES_WARM,
         &MEMORIES_WARM_SIZE,
