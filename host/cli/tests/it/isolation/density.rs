@@ -97,11 +97,11 @@ async fn component_that_fails_to_load_is_unavailable_until_it_is_repaired() {
     let wasm = files(&data, "artifacts", "wasm");
     fs::copy(&wasm[0], taken.path().join("kept")).unwrap();
     let code = files(&data, "aot", "cwasm");
+    let weft = again(data, &[]);
     wasm.iter()
         .chain(&code)
         .for_each(|path| fs::remove_file(path).unwrap());
 
-    let weft = again(data, &[]);
     assert_eq!(
         weft.get("/hello/plain").await.problem(),
         (503, "unavailable".to_owned())
@@ -132,6 +132,26 @@ async fn component_that_fails_to_load_is_unavailable_until_it_is_repaired() {
     };
     tokio::time::timeout(WAIT_MAX, mended).await.unwrap();
     assert!(!weft.cli(&["get", "conditions"]).await.contains("hello"));
+}
+
+#[tokio::test]
+async fn host_is_ready_although_it_cannot_compile_a_component_and_compiles_it_after_a_repair() {
+    let data = deployed(&[HELLO]);
+    let wasm = files(&data, "artifacts", "wasm").remove(0);
+    fs::remove_file(&wasm).unwrap();
+    fs::remove_dir_all(data.path().join("aot")).unwrap();
+
+    let weft = again(data, &[]);
+    assert_eq!(crate::support::get(weft.monitor, "/ready").await.status, 200);
+    assert_eq!(
+        weft.get("/hello/plain").await.problem(),
+        (503, "unavailable".to_owned())
+    );
+    weft.cli_until(&["get", "conditions"], "failed to read the component")
+        .await;
+
+    fs::copy(guest(HELLO), wasm).unwrap();
+    weft_servers::eventually("it serves", async || weft.get("/hello/plain").await.status == 200).await;
 }
 
 #[tokio::test]

@@ -202,7 +202,7 @@ mod slow {
     async fn host_without_its_machine_code_forwards_and_is_ready_when_it_has_compiled() {
         let mut site = Site::start(1, 1).await;
         site.lattice.deploy(&AppFile::new(&format!(
-            "apiVersion: weft/v1\nname: site\nactors: {{ web: {{ component: {} }} }}\nroutes: [{{ actor: web, path: /count }}]",
+            "apiVersion: weft/v1\nname: site\nactors: {{ web: {{ component: {} }} }}\nroutes: [{{ actor: web, path: /headers }}]",
             component(ECHO)
         ))).await;
         let data = site.lattice.hosts.remove(1).stop();
@@ -211,7 +211,7 @@ mod slow {
         let stalled = site.stall();
         let host = site.slow_worker("h2", data);
         host.wait_for_log(WAITS).await;
-        eventually("it forwards", async || host.get("/count").await.status == 200).await;
+        eventually("it forwards", async || host.get("/headers").await.status == 200).await;
         assert_eq!(readiness(&host).await, 503);
         assert_eq!(host.get("/unknown").await.problem(), (503, "starting".to_owned()));
 

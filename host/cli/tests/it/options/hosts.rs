@@ -44,7 +44,7 @@ async fn idle_timeout_ends_an_unused_connection_and_the_pause_limit_ends_a_stall
     let mut waiting = begin(&short_pause, "").await;
 
     assert_eq!(read_to_close(begin(&short_idle, "").await).await, "");
-    let used = begin(&short_idle, "GET /count HTTP/1.1\r\nhost: a\r\n\r\n").await;
+    let used = begin(&short_idle, "GET /headers HTTP/1.1\r\nhost: a\r\n\r\n").await;
     assert_has(&read_to_close(used).await, "HTTP/1.1 200");
 
     waiting.write_all(HALF.as_bytes()).await.unwrap();
@@ -223,7 +223,7 @@ routes: [{{ actor: web }}]
 #[tokio::test]
 async fn responses_end_their_connections_during_the_shutdown_delay() {
     let host = Weft::start(&[ECHO], &["--shutdown-delay=10m"]);
-    let count = || request("GET", "http://localhost/count").body(empty()).unwrap();
+    let count = || request("POST", "http://localhost/count").body(empty()).unwrap();
     let mut first = http1(host.http).await;
     let mut second = http2(host.http).await;
     let before = Reply::read(first.sender.send_request(count()).await.unwrap()).await;

@@ -56,6 +56,7 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         expected.insert(format!("reconcile > {host} open provider"));
         expected.insert(format!("reconcile > {host} load actor"));
     }
+    expected.extend(["h2", "h3"].map(|host| format!("reconcile > {host} prepare actor")));
     let exported = || -> BTreeSet<String> {
         let mut spans = collector.spans();
         spans.retain(|span| format!("{:032x}", span.trace_id) == TRACE);

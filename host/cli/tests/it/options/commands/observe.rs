@@ -202,7 +202,12 @@ async fn statistics_follow_their_view_order_filter_and_window() {
     ] {
         let printed = run(&host, &format!("top --window 1h --output json {flags}")).await;
         let printed: Value = serde_json::from_str(&printed).unwrap();
-        assert_eq!(fields(&printed["actors"], "name"), words(names), "{flags}");
+        let rows = printed["actors"].as_array().unwrap().iter();
+        assert_eq!(
+            Vec::from_iter(rows.flat_map(|row| row["name"].as_str())),
+            words(names),
+            "{flags}"
+        );
     }
     assert_has(&host.cli_fails(3, &words("top --once --window 2h")).await, "3600");
 
