@@ -4,6 +4,7 @@
 //! leadership. An actor or store that exists only on this host is first set up on another host, and is removed from
 //! this host once it is served there. Each step is a separate change, so an interrupted command can be run again.
 
+mod patience;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use weft_api::{
 use weft_compose::HostName;
 use weft_compose::placement::has_labels;
 
+use self::patience::Patience;
 use super::provider;
 use crate::client::admin::{AdminClient, Answer, HostArgs};
 use crate::failure::{Exit, Failure};
@@ -282,6 +284,7 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
         cordoned => cordoned?,
     };
     let started = Instant::now();
+    let mut patience = Patience::new(own.as_str());
     loop {
         let known: Actors = client.get_with_retries(&ops::LIST_ACTORS.request())?;
         let Conditions { conditions, .. } =
@@ -316,7 +319,7 @@ fn move_planned_actors(client: &AdminClient, own: &HostName, drained: &mut Drain
                 drained.actors.insert(name, hosts);
             }
         }
-        if is_final && known.index >= index || started.elapsed() >= START_MAX {
+        if is_final && known.index >= index || patience.has_ended(client)? {
             print_stderr(&format!("weft: {own} is cordoned until `weft uncordon {own}`"));
             drained.reasons.extend(waiting);
             return Ok(());
@@ -371,7 +374,7 @@ fn move_actors(
             }
             left.insert(to);
         }
-        wait_until_it_runs(client, &actor)?;
+        wait_until_it_runs(client, own, &actor)?;
         place(client, ops::DELETE_PLACEMENT, &actor, own)?;
         let left: Vec<_> = left.into_iter().collect();
         print_stderr(&format!("weft: {actor} runs on {}", left.join(", ")));
@@ -396,18 +399,18 @@ fn place(
     placed.read().map(drop)
 }
 
-fn wait_until_it_runs(client: &AdminClient, actor: &str) -> Result<(), Failure> {
+fn wait_until_it_runs(client: &AdminClient, own: &str, actor: &str) -> Result<(), Failure> {
     let request = ops::LIST_CONDITIONS.query(&ConditionQuery {
         name: Some(actor.to_string()),
         ..Default::default()
     });
-    let until = Instant::now() + START_MAX;
+    let mut patience = Patience::new(own);
     loop {
         let Conditions { conditions, .. } = client.send(&request)?;
         let Some(condition) = conditions.iter().find(|condition| condition.is_of_actor(actor)) else {
             return Ok(());
         };
-        if Instant::now() >= until {
+        if patience.has_ended(client)? {
             let text = format!(
                 "the drain is incomplete, because {actor} has not started on its new hosts ({}). It keeps running on \
                  this host: fix the cause, and run `weft drain` again",
