@@ -2,7 +2,8 @@
 //!
 //! An actor stays on a host as long as the host matches its rules. It moves only to even out its spread, never because
 //! of a preference or load. To add a host, the planner first picks the value of the spread label that has the fewest of
-//! the actor's hosts, then the host with the most preferred labels, and then the host with the fewest actors.
+//! the actor's hosts, then the host with the most preferred labels, and then the host with the fewest actors. For an actor
+//! that has run before, a host that has compiled in advance comes before a host with fewer actors.
 //!
 //! The regions of `near` count as required labels while they have a host for the actor. Otherwise they are ignored.
 
@@ -22,6 +23,19 @@ pub struct Host {
     pub labels: BTreeMap<String, String>,
     /// Whether it keeps and gets actors.
     pub state: HostState,
+    /// The machine code that it has.
+    pub compiled: Compiled,
+}
+
+/// How far a host has got with compiling since its start. The best successor sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Compiled {
+    /// It has compiled its actors and its [`takeovers`].
+    Takeovers,
+    /// It has compiled only its own actors.
+    OwnActors,
+    /// It is still compiling its own actors. An actor that has only such hosts gets one more host meanwhile.
+    Nothing,
 }
 
 /// Whether a host keeps and gets actors.
@@ -157,7 +171,13 @@ fn plan_with_load(
             .entry((rules, regions.clone()))
             .or_insert_with(|| Pool::new(&hosts, rules, regions));
         before.iter().for_each(|host| load[*host] -= 1);
-        let mut chosen = pool.choose(before, &load, only_add);
+        let is_starting = |host: &usize| hosts[*host].1.compiled == Compiled::Nothing;
+        let keeps_hosts = only_add || before.iter().any(is_starting);
+        let mut chosen = pool.choose(wanted.current.map(|_| &before[..]), &load, keeps_hosts);
+        if chosen.len() < HOSTS_MAX && chosen.iter().all(is_starting) {
+            chosen.extend(pool.substitute(&chosen, &load));
+        }
+
         let unmet = (chosen.len() < rules.hosts.unwrap_or(1)).then(|| pool.explain(&chosen));
         // A suspect host may be dead, so an actor that has only suspect hosts also stays on its drained hosts.
         if chosen
@@ -278,11 +298,26 @@ impl<'a> Pool<'a> {
         self.fits[host].unwrap_or_default()
     }
 
-    /// Chooses the hosts of an actor that currently runs on `before`. `load` counts the other actors on each host.
-    fn choose(&self, before: &[usize], load: &[usize], only_add: bool) -> BTreeSet<usize> {
+    /// The host that would replace one of the `starting` hosts, and has therefore compiled the actor.
+    fn substitute(&self, starting: &BTreeSet<usize>, load: &[usize]) -> Option<usize> {
+        let candidates = self.domains.iter().flatten().copied();
+        let prepared = candidates.filter(|host| self.hosts[*host].1.compiled == Compiled::Takeovers);
+
+        prepared.min_by_key(|host| {
+            let fit = self.fit(*host);
+            let in_domain = starting
+                .iter()
+                .skip(1)
+                .filter(|other| self.fit(**other).domain == fit.domain);
+            (in_domain.count(), Reverse(fit.preferred), load[*host], *host)
+        })
+    }
+
+    /// Chooses the hosts of an actor that runs on `before`, unless it is new. `load` counts the other actors on each host.
+    fn choose(&self, before: Option<&[usize]>, load: &[usize], only_add: bool) -> BTreeSet<usize> {
         let stays =
             |host: &usize| self.fits[*host].is_some() && self.hosts[*host].1.state != HostState::Drained;
-        let mut chosen: BTreeSet<usize> = before.iter().copied().filter(stays).collect();
+        let mut chosen: BTreeSet<usize> = before.into_iter().flatten().copied().filter(stays).collect();
         let Some(count) = self.rules.hosts else {
             for host in self.domains.iter().flatten() {
                 if chosen.len() < HOSTS_MAX {
@@ -319,7 +354,12 @@ impl<'a> Pool<'a> {
             let free = open
                 .flat_map(|(hosts, _)| hosts)
                 .filter(|host| !chosen.contains(host));
-            let Some(best) = free.copied().min_by_key(rank) else {
+            let best = free.copied().min_by_key(|host| {
+                let (in_domain, preferred, load, host) = rank(host);
+                let compiled = before.map(|_| self.hosts[host].1.compiled);
+                (in_domain, preferred, compiled, load, host)
+            });
+            let Some(best) = best else {
                 return chosen;
             };
             chosen.insert(best);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use weft_compose::placement::planner::{Host, HostState, Wanted, is_mass_failure, plan, takeovers};
+use weft_compose::placement::planner::{Compiled, Host, HostState, Wanted, is_mass_failure, plan, takeovers};
 use weft_compose::placement::{Placement, has_labels};
 use weft_compose::{ActorName, HostName};
 
@@ -65,6 +65,7 @@ fn ready(text: &str) -> Host {
     Host {
         labels: labels(text),
         state: HostState::Ready,
+        compiled: Compiled::Takeovers,
     }
 }
 
@@ -252,6 +253,7 @@ fn actor_runs_in_the_regions_of_its_provider_while_they_have_a_host_for_it() {
                 Host {
                     labels: [("region".to_owned(), name[..2].to_owned())].into(),
                     state,
+                    compiled: Compiled::Takeovers,
                 },
             )
         });
@@ -269,6 +271,49 @@ fn actor_runs_in_the_regions_of_its_provider_while_they_have_a_host_for_it() {
             Vec::from_iter(chosen.iter().map(HostName::as_str)).join(" "),
             expected,
             "{regions} {count:?} {state_of_us}"
+        );
+    }
+}
+
+#[test]
+fn actor_moves_to_a_host_with_its_machine_code_and_has_a_substitute_while_its_host_starts() {
+    use Compiled::{Nothing, OwnActors, Takeovers};
+    const LOST: usize = 9;
+
+    let actor = "default/shop/web".parse().unwrap();
+    let placement = Placement {
+        hosts: Some(1),
+        ..Placement::default()
+    };
+    let cases: [([Compiled; 3], &[usize], &[usize]); 6] = [
+        ([OwnActors, Takeovers, Takeovers], &[LOST], &[1]),
+        ([Nothing, OwnActors, Nothing], &[LOST], &[1]),
+        ([Nothing, OwnActors, Takeovers], &[0], &[0, 2]),
+        ([Nothing, Takeovers, Takeovers], &[0, 2], &[0, 2]),
+        ([OwnActors, Takeovers, Takeovers], &[0, 2], &[0]),
+        ([Nothing, Nothing, OwnActors], &[0], &[0]),
+    ];
+
+    for (compiled, before, expected) in cases {
+        let hosts = compiled.map(|compiled| Host {
+            compiled,
+            ..ready("zone=x")
+        });
+        let hosts = (0..).map(name).zip(hosts).collect();
+        let [before, expected] =
+            [before, expected].map(|hosts| BTreeSet::from_iter(hosts.iter().copied().map(name)));
+        let wanted = Wanted {
+            actor: &actor,
+            placement: &placement,
+            regions: Vec::new(),
+            current: Some((&before, None)),
+        };
+
+        let choice = plan(&hosts, &[wanted], false).pop();
+        assert_eq!(
+            choice.map_or(before, |choice| choice.hosts),
+            expected,
+            "{compiled:?}"
         );
     }
 }

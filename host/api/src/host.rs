@@ -91,6 +91,9 @@ pub struct Seen {
     /// for a takeover or a rollback.
     #[serde(default)]
     pub pending_components: u64,
+    /// Only in `/v1/hosts`: whether the host is not ready yet, because it compiles the actors with which it has started.
+    #[serde(default)]
+    pub starting: bool,
 }
 
 /// A host's membership in a lattice.

@@ -158,7 +158,7 @@ impl Deployer {
             self.progress.clone(),
             read.map(|(_, index)| index.of_store()).unwrap_or_default(),
         );
-        let reconciled = progress.wait_for(|progress| progress.rounds > 0 && progress.reconciled >= index);
+        let reconciled = progress.wait_for(|progress| progress.has_started && progress.reconciled >= index);
         let desired = reconciled.await.map(|progress| progress.desired.clone());
         if let (Some(mesh), Ok(desired)) = (&self.mesh, desired) {
             mesh.wait_for_hosts_of(&desired).await;

@@ -20,6 +20,8 @@ use crate::desired::Desired;
 pub struct Progress {
     /// The number of completed rounds.
     pub rounds: u64,
+    /// Whether the actors of the first round are loaded or have failed. No index waits for them.
+    pub has_started: bool,
     /// The index of the control store that the last round reconciled (see [`Index::of_store`]). A failure becomes a
     /// condition and does not hold this index back, so a host is ready once it serves everything else. The index waits
     /// for the compilation of a deployed actor, although later changes take effect meanwhile.

@@ -281,7 +281,11 @@ impl Reconciler {
         let before = self.swap_snapshot(&desired, &mut found);
 
         self.start_probes(&desired).await;
-        let listeners = triggers::listeners(&desired, &self.actors, &self.stores, &mut found);
+        let mut listeners = triggers::listeners(&desired, &self.actors, &self.stores, &mut found);
+        // Other hosts take this host's share of the events, and a callee of a listener may not run anywhere yet.
+        if self.actors.is_starting() {
+            listeners.clear();
+        }
         for (key, reason) in self.triggers.apply(listeners, &before).await {
             found.extend(
                 desired
@@ -380,6 +384,7 @@ impl Reconciler {
 
         self.parts.progress.send_replace(Progress {
             rounds: before.rounds + 1,
+            has_started: !self.actors.is_starting(),
             reconciled: index,
             applied: if has_applied_moves { index } else { before.applied },
             conditions: self.conditions(found),

@@ -177,6 +177,8 @@ pub struct RemoteHost {
     pub controller: bool,
     /// Whether the host has applied the deployed state. Until then, it runs no actors.
     pub serves: bool,
+    /// Whether the host reports that it is starting, and so listens to no triggers.
+    pub is_starting: bool,
 }
 
 impl HostGroup {
@@ -195,7 +197,10 @@ impl HostGroup {
     }
 
     fn refresh(&self, view: &Option<View>) {
-        let names = view.iter().flat_map(|view| self.in_view(view));
+        let names = view
+            .iter()
+            .flat_map(|view| self.in_view(view))
+            .filter(|host| !host.is_starting);
         let names = names.map(|neighbour| neighbour.name.clone()).collect();
         self.names.store(Arc::new(names));
         self.reach

@@ -156,13 +156,23 @@ impl Host {
             data,
         };
         if let Err(error) = host
-            .deploy_all(config.deployments, config.purpose, plane.progress)
+            .deploy_all(config.deployments, config.purpose, plane.progress.clone())
             .await
         {
             host.drain().await;
             return Err(error);
         }
         clients.serve(&host.status.ingress, &host.shutdown);
+        // No other host could take the calls of schedules, or of a client that waits for the start.
+        if host.status.mesh.is_none() {
+            drop(
+                plane
+                    .progress
+                    .clone()
+                    .wait_for(|progress| progress.has_started)
+                    .await,
+            );
+        }
         host.serve_as_controller().await;
         for advice in &host.status.engine().report().advice {
             tracing::info!("{advice}");

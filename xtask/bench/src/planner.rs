@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use wasmtime::{Result, ensure};
 use weft_compose::placement::Placement;
-use weft_compose::placement::planner::{Host, HostState, Wanted, plan};
+use weft_compose::placement::planner::{Compiled, Host, HostState, Wanted, plan};
 use weft_compose::{ActorName, HostName};
 
 const HOSTS: usize = 1_000;
@@ -23,6 +23,7 @@ pub(crate) fn measure(rounds: usize) -> Result<Value> {
             Host {
                 labels,
                 state: HostState::Ready,
+                compiled: Compiled::Takeovers,
             },
         );
     }

@@ -57,9 +57,11 @@ impl Deployer {
             }
         };
 
+        // A host that is not ready gets no requests, and its compiler may be busy for minutes.
         let members = mesh.members();
         let mut others: HashSet<HostName> = members
             .iter()
+            .filter(|member| !member.details.compiles_at_start())
             .filter_map(|member| member.host.name.parse().ok())
             .collect();
         others.remove(mesh.name());

@@ -158,6 +158,7 @@ mod tests {
                 },
                 controller: false,
                 serves: true,
+                is_starting: false,
             };
             let mut member = Member::alive(host, Details::default());
             member.standing = (*standing)?;

@@ -222,6 +222,14 @@ impl Leader {
     /// the new placement may fix the problem.
     fn without_host<'d>(&self, desired: &'d Desired, app: &AppName) -> Option<&'d ActorName> {
         let mesh = self.mesh.as_ref()?;
+        let members = mesh.members();
+        let can_probe = |host: &HostName| {
+            let mut runs = members
+                .iter()
+                .filter(|member| member.host.name == host.as_str() && member.is_available());
+            mesh.homes().is_available(host) && !runs.any(|member| member.details.compiles_at_start())
+        };
+
         let mut actors = desired.canaries.get(app)?.actors.iter();
         let (name, _) = actors.find(|(name, (record, _))| {
             desired
@@ -231,18 +239,18 @@ impl Leader {
                 && desired
                     .placements
                     .get(*name)
-                    .is_some_and(|hosts| !hosts.iter().any(|host| mesh.homes().is_available(host)))
+                    .is_some_and(|hosts| !hosts.iter().any(can_probe))
         })?;
         Some(name)
     }
 
-    /// The other hosts' responses, or `None` while this host cannot trust its member list.
+    /// The responses of the other hosts that have started, or `None` while this host cannot trust its member list.
     async fn ask_others(&self) -> Option<Vec<(HostName, Option<Rollouts>)>> {
         let Some(mesh) = &self.mesh else {
             return Some(Vec::new());
         };
         let mut others = mesh.serving_hosts()?;
-        others.remove(mesh.name());
+        others.retain(|name, member| name != mesh.name() && !member.details.compiles_at_start());
         let asked = stream::iter(others.into_keys()).map(|host| async move {
             let answer = mesh
                 .ask(

@@ -174,6 +174,7 @@ mod tests {
             },
             controller: name == "c",
             serves: true,
+            is_starting: false,
         };
         let hosts = [
             host("c", "us"),

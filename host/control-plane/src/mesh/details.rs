@@ -81,6 +81,13 @@ pub struct Details {
     /// The number of components that it has yet to fetch and compile. Versions up to 0.4 do not report it.
     #[serde(default)]
     pub pending_components: usize,
+    /// The applied index of a host that has not loaded the actors of its start. Such a host sends 0 as `applied`, which keeps
+    /// the calls of versions up to 0.4 away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starting_at: Option<u64>,
+    /// Whether it has yet to compile, for the first time since its start, the actors that it would take over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_takeovers: bool,
 }
 
 /// A store whose identity differs from its record.
@@ -95,6 +102,11 @@ pub struct UnrecordedStore {
 }
 
 impl Details {
+    /// Whether the host has applied the records, but is not ready because it compiles its actors.
+    pub fn compiles_at_start(&self) -> bool {
+        self.starting_at > Some(0)
+    }
+
     /// Leaves out reports of stores until the details fit into a heartbeat. They follow when the first ones are recorded.
     pub(super) fn shortened(mut self) -> Self {
         while self.to_bytes().len() > DETAILS_LEN_MAX && self.unrecorded_stores.pop().is_some() {}

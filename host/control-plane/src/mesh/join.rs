@@ -370,7 +370,13 @@ impl Mesh {
             http: links.http.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::build::commit(),
-            applied: progress.applied.0,
+            applied: if progress.has_started {
+                progress.applied.0
+            } else {
+                0
+            },
+            starting_at: (!progress.has_started).then_some(progress.applied.0),
+            lacks_takeovers: !links.components.has_ended_backlog(),
             conditions: progress.all_conditions().len(),
             store: Some(position.store).filter(|store| !store.is_empty()),
             refuses: self.records().refused(),
@@ -520,7 +526,8 @@ impl Participant {
             .filter_map(|member| Some((&member.host.address, member.suspect_since?)))
             .collect();
         let members = self.joined.membership.members().into_iter().map(|member| {
-            let details = Details::of(&member.details, member.address.host());
+            let mut details = Details::of(&member.details, member.address.host());
+            details.applied = details.starting_at.unwrap_or(details.applied);
             let since = || {
                 suspects
                     .get(&member.address)
@@ -537,7 +544,8 @@ impl Participant {
                         ..locality_of(&details.labels)
                     },
                     controller: member.controller && !details.is_former_controller,
-                    serves: details.applied > 0,
+                    serves: details.applied > 0 && details.starting_at.is_none(),
+                    is_starting: details.starting_at.is_some(),
                 },
                 standing: member.standing,
                 details,

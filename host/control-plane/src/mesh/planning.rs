@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use weft_compose::placement::Placement;
-use weft_compose::placement::planner::{Host, HostState, Wanted};
+use weft_compose::placement::planner::{Compiled, Host, HostState, Wanted};
 use weft_compose::{ActorName, HostName};
 use weft_lattice::envelope::Standing;
 
@@ -24,11 +24,17 @@ pub(crate) fn hosts_to_plan(
             None if member.standing == Standing::Alive => HostState::Ready,
             None => HostState::Suspect,
         };
+        let compiled = match &member.details {
+            details if details.compiles_at_start() => Compiled::Nothing,
+            details if details.lacks_takeovers => Compiled::OwnActors,
+            _ => Compiled::Takeovers,
+        };
         (
             name.clone(),
             Host {
                 labels: member.details.labels.clone(),
                 state,
+                compiled,
             },
         )
     });

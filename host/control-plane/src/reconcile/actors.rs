@@ -29,7 +29,7 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::artifact::Components;
 use weft_runtime::instance::idle::ReusableSlots;
 
-use self::loads::Loads;
+use self::loads::{Holds, Loads};
 pub(super) use self::placing::Hosts;
 use self::placing::PlacementTracker;
 use self::rollouts::Rollouts;
@@ -98,6 +98,11 @@ impl LoadedActors {
         self.loads.holds_at()
     }
 
+    /// Whether this host is still compiling the actors with which it has started.
+    pub(super) fn is_starting(&self) -> bool {
+        self.loads.is_starting()
+    }
+
     /// Waits until an actor's calls may go to other hosts, or until an actor or a revision may be loaded or unloaded.
     pub(super) async fn changed(&mut self, applied: &Desired) {
         let is_displaced = |actor: &&ActorName| !self.is_placed(applied, actor);
@@ -119,6 +124,7 @@ impl LoadedActors {
     ) {
         let reserves = desired.apps.iter().map(|(name, app)| (name.clone(), app.reserve));
         self.invoker.slots.reserve(&reserves.collect());
+        let was_starting = self.is_starting();
         self.loads.begin_round();
 
         for (name, record) in &desired.actors {
@@ -135,9 +141,17 @@ impl LoadedActors {
                 continue;
             }
 
-            // Other hosts serve an actor that only moves here, so only a deploy or the host's start waits for the compiler.
-            let holds_at = (applied.actors.get(name) != Some(record)).then(|| applied.index.of_store());
-            let Poll::Ready(loaded) = self.load_if_prepared(record, desired, holds_at).await else {
+            // Other hosts serve an actor that only moves here, and they serve a deploy while this host is not ready.
+            let holds = if self.loads.is_first_round() {
+                Holds::Start
+            } else if applied.actors.get(name) == Some(record)
+                || was_starting && self.is_served_without_this_host(name, desired)
+            {
+                Holds::Nothing
+            } else {
+                Holds::ChangesAfter(applied.index.of_store())
+            };
+            let Poll::Ready(loaded) = self.load_if_prepared(record, desired, holds).await else {
                 // Forwarding keeps the calls in one revision. Without another host, the running revision stays in use.
                 if self.current.contains_key(name) && self.runs_elsewhere(name, self.loads.holds_at()) {
                     self.current.remove(name);
@@ -206,10 +220,21 @@ impl LoadedActors {
             let name = member.host.name.as_str();
             name != mesh.name().as_str()
                 && member.is_available()
+                && member.host.serves
                 && member.details.applied > index.unwrap_or_default().0
                 && hosts
                     .as_ref()
                     .is_none_or(|hosts| hosts.iter().any(|host| host.as_str() == name))
+        })
+    }
+
+    /// Whether an actor is placed on another host that has started.
+    fn is_served_without_this_host(&self, actor: &ActorName, desired: &Desired) -> bool {
+        self.mesh.as_ref().is_some_and(|mesh| {
+            let mut hosts = mesh.serving_hosts().into_iter().flatten();
+            hosts.any(|(name, member)| {
+                name != *mesh.name() && member.host.serves && desired.is_placed(actor, &name)
+            })
         })
     }
 
@@ -226,16 +251,21 @@ impl LoadedActors {
         let Some((record, _)) = canary.and_then(|canary| canary.actors.get(actor)) else {
             return false;
         };
-        self.runs_elsewhere(actor, None) && self.loads.poll(record, desired, None).await.is_pending()
+        self.runs_elsewhere(actor, None)
+            && self
+                .loads
+                .poll(record, desired, Holds::Nothing)
+                .await
+                .is_pending()
     }
 
     async fn load_if_prepared(
         &mut self,
         record: &ActorRecord,
         desired: &Desired,
-        holds_at: Option<Index>,
+        holds: Holds,
     ) -> Poll<Result<Actor, String>> {
-        ready!(self.loads.poll(record, desired, holds_at).await)?;
+        ready!(self.loads.poll(record, desired, holds).await)?;
         Poll::Ready(self.load(record).await)
     }
 

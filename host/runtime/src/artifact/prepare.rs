@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -51,6 +51,7 @@ pub(super) struct Preparations {
     turn: tokio::sync::Mutex<()>,
     /// The number of components that wait to be compiled in the background.
     backlog: AtomicUsize,
+    has_ended_backlog: AtomicBool,
 }
 
 impl Components {
@@ -153,6 +154,16 @@ impl Components {
     /// Reports how many components remain to be prepared in the background.
     pub fn set_backlog(&self, len: usize) {
         self.preparations.backlog.store(len, Relaxed);
+    }
+
+    /// Reports that everything in the backlog has been tried.
+    pub fn end_backlog(&self) {
+        self.preparations.has_ended_backlog.store(true, Relaxed);
+    }
+
+    /// Whether [`Self::end_backlog`] has been called since this host started.
+    pub fn has_ended_backlog(&self) -> bool {
+        self.preparations.has_ended_backlog.load(Relaxed)
     }
 
     /// The number of components that this host has yet to prepare, including the backlog.

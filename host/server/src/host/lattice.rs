@@ -186,7 +186,7 @@ async fn until_caught_up(
     };
     // Both senders live as long as the host.
     // Not `applied`: a migration's step that fails here must not keep the host from serving everything else.
-    let reconciled =
-        progress.wait_for(|progress| progress.rounds > 0 && progress.reconciled >= index.unwrap_or_default());
+    let reconciled = progress
+        .wait_for(|progress| progress.has_started && progress.reconciled >= index.unwrap_or_default());
     let _ = reconciled.await;
 }

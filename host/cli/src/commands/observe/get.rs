@@ -573,6 +573,7 @@ const HOSTS: &[Column<Host>] = &[
     }),
     ("STATE", |host| match &host.seen {
         Some(Seen { standing, .. }) if standing != "alive" => text(standing),
+        Some(Seen { starting: true, .. }) if host.state == "ready" => "starting".to_owned(),
         Some(Seen { cordoned: true, .. }) if host.state == "ready" => "cordoned".to_owned(),
         _ => text(&host.state),
     }),

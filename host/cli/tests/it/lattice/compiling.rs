@@ -144,6 +144,58 @@ mod slow {
         }
     }
 
+    fn other_app(guest: &str, rest: &str) -> AppFile {
+        AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: other\nactors: {{ more: {{ component: {} }} }}\nroutes: [{{ actor: more, path: /other }}]\n{rest}",
+            component(guest)
+        ))
+    }
+
+    /// Starts `h2`, which runs the actor, and `h3`, which has compiled it.
+    async fn site_with_successor() -> Site {
+        let site = Site::start(2, 1).await;
+        eventually("the successor has compiled", async || {
+            compiled_len(&site.lattice.hosts[2]) == 1
+        })
+        .await;
+        site
+    }
+
+    #[tokio::test]
+    async fn new_host_is_no_successor_until_it_has_compiled() {
+        let mut site = site_with_successor().await;
+        let _stalled = site.stall();
+        let new = site.slow_worker("a-new-host", folder());
+        new.wait_for_log(WAITS).await;
+        site.lattice.hosts[0]
+            .cli_until(&["get", "hosts"], "a-new-host")
+            .await;
+
+        let mut old = site.lattice.hosts.remove(1);
+        let stop = async {
+            old.signal("TERM");
+            eventually("the old host has stopped", async || old.has_exited()).await;
+        };
+        assert_all_ok(&under_requests(&site.lattice.hosts, "/", stop).await.1);
+        assert!(runs(&site.lattice.hosts[1]));
+    }
+
+    #[tokio::test]
+    async fn successor_serves_while_a_host_that_has_returned_compiles() {
+        let mut site = site_with_successor().await;
+        let _stalled = site.stall();
+        let old = site.lattice.hosts.remove(1);
+        let data = old.data.clone();
+        old.kill();
+        std::fs::remove_dir_all(data.path().join("aot")).unwrap();
+
+        let _returned = site.slow_worker("h2", data);
+        eventually("the successor serves", async || {
+            site.lattice.hosts[0].get("/").await.status == 200
+        })
+        .await;
+    }
+
     #[tokio::test]
     async fn stopping_hosts_wait_for_a_successor_that_compiles() {
         let mut site = Site::start(2, 2).await;
@@ -214,6 +266,14 @@ mod slow {
         eventually("it forwards", async || host.get("/headers").await.status == 200).await;
         assert_eq!(readiness(&host).await, 503);
         assert_eq!(host.get("/unknown").await.problem(), (503, "starting".to_owned()));
+
+        let first = &site.lattice.hosts[0];
+        first.cli_until(&["get", "hosts", "h2"], "starting").await;
+        for (guest, rollout) in [(HELLO, ""), (FAULT, ""), (ECHO, "rollout: {}")] {
+            first.cli(&["deploy", &other_app(guest, rollout).arg()]).await;
+        }
+        first.cli(&["rollback", "other"]).await;
+        assert_eq!(readiness(&host).await, 503);
 
         drop(stalled);
         eventually("it is ready", async || readiness(&host).await == 200).await;

@@ -1,7 +1,7 @@
 //! Follows the preparations that the actors of this host wait for, so that no round waits for a compiler.
 //!
 //! A round asks for each actor whether it is prepared. If not, the round goes on without the actor, and the end of the preparation
-//! starts another round. A host without a lattice has nowhere to send the actor's calls, so its round waits.
+//! starts another round. A host without a lattice has nowhere to send the actor's calls, so its rounds wait, except the first.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ pub(super) struct Loads {
     host: Option<HostName>,
     earlier: HashMap<Needs, Load>,
     round: Round,
+    is_first_round: bool,
 }
 
 #[derive(Default)]
@@ -46,6 +47,17 @@ struct Load {
     failure: Option<String>,
     /// The last index that counts as applied until the preparation ends.
     holds_at: Option<Index>,
+    holds_start: bool,
+}
+
+/// The part of the host's progress that waits for a preparation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holds {
+    Nothing,
+    /// The host is not ready meanwhile.
+    Start,
+    /// The changes after this index do not count as applied meanwhile.
+    ChangesAfter(Index),
 }
 
 impl Loads {
@@ -55,25 +67,26 @@ impl Loads {
             host,
             earlier: HashMap::new(),
             round: Round::default(),
+            is_first_round: true,
         }
     }
 
     /// Forgets the preparations that this round has not asked for.
     pub(super) fn end_round(&mut self) {
         self.earlier.clear();
+        self.is_first_round = false;
     }
 
     pub(super) fn begin_round(&mut self) {
         self.earlier = std::mem::take(&mut self.round).loads;
     }
 
-    /// Returns whether `record` can be loaded, and starts to prepare it if not. With `holds_at`, later changes do not count as
-    /// applied meanwhile.
+    /// Returns whether `record` can be loaded, and starts to prepare it if not.
     pub(super) async fn poll(
         &mut self,
         record: &ActorRecord,
         desired: &Desired,
-        holds_at: Option<Index>,
+        holds: Holds,
     ) -> Poll<Result<(), String>> {
         let needs = self.components.needs(record)?;
         let mut load = match self.round.loads.remove(&needs) {
@@ -84,7 +97,11 @@ impl Loads {
             },
         };
 
-        load.holds_at = load.holds_at.or(holds_at);
+        load.holds_start |= holds == Holds::Start;
+        if let Holds::ChangesAfter(index) = holds {
+            load.holds_at.get_or_insert(index);
+        }
+
         let polled = match (&load.outcome, &load.failure) {
             (Some(Ok(_)), _) => Poll::Ready(Ok(())),
             (Some(Err(reason)), _) | (None, Some(reason)) => Poll::Ready(Err(reason.clone())),
@@ -120,15 +137,16 @@ impl Loads {
             .wait_until
             .get_or_insert_with(|| Instant::now() + ROUND_WAIT);
         let outcome = match self.host {
-            None => Some(preparation.clone().await),
-            Some(_) if Instant::now() < until => timeout_at(until, preparation.clone()).await.ok(),
-            Some(_) => None,
+            None if !self.is_first_round => Some(preparation.clone().await),
+            _ if Instant::now() < until => timeout_at(until, preparation.clone()).await.ok(),
+            _ => None,
         };
         Some(Load {
             preparation,
             outcome,
             failure,
             holds_at: None,
+            holds_start: false,
         })
     }
 
@@ -152,6 +170,15 @@ impl Loads {
     /// The last index whose actors are loaded or have failed, if a later change is still being compiled.
     pub(super) fn holds_at(&self) -> Option<Index> {
         self.running().filter_map(|load| load.holds_at).min()
+    }
+
+    pub(super) fn is_first_round(&self) -> bool {
+        self.is_first_round
+    }
+
+    /// Whether an actor of the first round is still being prepared.
+    pub(super) fn is_starting(&self) -> bool {
+        self.running().any(|load| load.holds_start)
     }
 
     /// Waits until a running preparation ends.

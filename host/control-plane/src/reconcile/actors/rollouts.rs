@@ -21,6 +21,7 @@ use weft_runtime::actor::Actor;
 use weft_runtime::snapshot::Snapshot;
 
 use super::LoadedActors;
+use super::loads::Holds;
 use super::placing::Hosts;
 use super::probes::probe;
 use super::servers::NewServers;
@@ -258,7 +259,10 @@ impl LoadedActors {
                 if !self.current.contains_key(name) && !self.is_placed(desired, name) {
                     actor.loaded = None;
                 } else if actor.loaded.is_none() {
-                    match self.load_if_prepared(&actor.record, desired, None).await {
+                    match self
+                        .load_if_prepared(&actor.record, desired, Holds::Nothing)
+                        .await
+                    {
                         Poll::Pending => {
                             running.is_loaded = false;
                             running.probes = None;

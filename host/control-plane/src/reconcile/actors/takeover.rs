@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::Backoff;
-use weft_compose::placement::planner::{self, Host, HostState};
+use weft_compose::placement::planner::{self, Compiled, Host, HostState};
 use weft_compose::{ActorRecord, HostName};
 use weft_lattice::control::Index;
 use weft_lattice::timer::Timer;
@@ -84,11 +84,17 @@ impl Takeover {
 
     /// Returns `None` while this host cannot see the others, or compiles an actor that is needed now.
     fn situation(&self) -> Option<Situation> {
-        let desired = self.progress.borrow().desired.clone();
+        let desired = Some(self.progress.borrow())
+            .filter(|progress| progress.has_started)?
+            .desired
+            .clone();
         let mut hosts = hosts_to_plan(&self.mesh.serving_hosts()?, &desired);
-        // A missed heartbeat must not make other hosts compile.
-        for host in hosts.values_mut().filter(|host| host.state == HostState::Suspect) {
-            host.state = HostState::Ready;
+        // A passing state of one host must not make other hosts compile.
+        for host in hosts.values_mut() {
+            host.compiled = Compiled::Takeovers;
+            if host.state == HostState::Suspect {
+                host.state = HostState::Ready;
+            }
         }
 
         let index = desired.index;
@@ -144,6 +150,8 @@ impl Takeover {
             }
             self.components.set_backlog(backlog);
         }
+
+        self.components.end_backlog();
         true
     }
 

@@ -129,6 +129,7 @@ impl ScriptedLattice {
                 place: Default::default(),
                 controller: details.name == "a",
                 serves: true,
+                is_starting: false,
             };
             Member::alive(
                 host,
