@@ -103,7 +103,10 @@ async fn only_the_successor_compiles_an_actor_before_its_host_is_killed() {
 mod slow {
     use std::time::Duration;
 
+    use weft_servers::{Process, free_port};
+
     use super::*;
+    use crate::support::{command, try_get};
 
     /// Outlasts the time for which a host keeps an actor that has moved.
     async fn outlast_grace() {
@@ -184,14 +187,51 @@ mod slow {
     async fn successor_serves_while_a_host_that_has_returned_compiles() {
         let mut site = site_with_successor().await;
         let _stalled = site.stall();
-        let old = site.lattice.hosts.remove(1);
-        let data = old.data.clone();
-        old.kill();
+        let data = site.lattice.hosts.remove(1).kill();
         std::fs::remove_dir_all(data.path().join("aot")).unwrap();
 
         let _returned = site.slow_worker("h2", data);
         eventually("the successor serves", async || {
             site.lattice.hosts[0].get("/").await.status == 200
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn single_host_serves_its_other_apps_while_it_compiles_at_its_start() {
+        let site = AppFile::new(&format!(
+            "apiVersion: weft/v1\nname: site\nactors: {{ web: {{ component: {} }} }}\nroutes: [{{ actor: web }}]",
+            component(HELLO)
+        ));
+        let host = Weft::app(&site, &[]);
+        host.cli(&["deploy", &other_app(ECHO, "").arg()]).await;
+        let digest = host.api("/v1/actors?name=more")["actors"][0]["component"].take();
+        let file = format!("{}.cwasm", digest.as_str().unwrap().trim_start_matches("sha256:"));
+
+        let data = host.stop();
+        let cache = folder();
+        let stalled = StalledCompiler::of(cache.path(), data.path());
+        for engine in std::fs::read_dir(data.path().join("aot")).unwrap() {
+            std::fs::remove_file(engine.unwrap().path().join(&file)).unwrap();
+        }
+
+        let [http, monitor] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let mut up = command();
+        up.args(["up", "--http", &http, "--monitor", &monitor, "--data"])
+            .arg(data.path());
+        let _host = Process::start(up.env("WEFT_CACHE_DIR", cache.path()));
+        let status = async |address: &str, path| Some(try_get(address.parse().unwrap(), path).await?.status);
+
+        eventually("the first app is served", async || {
+            status(&http, "/").await == Some(200)
+        })
+        .await;
+        assert_eq!(status(&http, "/other").await, Some(503));
+        assert_eq!(status(&monitor, "/ready").await, Some(503));
+
+        drop(stalled);
+        eventually("it is ready", async || {
+            status(&monitor, "/ready").await == Some(200)
         })
         .await;
     }
@@ -269,7 +309,11 @@ mod slow {
 
         let first = &site.lattice.hosts[0];
         first.cli_until(&["get", "hosts", "h2"], "starting").await;
-        for (guest, rollout) in [(HELLO, ""), (FAULT, ""), (ECHO, "rollout: {}")] {
+        for (guest, rollout) in [
+            (HELLO, ""),
+            (FAULT, ""),
+            (ECHO, "rollout: { steps: [50%], each: 1s }"),
+        ] {
             first.cli(&["deploy", &other_app(guest, rollout).arg()]).await;
         }
         first.cli(&["rollback", "other"]).await;

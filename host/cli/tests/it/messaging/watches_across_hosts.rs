@@ -97,7 +97,30 @@ async fn change_in_redis_is_handled_by_one_of_the_hosts_that_run_the_watcher() {
 }
 
 mod slow {
+    use weft_servers::StalledCompiler;
+
     use super::*;
+    use crate::support::Weft;
+
+    #[tokio::test]
+    async fn host_that_compiles_at_its_start_gets_no_share_of_the_keys() {
+        let server = Redis::start();
+        let lattice = Lattice::of(1).await;
+        lattice
+            .deploy(&watched(&format!("redis, config: {{ url: '{}' }}", server.url())))
+            .await;
+
+        let [cache, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let _stalled = StalledCompiler::of(cache.path(), lattice.hosts[0].data.path());
+        let env = [("WEFT_CACHE_DIR", cache.path().to_str().unwrap())];
+        let _starting = Weft::host_with(&lattice.nats.url(), "h2", &[], &env, data.into());
+        lattice.hosts[0].cli_until(&["get", "hosts"], "starting").await;
+
+        for key in (0..20).map(|n| format!("k{n}")) {
+            lattice.set(0, &key).await;
+            lattice.wait_until_told(&key, "1").await;
+        }
+    }
 
     #[tokio::test]
     async fn change_in_one_hosts_store_is_handled_by_one_of_the_hosts_of_the_watcher() {
