@@ -229,7 +229,7 @@ async fn responses_end_their_connections_during_the_shutdown_delay() {
     let before = Reply::read(first.sender.send_request(count()).await.unwrap()).await;
     assert_eq!(before.status, 200);
 
-    host.signal("TERM");
+    host.signal("-TERM");
     eventually("the host is leaving", async || {
         get(host.monitor, "/ready").await.status == 503
     })
