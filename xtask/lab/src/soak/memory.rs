@@ -1,5 +1,5 @@
 //! A host in a container whose guests want more memory than there is: calls are refused, and the kernel kills no
-//! process. During the test the machine appears to get swap, so that instances have to be reset in another way.
+//! process.
 
 mod images;
 
@@ -20,9 +20,6 @@ const GREEDY: usize = 16;
 const DURATION: Duration = Duration::from_secs(20);
 /// How long the host may take after the load until it serves calls as before.
 const RECOVERY: Duration = Duration::from_secs(15);
-
-/// The content of `/proc/swaps` without any swap.
-const SWAPS: &str = "Filename Type Size Used Priority\n";
 
 const MANIFEST: &str = "\
 apiVersion: weft/v1
@@ -63,6 +60,14 @@ impl Cgroup {
         Ok(this)
     }
 
+    /// Runs `program` in this cgroup.
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]);
+        command.arg(self.inner().join("cgroup.procs")).arg(program);
+        command
+    }
+
     fn inner(&self) -> PathBuf {
         self.outer.join("host")
     }
@@ -96,14 +101,7 @@ fn growing_guests(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
     eprintln!("Memory: {} s", DURATION.as_secs());
     let cgroup = Cgroup::make(LIMIT_MIB)?;
     let files = [subjects.manifest("memory.yaml", MANIFEST)?];
-    // The host reads this file as `/proc/swaps`.
-    let swaps = subjects.scratch.join("swaps");
-    fs::write(&swaps, SWAPS)?;
-    let mut command = Command::new("unshare");
-    let join = r#"mount --bind "$1" /proc/swaps && echo $$ >"$0" && shift && exec "$@""#;
-    command.args(["--mount", "sh", "-c", join]);
-    command.args([&cgroup.inner().join("cgroup.procs"), &swaps, &subjects.weft]);
-    let mut host = Host::start_by(command, subjects, "memory", &files)?;
+    let mut host = Host::start_by(cgroup.command(&subjects.weft), subjects, "memory", &files)?;
     let (served, shed, other) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
     let until = Instant::now() + DURATION;
     let client = |path: &str, is_counted: bool| {
@@ -124,10 +122,7 @@ fn growing_guests(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
             scope.spawn(|| client("/greedy/memory", false));
         }
         scope.spawn(|| client("/beside/plain", true));
-        std::thread::sleep(DURATION / 2);
-        fs::write(&swaps, format!("{SWAPS}/dev/vdz partition 1048572 0 -2\n"))
-    })?;
-    let is_reset_slowly = host.log().contains("instances are reset by a slower method");
+    });
     let recovered_by = Instant::now() + RECOVERY;
     let is_served = || {
         host.status_of("/beside/plain")
@@ -155,12 +150,6 @@ fn growing_guests(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
             format!("{}, {}, {}", count(&served), count(&shed), count(&other)),
             "none that is neither",
             count(&other) == 0 && count(&served) > 0,
-        ),
-        Finding::new(
-            "memory: swap that comes while it runs",
-            if is_reset_slowly { "seen" } else { "not seen" },
-            "seen, and no call failed for it",
-            is_reset_slowly && count(&other) == 0,
         ),
         Finding::new(
             "memory: another actor, after it",

@@ -34,14 +34,11 @@ pub(super) fn run(subjects: &Subjects) -> anyhow::Result<Vec<Finding>> {
     sh::run("Building an Express app", Duration::from_mins(15), &mut create)?;
 
     let cgroup = Cgroup::make(LIMIT_MIB)?;
-    let mut command = Command::new("sh");
-    command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]);
-    command.args([&cgroup.inner().join("cgroup.procs"), &subjects.weft]);
     let files = [
         subjects.scratch.join("express/app.yaml"),
         subjects.manifest("writer.yaml", WRITER)?,
     ];
-    let mut host = Host::start_by(command, subjects, "images", &files)?;
+    let mut host = Host::start_by(cgroup.command(&subjects.weft), subjects, "images", &files)?;
 
     let served = served_at_once(&host, "/");
     let waiting = Finding::new(
