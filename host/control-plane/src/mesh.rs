@@ -420,13 +420,23 @@ impl Mesh {
             .filter(|provider| is_single_host(&provider.backend));
         let homes: Vec<_> = homes.map(|provider| provider.host.as_ref()).collect();
         let is_reachable = |host: &HostName| *host == self.name || self.host(host).reach().is_some();
+        // While a successor compiles, its actor runs on a host that the records do not name.
+        let may_be_successor = |member: &Member| {
+            member.details.pending_components > 0
+                && placed
+                    .clone()
+                    .any(|host| host.as_str() == member.host.name && *host != self.name)
+        };
+
         let is_complete = || {
             let has_home = |host: &Option<&HostName>| {
                 self.homes()
                     .home_of(*host)
                     .is_some_and(|home| is_reachable(&home))
             };
-            placed.clone().all(is_reachable) && homes.iter().all(has_home)
+            placed.clone().all(is_reachable)
+                && homes.iter().all(has_home)
+                && !self.members().iter().any(may_be_successor)
         };
         self.wait_while_joining(is_complete).await;
     }

@@ -150,7 +150,7 @@ impl Reconciler {
                 if let Some(proofs) = proofs.as_mut().filter(|_| self.stores.has_files()) {
                     drop(proofs.wait_for(Option::is_some).await);
                 }
-                // An actor may be leaving one of the other hosts.
+                // Other hosts take the calls of actors that this host must compile first.
                 mesh.wait_for_hosts().await;
             };
             let _ = stop.run_until_cancelled(timeout(CATCH_UP_MAX, caught_up)).await;
@@ -249,6 +249,22 @@ impl Reconciler {
         Ok((index, self.apply(desired).instrument(step).await))
     }
 
+    /// Lets a host that has just joined hear from the others before it reads placements, because an actor may be leaving one of them.
+    fn wait_for_leaving_hosts<'a>(
+        &self,
+        applied: &Desired,
+        desired: &'a Desired,
+    ) -> impl Future<Output = ()> + use<'a> {
+        let is_first = applied.actors.is_empty() && !desired.placements.is_empty();
+        let mesh = self.parts.mesh.clone().filter(|_| is_first);
+
+        async move {
+            if let Some(mesh) = mesh {
+                let _ = timeout(CATCH_UP_MAX, mesh.wait_for_hosts_of(desired)).await;
+            }
+        }
+    }
+
     /// Applies `desired`. Returns `true` if it found no conditions.
     async fn apply(&mut self, desired: Arc<Desired>) -> bool {
         let applied = self.applied();
@@ -270,6 +286,7 @@ impl Reconciler {
         // Loading actors can take long, and other hosts call the providers meanwhile.
         let has_applied_moves = self.serve_stores(&applied, &desired, &mut found).await;
 
+        self.wait_for_leaving_hosts(&applied, &desired).await;
         self.actors.load_current(&applied, &desired, &mut found).await;
         self.actors.follow_with_ended(&desired).await;
         self.routes.load(&desired, &mut found).await;

@@ -76,10 +76,10 @@ impl PlacementTracker {
             .filter(|member| member.standing != Standing::Leaving)
             .map(|member| member.host.name.as_str())
             .collect();
-        let leaving = if self.has_read_placements {
-            BTreeSet::new()
-        } else {
+        let leaving = if applied.actors.is_empty() {
             leaving_hosts(mesh, desired)
+        } else {
+            BTreeSet::new()
         };
         let had_pending_hosts = self.actors.values().any(TrackedActor::has_pending_hosts);
         let mut has_more = false;
