@@ -5,7 +5,7 @@ sed -i "s/9797/$port/" app.yaml tests/payments.js
 
 # Weft 0.4 cannot await calls, so its build makes them one after another.
 if "$weft" --version | grep -q ' 0\.4\.'; then
-  sed -i '1c const call = async (f: any, ...args: any[]) => f(...args); class CallError extends Error {}' front/app.ts
+  sed -i '1c // @ts-nocheck\nconst call = async (f, ...args) => f(...args); class CallError extends Error {}' front/app.ts
 fi
 
 "$weft" build
