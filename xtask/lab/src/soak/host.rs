@@ -92,11 +92,6 @@ impl Host {
         status.map(str::to_owned).context("no answer")
     }
 
-    /// The host's log.
-    pub(super) fn log(&self) -> String {
-        self.running.log()
-    }
-
     /// Whether the process is running.
     pub(super) fn lives(&mut self) -> bool {
         !self.running.process.is_over()
