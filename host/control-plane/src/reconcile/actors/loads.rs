@@ -3,7 +3,7 @@
 //! A round asks for each actor whether it is prepared. If not, the round goes on without the actor, and the end of the preparation
 //! starts another round. A host without a lattice has nowhere to send the actor's calls, so its rounds wait, except the first.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -34,6 +34,8 @@ pub(super) struct Loads {
 #[derive(Default)]
 struct Round {
     loads: HashMap<Needs, Load>,
+    /// The needs that require no preparation. Thousands of actors may share one.
+    met: HashSet<Needs>,
     wait_until: Option<Instant>,
     /// Whether the cache has room beside the machine code of this host's actors.
     has_room: Option<bool>,
@@ -91,6 +93,7 @@ impl Loads {
         let needs = self.components.needs(record)?;
         let mut load = match self.round.loads.remove(&needs) {
             Some(load) => load,
+            None if self.round.met.contains(&needs) => return Poll::Ready(Ok(())),
             None => match self.resume_or_start(record, needs, desired).await {
                 Some(load) => load,
                 None => return Poll::Ready(Ok(())),
@@ -128,6 +131,7 @@ impl Loads {
         // If the cache cannot hold all actors, compiling one would evict another, so the first call compiles.
         if self.components.is_prepared(needs) || self.components.is_loadable(needs) && !self.has_room(desired)
         {
+            self.round.met.insert(needs);
             return None;
         }
 
