@@ -243,7 +243,8 @@ impl Reconciler {
             let progress = self.parts.progress.borrow();
             (progress.rounds > 0).then_some(progress.desired.index)
         };
-        if let Some(applied) = applied {
+        // A round that loads the actors of a deploy after their compilation belongs to that deploy too.
+        if let Some(applied) = self.actors.holds_at().or(applied) {
             follow(&step, &commit_trace::between(&*self.source(), applied, index));
         }
         Ok((index, self.apply(desired).instrument(step).await))

@@ -223,7 +223,7 @@ routes: [{{ actor: web }}]
 #[tokio::test]
 async fn responses_end_their_connections_during_the_shutdown_delay() {
     let host = Weft::start(&[ECHO], &["--shutdown-delay=10m"]);
-    let count = || request("POST", "http://localhost/count").body(empty()).unwrap();
+    let count = || request("POST", "http://weft.test/count").body(empty()).unwrap();
     let mut first = http1(host.http).await;
     let mut second = http2(host.http).await;
     let before = Reply::read(first.sender.send_request(count()).await.unwrap()).await;

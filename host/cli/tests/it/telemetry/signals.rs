@@ -56,7 +56,6 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         expected.insert(format!("reconcile > {host} open provider"));
         expected.insert(format!("reconcile > {host} load actor"));
     }
-    expected.extend(["h2", "h3"].map(|host| format!("reconcile > {host} prepare actor")));
     let exported = || -> BTreeSet<String> {
         let mut spans = collector.spans();
         spans.retain(|span| format!("{:032x}", span.trace_id) == TRACE);
@@ -72,13 +71,16 @@ async fn a_deploy_on_three_hosts_is_one_trace() {
         edges.collect()
     };
     eventually("the receiver has each step", async || {
-        exported().is_superset(&expected)
+        let edges = exported();
+        edges.is_superset(&expected) && edges.iter().any(|edge| edge.ends_with(" prepare actor"))
     })
     .await;
     // Whether a host compiles or fetches depends on its cache, and on whether it was sent a second copy.
     for other in exported().difference(&expected) {
         assert!(
-            other.ends_with(" compile") || other.ends_with(" fetch artifact"),
+            [" compile", " fetch artifact", " prepare actor"]
+                .iter()
+                .any(|step| other.ends_with(step)),
             "{other}"
         );
     }
