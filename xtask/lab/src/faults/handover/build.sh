@@ -1,6 +1,7 @@
+#!/usr/bin/env bash
 # Builds two revisions of the example checkout in the current folder. The arguments are weft, the example, and the port of the mock.
 weft=$1 example=$2 port=$3
-(cd "$example" && cp -r ./*.* .gitignore .npmrc front migrations orders shipping tests wit "$OLDPWD")
+(cd "$example" && cp -R ./*.* .gitignore .npmrc front migrations orders shipping tests wit "$OLDPWD")
 sed -i "s/9797/$port/" app.yaml tests/payments.js
 
 # Weft 0.4 cannot await calls, so its build makes them one after another.
