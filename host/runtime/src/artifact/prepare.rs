@@ -1,6 +1,6 @@
 //! Prepares this host for an actor: fetches and compiles its component, and unpacks its files.
 //!
-//! That can take minutes, so it runs in a task of its own, which deploys and the reconciler share. Loading a prepared actor
+//! That can take minutes, so it runs in a separate task, which deploys and the reconciler share. Loading a prepared actor
 //! takes microseconds, and its first call waits for no compiler.
 
 use std::collections::HashMap;

@@ -1,6 +1,6 @@
 //! Compiles in the background what this host would need after the loss of another host, or after a rollback.
 //!
-//! The planner is a pure function, so each host finds out by itself which actors it would get. No record names a successor.
+//! The planner is a pure function, so each host can compute which actors it would get. No record names a successor.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
