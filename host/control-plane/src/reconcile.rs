@@ -48,6 +48,7 @@ use self::conditions::LiveConditions;
 use self::routes::LoadedRoutes;
 pub use self::scope::link_subject;
 pub use self::snapshot::RecordingStore;
+pub use self::snapshot::handling::queue_name;
 use self::snapshot::{Addresses, SnapshotBuilder};
 pub use self::stores::{CopyTrackedWrites, Replacement, StoreChecks, refuse_during_move};
 use self::stores::{OpenStores, Opening};

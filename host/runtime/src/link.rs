@@ -21,7 +21,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use weft_capabilities::{BlobStore, KeyValue, Messaging, Scope, Sql};
 use weft_compose::platform::{Need, is_for_spin, need};
-use weft_compose::record::LinkRecord;
+use weft_compose::record::{LinkRecord, ProviderRecord};
 use weft_compose::{
     ActorName, AllowPattern, Capability, DEFAULT_LINK, InterfacePattern, LinkTarget, ProviderName,
     check_link_conflict,
@@ -235,6 +235,8 @@ pub struct Targets<'a> {
     pub http: &'a HttpClient,
     /// Open providers.
     pub providers: &'a HashMap<ProviderName, Arc<Provider>>,
+    /// All deployed providers, including the providers that are not open.
+    pub deployed: &'a BTreeMap<ProviderName, Arc<ProviderRecord>>,
     /// Actors on this host, with their indices in the snapshot.
     pub actors: &'a HashMap<ActorName, (ActorIndex, &'a Description)>,
     /// Actors that only run on other hosts.
@@ -244,6 +246,25 @@ pub struct Targets<'a> {
 }
 
 impl Targets<'_> {
+    fn revision(&self, provider: &ProviderName) -> Option<u64> {
+        let open = self.providers.get(provider).map(|open| open.revision);
+        open.or_else(|| Some(self.deployed.get(provider)?.revision))
+    }
+
+    /// The backend of the database that `links` lead to, even if that database is not open.
+    fn sql_backend(&self, links: &Links) -> Option<String> {
+        if let Some(link) = &links.sql {
+            return Some(link.provider.backend_name.clone());
+        }
+
+        let mut unopened = links
+            .unopened
+            .iter()
+            .filter_map(|(_, name)| self.deployed.get(name));
+        let database = unopened.find(|record| record.capability == Capability::Sql)?;
+        Some(database.backend.clone())
+    }
+
     fn callee(&self, name: &ActorName) -> Option<Callee> {
         let here = self.actors.get(name).map(|(at, _)| Callee::Local(*at));
         here.or_else(|| self.remotes.get(name).copied().map(Callee::Remote))
@@ -422,11 +443,11 @@ impl LinkTable {
             .collect();
         for link in links {
             if let LinkTarget::Provider { name, .. } = &link.target
-                && let Some(provider) = targets.providers.get(name)
+                && let Some(revision) = targets.revision(name)
             {
                 config.push((
                     format!("{LINK_KEYS}{}", link.interface),
-                    format!("{}@{}", name.name(), provider.revision),
+                    format!("{}@{revision}", name.name()),
                 ));
             }
         }
@@ -434,7 +455,7 @@ impl LinkTable {
             .iter()
             .map(|named| (format!("#{}", named.name), &named.links));
         for (suffix, links) in suffixed.chain([(String::new(), &default)]) {
-            let backend = links.sql.as_ref().map(|link| link.provider.backend_name.clone());
+            let backend = targets.sql_backend(links);
             config.extend(backend.map(|backend| (format!("{LINK_KEYS}sql-backend{suffix}"), backend)));
         }
         config.sort();

@@ -92,6 +92,7 @@ impl SnapshotBuilder<'_> {
         let targets = Targets {
             http: &self.parts.http,
             providers: &providers,
+            deployed: &desired.providers,
             actors: &actors,
             remotes: &remote_index,
             quotas: self.quotas,

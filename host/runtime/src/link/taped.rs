@@ -43,6 +43,7 @@ impl LinkTable {
         let targets = Targets {
             http,
             providers: &setup.links.iter().filter_map(stand_in).collect(),
+            deployed: &Default::default(),
             actors: &HashMap::new(),
             remotes: &remotes.collect(),
             quotas: &Default::default(),

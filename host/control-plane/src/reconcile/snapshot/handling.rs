@@ -233,7 +233,7 @@ fn callee_of<'a>(
 
 /// The queue of a link, if the link may be used. A link that an operator has deleted keeps its queue, so that the stored
 /// jobs still run.
-fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
+pub fn queue_name(link: &LinkRecord, desired: &Desired) -> Option<QueueName> {
     let target = link
         .declared
         .as_ref()

@@ -10,8 +10,9 @@ use futures::{StreamExt as _, stream};
 use weft_api::{ChangeJobs, ChangedJobs, DataAccess, DataKind, Job, JobQuery, JobQueue, Jobs};
 use weft_capabilities::SqlError;
 use weft_capabilities::sql::jobs::{JobState, Listed, Selection};
+use weft_control_plane::reconcile::queue_name;
 use weft_remote::called_by;
-use weft_runtime::link::queue::QueueLink;
+use weft_runtime::link::queue::{QueueLink, QueueName};
 use weft_runtime::trace_context::parent_of_stored;
 
 use crate::admin::Admin;
@@ -26,31 +27,53 @@ const JOBS_MAX: usize = 1_000;
 /// The number of queues that are read at once, so that a slow database does not delay all others.
 const QUEUES_AT_ONCE: usize = 16;
 
+/// The queues that a request concerns.
+struct Queues {
+    open: Vec<Arc<QueueLink>>,
+    /// The queues whose database is not open on this host, so that their jobs are unknown.
+    unopened: BTreeSet<QueueName>,
+}
+
 /// The queues that the client may see, optionally only those of the actor `name`. That actor may belong to another app.
-fn queues(admin: &Admin, scope: &Scope, name: Option<&str>) -> Result<Vec<Arc<QueueLink>>, Problem> {
+fn queues(admin: &Admin, scope: &Scope, name: Option<&str>) -> Result<Queues, Problem> {
     let state = admin.services.state.load();
-    let visible = state
-        .queues
-        .values()
-        .filter(|queue| scope.has(queue.state.app.namespace()));
-    let Some(name) = name else {
-        return Ok(visible.cloned().collect());
-    };
-    let actors: BTreeSet<_> = visible.clone().map(|queue| &queue.state.name.actor).collect();
-    let actor = match names::complete("actor", name, actors.iter().copied()) {
-        Ok(actor) => actor,
-        Err(_) => scope.complete("actor", name, admin.progress(scope).desired.actors.keys())?,
-    };
-    if !actors.contains(&actor) {
-        let detail = format!(
-            "{actor} runs no jobs, because no link with an open `queue` leads to it: `weft get jobs` lists the queues"
-        );
-        return Err(Problem::new(StatusCode::NOT_FOUND, "not-found", detail));
+    let desired = admin.services.deployer.progress().desired;
+    let links = desired.links.values().flat_map(|links| links.iter());
+    let linked = links.filter_map(|link| queue_name(link, &desired));
+    let mut visible: BTreeSet<_> = linked.chain(state.queues.keys().cloned()).collect();
+    visible.retain(|queue| scope.has(queue.provider.namespace()));
+
+    if let Some(name) = name {
+        let actors: BTreeSet<_> = visible.iter().map(|queue| &queue.actor).collect();
+        let actor = match names::complete("actor", name, actors.iter().copied()) {
+            Ok(actor) => actor,
+            Err(_) => scope.complete("actor", name, admin.progress(scope).desired.actors.keys())?,
+        };
+        if !actors.contains(&actor) {
+            let detail = format!(
+                "{actor} runs no jobs, because no link with a `queue` leads to it: `weft get jobs` lists the queues"
+            );
+            return Err(Problem::new(StatusCode::NOT_FOUND, "not-found", detail));
+        }
+        visible.retain(|queue| queue.actor == actor);
     }
-    Ok(visible
-        .filter(|queue| queue.state.name.actor == actor)
-        .cloned()
-        .collect())
+
+    let open = visible
+        .iter()
+        .filter_map(|name| state.queues.get(name).cloned())
+        .collect();
+    visible.retain(|name| !state.queues.contains_key(name));
+    Ok(Queues {
+        open,
+        unopened: visible,
+    })
+}
+
+fn not_open(queue: &QueueName) -> String {
+    format!(
+        "{queue}: the provider {} is not open; `weft get conditions` says why",
+        queue.provider
+    )
 }
 
 /// Keeps the queues of the apps that the client may change. Several apps can have a queue for one actor.
@@ -69,7 +92,10 @@ pub(crate) async fn list(
     Checked(Query(query)): Checked<Query<JobQuery>>,
 ) -> Result<Json<Jobs>, Problem> {
     let limit = up_to("limit", query.limit.unwrap_or(50), JOBS_MAX)?;
-    let mut queues = queues(&admin, &scope, query.name.as_deref())?;
+    let Queues {
+        open: mut queues,
+        unopened,
+    } = queues(&admin, &scope, query.name.as_deref())?;
     if query.payloads {
         retain_own(&mut queues, &scope)?;
         for queue in &queues {
@@ -88,6 +114,7 @@ pub(crate) async fn list(
         })
         .buffered(QUEUES_AT_ONCE);
     let mut listed = Jobs::default();
+    listed.errors.extend(unopened.iter().map(not_open));
     while let Some((is_unlinked, read)) = all.next().await {
         match read {
             Ok((queue, _))
@@ -214,7 +241,21 @@ async fn change(
         (None, 1..=JOBS_MAX) => (Selection::Ids(&ids), format!("the jobs {}", ids.join(", "))),
         _ => return Err(wrong("select jobs either by their state, or by 1 to 1000 ids")),
     };
-    let mut queues = queues(admin, scope, Some(&request.actor))?;
+    let Queues {
+        open: mut queues,
+        unopened,
+    } = queues(admin, scope, Some(&request.actor))?;
+    let is_needed = |queue: &&QueueName| {
+        queues.is_empty() || scope.allows_name(queue.provider.app_name().as_str()).is_ok()
+    };
+    if let Some(queue) = unopened.iter().find(is_needed) {
+        return Err(Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "unavailable",
+            not_open(queue),
+        ));
+    }
+
     retain_own(&mut queues, scope)?;
     let mut changed = 0;
     for queue in queues {
