@@ -381,6 +381,14 @@ fn plan_revision(
         return Ok(Change::default());
     }
     merge(&current.links, links, revision, &mut change);
+
+    // A return to an abandoned store has been checked before, and makes that store the current store again.
+    let mut abandoned = before.map_or_else(Vec::new, |app| app.record.abandoned.clone());
+    abandoned.retain(|left| {
+        let provider = manifest.providers.get(left.provider.name());
+        !provider.is_some_and(|provider| left.is_named_by(&provider.record()))
+    });
+
     let app = AppRecord {
         v: VERSION,
         namespace: current.name.namespace().to_owned(),
@@ -400,6 +408,7 @@ fn plan_revision(
         before: replaced,
         replaced_files,
         copied: std::collections::BTreeSet::new(),
+        abandoned,
         previous: before
             .map(|app| app.record.revision)
             .filter(|previous| previous + 1 != revision),

@@ -6,8 +6,8 @@
 //!
 //! A move has four main steps. In **Copying**, all data is copied while actors keep writing. Each host starts to
 //! track the keys that it writes before the copy begins. In **Holding**, each host pauses new writes and waits for
-//! running writes. In **Draining**, nobody writes, and each host copies the keys that it tracked. If writes cannot be
-//! tracked, the driver searches the old backend for changes. In **Switched**, the provider's record names the new backend.
+//! running writes. In **Draining**, nobody writes, and each host copies the keys that it tracked. In a database,
+//! the driver finds the changed rows. In **Switched**, the provider's record names the new backend.
 //! Writes resume when every host has applied that record or can no longer write to the old backend.
 //!
 //! No acknowledged write is lost. A write before the copy is included in the copy, and a later write is tracked by the
@@ -20,14 +20,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::capability::{is_operational, is_single_host};
-use crate::encoding::known_version;
+use crate::encoding::{encode, known_version};
 use crate::name::{HostName, ProviderName};
-use crate::record::ProviderRecord;
+use crate::record::{AbandonedStore, AppRecord, ProviderRecord};
 
 /// The longest pause of writes. It is shorter than the time for which a paused write waits, so that no write fails.
 pub const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The number of abandoned stores that an app remembers. They take a small part of the app's record.
+const ABANDONED_MAX: usize = 64;
+/// The longest reason of a failure in bytes, so that the record of the move can still be written.
+const REASON_LEN_MAX: usize = 32 << 10;
 
 /// A backend and its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,13 +70,49 @@ impl BackendConfig {
     /// Whether both configurations are identical apart from tuning and authentication options. Different settings may
     /// still refer to the same store, but that cannot be determined from the settings alone.
     pub fn has_same_data(&self, other: &Self) -> bool {
-        let data_options = |of: &Self| -> BTreeMap<String, String> {
-            let mut config = of.config.clone();
-            config.retain(|key, _| !is_operational(key));
-            config
-        };
-        (&self.backend, &self.host) == (&other.backend, &other.host)
-            && data_options(self) == data_options(other)
+        self.host == other.host && self.store_digest() == other.store_digest()
+    }
+
+    /// A digest of the backend and of the options that select its data. It stays the same when a store changes its host.
+    pub fn store_digest(&self) -> String {
+        let options: Vec<_> = self
+            .config
+            .iter()
+            .filter(|(key, _)| !is_operational(key))
+            .collect();
+        let digest = Sha256::digest(encode(&(&self.backend, options)));
+        digest[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+}
+
+impl AbandonedStore {
+    /// Whether `provider` has the settings of this store.
+    pub fn is_named_by(&self, provider: &ProviderRecord) -> bool {
+        self.provider == provider.name && self.store == BackendConfig::of(provider).store_digest()
+    }
+}
+
+impl AppRecord {
+    /// Remembers the store that the switch of `migration` leaves.
+    pub fn note_switch(&mut self, migration: &MigrationRecord) {
+        let MigrationRecord {
+            provider, from, to, ..
+        } = migration;
+        if (&from.backend, &from.config) == (&to.backend, &to.config) {
+            return;
+        }
+        self.copied.insert(provider.clone());
+
+        self.abandoned.push(AbandonedStore {
+            provider: provider.clone(),
+            store: from.store_digest(),
+            revision: self.revision,
+        });
+        let current = to.store_digest();
+        self.abandoned
+            .retain(|left| left.provider != *provider || left.store != current);
+        self.abandoned
+            .drain(..self.abandoned.len().saturating_sub(ABANDONED_MAX));
     }
 }
 
@@ -160,8 +202,12 @@ impl MigrationRecord {
     /// The record of this move after it has failed.
     #[must_use]
     pub fn failed(&self, reason: &str) -> Self {
+        let reason = match reason.split_at(reason.floor_char_boundary(REASON_LEN_MAX)) {
+            (whole, "") => whole.to_owned(),
+            (start, _) => format!("{start}… (`weft plan` lists all parts that would stay behind)"),
+        };
         Self {
-            reason: Some(reason.to_owned()),
+            reason: Some(reason),
             ..self.at(Step::Failed)
         }
     }

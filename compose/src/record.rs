@@ -75,6 +75,20 @@ pub struct AppRecord {
     /// The providers whose data was copied to another store during this revision. A default rollback keeps their stores.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub copied: BTreeSet<ProviderName>,
+    /// The stores that copies have left, oldest first. They lack later writes, so no deploy returns to them by accident.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned: Vec<AbandonedStore>,
+}
+
+/// A store from which the data of a provider was copied to another store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbandonedStore {
+    /// The provider.
+    pub provider: ProviderName,
+    /// The [digest](crate::migration::BackendConfig::store_digest) of the store's settings.
+    pub store: String,
+    /// The revision of the app at the switch. Earlier revisions may name the same store with other settings.
+    pub revision: u64,
 }
 
 /// Static files that a route served before a deploy.

@@ -60,6 +60,7 @@ fn app() -> AppRecord {
     AppRecord {
         replaced_files: Vec::new(),
         copied: std::collections::BTreeSet::new(),
+        abandoned: Vec::new(),
         previous: None,
         rollout: None,
         v: VERSION,

@@ -48,6 +48,9 @@ pub struct Deploy {
     /// Make the change even if `protectCallers` would refuse it, because it breaks a caller or strands stored jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub break_callers: bool,
+    /// Let a provider return to a store from which its data was copied, although that store lacks the later writes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_copy: bool,
 }
 
 /// How an app is deleted.

@@ -54,8 +54,10 @@ pub enum ConditionKind {
     Replication,
     /// A scheduled backup fails or is overdue.
     Backup,
-    /// The host can't apply a step of a move of data.
+    /// The host can't apply a step of a move of data, or can't clean up after a move.
     Move,
+    /// The manifest on the host's command line was not deployed, because it names a store that a copy has left.
+    Manifest,
     /// The host has failed to load a deployed actor.
     ActorNotLoaded,
     /// The host has failed to load an actor for a call.
@@ -125,6 +127,7 @@ impl ConditionKind {
             Self::Replication => "replication of",
             Self::Backup => "backup of",
             Self::Move => "migration of",
+            Self::Manifest => "manifest of",
             Self::ActorNotLoaded | Self::ActorUnloadable | Self::ActorPending | Self::ActorUnplaced => {
                 "actor"
             }

@@ -7,6 +7,7 @@
 //! This module only writes records; [`crate::reconcile`] applies them to the running host. Secrets are not part of an
 //! app's records, and the submodule `secrets` writes them.
 
+mod abandoned;
 mod artifacts;
 mod buckets;
 pub mod check;

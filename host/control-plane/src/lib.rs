@@ -29,6 +29,7 @@ pub mod policy;
 pub mod progress;
 pub mod provenance;
 pub mod reconcile;
+pub mod same_store;
 pub mod secret;
 pub mod shutdown;
 pub mod stored_records;

@@ -52,6 +52,29 @@ pub struct Progress {
     pub live: Option<Arc<dyn ConditionSource>>,
     /// The conditions that this host has found as the leader. All rounds share them.
     pub of_leader: Arc<Mutex<Vec<Condition>>>,
+    /// The conditions that deploys and moves have reported. All rounds share them.
+    pub reported: Arc<Mutex<Reported>>,
+}
+
+/// The conditions that deploys and moves report.
+#[derive(Default)]
+pub struct Reported {
+    /// The apps whose manifest this host has refused at its start, each with the revision that kept serving.
+    pub(crate) outdated_manifests: BTreeMap<AppName, (u64, Condition)>,
+    /// The moves whose clean-up fails.
+    pub of_moves: Vec<Condition>,
+}
+
+impl Reported {
+    fn current(&self, desired: &Desired) -> Vec<Condition> {
+        let outdated = self
+            .outdated_manifests
+            .iter()
+            .filter_map(|(app, (revision, condition))| {
+                (desired.apps.get(app)?.revision == *revision).then_some(condition)
+            });
+        outdated.chain(&self.of_moves).cloned().collect()
+    }
 }
 
 /// The stores that a round has not opened.
@@ -117,7 +140,8 @@ impl Progress {
             condition
         });
         let of_leader = self.of_leader.lock().clone();
-        of_round.chain(live).chain(of_leader).collect()
+        let reported = self.reported.lock().current(&self.desired);
+        of_round.chain(live).chain(of_leader).chain(reported).collect()
     }
 
     /// The conditions of actors that have fewer hosts than requested, or whose hosts are all unavailable.

@@ -416,6 +416,7 @@ impl Reconciler {
             pending_hosts: Arc::new(self.actors.placing().pending_hosts()),
             canaries: Arc::new(self.actors.rollouts().statuses()),
             of_leader: before.of_leader,
+            reported: before.reported,
             live: Some(Arc::new(LiveConditions::new(
                 &self.parts,
                 &self.stores,

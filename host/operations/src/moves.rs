@@ -24,7 +24,6 @@ mod hosts;
 mod neighbours;
 mod prepare;
 mod reports;
-mod same;
 mod schema;
 mod state;
 mod tables;

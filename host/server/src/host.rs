@@ -24,7 +24,7 @@ use weft_control::Store;
 use weft_control_plane::condition::ConditionKind;
 use weft_control_plane::config::{Config, Deployment, Purpose};
 use weft_control_plane::data::DataDir;
-use weft_control_plane::deploy::{self, BY_COMPONENT};
+use weft_control_plane::deploy::{self, BY_COMPONENT, DeployError};
 use weft_control_plane::mesh::{self, FetchFromHosts, Mesh};
 use weft_control_plane::progress::Progress;
 use weft_control_plane::shutdown::Shutdown;
@@ -242,6 +242,11 @@ impl Host {
             // The host must keep running for the other apps, and for the commands that bring the store back.
             let is_withheld = progress.borrow().withheld.has_store_of(app);
             let deployed = match deployed {
+                // Exiting would turn a reboot into an outage.
+                Err(DeployError::Abandoned { provider, .. }) => {
+                    deployer.report_outdated_manifest(&provider).await?;
+                    continue;
+                }
                 Err(error) if is_withheld => {
                     let error = weft_capabilities::error_chain(&error);
                     tracing::error!(

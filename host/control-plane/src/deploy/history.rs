@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use weft_compose::deploy::{Change, CurrentApp, retain};
+use weft_compose::deploy::{Change, CurrentApp, Stored, retain};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
 use weft_compose::manifest::Provider;
+use weft_compose::record::AbandonedStore;
 use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
 use weft_compose::{AppName, AppRecord, FaultKind, Manifest, parse};
 use weft_lattice::control::{CommitError, Entry};
@@ -96,8 +97,8 @@ impl Deployer {
         }
     }
 
-    /// The revision that a rollback deploys: `revision`, or by default the one before the current one with the stores that have
-    /// the app's data.
+    /// The revision that a rollback deploys: `revision`, or by default the previous revision. A provider whose data was
+    /// copied since then keeps its current store.
     ///
     /// # Errors
     /// If it is not retained.
@@ -107,25 +108,25 @@ impl Deployer {
         revision: Option<u64>,
     ) -> Result<Retained, DeployError> {
         let mut retained = self.retained(app, revision).await?;
-        if revision.is_some() {
+        let deployed = |current: &CurrentApp, _: &_| Ok(current.manifest().zip(current.app.clone()));
+        let (Some((current, Stored { record, .. })), _) = self.planned(app, deployed).await? else {
             return Ok(retained);
-        }
-        // The deploy that follows a copy may have failed, so that no retained revision names the new store.
-        let deployed = |current: &CurrentApp, _: &_| {
-            let copied = current.app.as_ref().map(|app| app.record.copied.clone());
-            Ok(current.manifest().zip(copied))
         };
-        if let (Some((current, copied)), _) = self.planned(app, deployed).await? {
-            for name in copied {
-                if let Some(now) = current.providers.get(name.name())
-                    && let Some(earlier) = retained.manifest.providers.get_mut(name.name())
-                    && earlier.capability == now.capability
-                {
-                    *earlier = Provider {
-                        allow_from: std::mem::take(&mut earlier.allow_from),
-                        ..now.clone()
-                    };
-                }
+
+        for (short, earlier) in &mut retained.manifest.providers {
+            let wanted = earlier.record();
+            let was_left = |left: &AbandonedStore| {
+                left.is_named_by(&wanted) || left.provider == wanted.name && retained.revision < left.revision
+            };
+            // A copy by Weft 0.4 or earlier is known only by `copied`.
+            if (record.abandoned.iter().any(was_left) || record.copied.contains(&wanted.name))
+                && let Some(now) = current.providers.get(short)
+                && earlier.capability == now.capability
+            {
+                *earlier = Provider {
+                    allow_from: std::mem::take(&mut earlier.allow_from),
+                    ..now.clone()
+                };
             }
         }
         Ok(retained)

@@ -58,6 +58,8 @@ pub struct DeployOptions {
     pub paused: bool,
     /// Whether to make a change that `protectCallers` would refuse.
     pub break_callers: bool,
+    /// Whether a provider may return to a store that a copy has left.
+    pub no_copy: bool,
     /// The schema migrations that the manifest names.
     pub migrations: SchemaFiles,
     /// How to handle schema migrations that an earlier version skipped.
@@ -147,6 +149,18 @@ pub enum DeployError {
         app: AppName,
         /// The sender that changed the app.
         by: String,
+    },
+    /// The manifest names a store that a copy has left.
+    #[error(
+        "{provider} would return to the {backend} store from which its data was copied, and that store lacks all later \
+         writes: put the current store into the manifest, or add the overlay that names it. To return with the current \
+         data, deploy with --copy --replace. To return without that data, deploy with --no-copy"
+    )]
+    Abandoned {
+        /// The provider.
+        provider: ProviderName,
+        /// The backend of the abandoned store.
+        backend: String,
     },
     /// The app has no such revision.
     #[error("{app} has no {revision}: `weft history {app}` lists its revisions")]

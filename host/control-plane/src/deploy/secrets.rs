@@ -27,7 +27,11 @@ impl Deployer {
             Ok(change)
         };
         self.check_secret_of_standbys(record).await?;
-        self.write_secret(&record.name, &record.by, plan).await
+        let warnings = self.stores_switched_by(record).await?;
+
+        let mut deployed = self.write_secret(&record.name, &record.by, plan).await?;
+        deployed.warnings.extend(warnings);
+        Ok(deployed)
     }
 
     /// Deletes a secret.

@@ -108,6 +108,7 @@ impl Deployer {
 
         self.check_manifest(declared, components, &desired, options)
             .await?;
+        self.check_abandoned_stores(manifest, &desired, options).await?;
         // A dry run does not fetch the keys that verify tokens.
         if !options.immediate && !options.dry_run {
             self.check_new_keys(manifest, &desired).await?;
@@ -227,6 +228,13 @@ impl Deployer {
             self.write_reviewed(&proposal, review, true, plan).await?
         };
         drop(prepared.room);
+        if !draft.request.options.dry_run {
+            self.progress()
+                .reported
+                .lock()
+                .outdated_manifests
+                .remove(proposal.app);
+        }
 
         let migrated = prepared.migrated;
         if migrated.affects_standbys && !deployed.changed {

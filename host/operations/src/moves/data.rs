@@ -10,10 +10,10 @@ use weft_capabilities::{BlobStore, Container, KeyValue, Sql, SqlTables, TablesEr
 use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
+use weft_control_plane::same_store::is_same_store;
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
-use super::same::is_same_store;
 use super::tables::{Databases, Included, TableCopy, counted, first_with_rows, in_use};
 use super::{BACKOFF_MIN, DriveError, Move, Mover, Pass, schema};
 use crate::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};

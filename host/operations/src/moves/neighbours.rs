@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
 use weft_compose::{Capability, ProviderName};
+use weft_control_plane::same_store::is_same_store;
 
-use super::same::is_same_store;
 use super::{DriveError, Mover};
 
 /// The other providers whose data could be in the copied part of the new store, with their revisions.

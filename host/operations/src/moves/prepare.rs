@@ -10,11 +10,11 @@ use weft_compose::record::ProviderRecord;
 use weft_compose::{Capability, ProviderName};
 use weft_control_plane::deploy::DeployOptions;
 use weft_control_plane::desired::Desired;
+use weft_control_plane::same_store::is_same_store;
 use weft_control_plane::secret::opened::redacted;
 use weft_lattice::control::Entry;
 use weft_providers::{Backend, Provider};
 
-use super::same::is_same_store;
 use super::schema::Prepared;
 use super::tables::{Databases, Included};
 use super::{BeginError, Mover, tables_of};

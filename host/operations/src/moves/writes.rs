@@ -38,9 +38,7 @@ pub(super) fn switch(
     }
 
     // Rewrite the app's record, like every change of an app, so that only one of two concurrent changes succeeds.
-    if (&next.from.backend, &next.from.config) != (&next.to.backend, &next.to.config) {
-        app.record.copied.insert(name.clone());
-    }
+    app.record.note_switch(next);
     write = write
         .expect(key::app(&app_name), Expected::Modified(app.modified))
         .put(key::app(&app_name), encode(&app.record));

@@ -62,6 +62,10 @@ pub(crate) struct Deploy {
     /// interrupted, the host continues; run the command again to wait for the result.
     #[arg(long, conflicts_with = "dry_run")]
     copy: bool,
+    /// Let a provider return to a store from which its data was copied. The app then loses sight of all writes since
+    /// that copy.
+    #[arg(long, conflicts_with = "copy")]
+    no_copy: bool,
     /// With --copy: overwrite or delete any of the app's keys, rows and objects that already exist in the new backend.
     #[arg(long, requires = "copy")]
     replace: bool,
@@ -69,8 +73,8 @@ pub(crate) struct Deploy {
     /// during the copy are lost.
     #[arg(long, requires = "copy")]
     force: bool,
-    /// With --copy: copy a database even if some of its parts cannot be reproduced, such as triggers, functions or
-    /// other schemas.
+    /// With --copy: copy a database even if some of its parts cannot be reproduced, such as triggers, functions, or
+    /// the tables of other schemas with their rows. Run the command without this flag first, to see those parts.
     #[arg(long, requires = "copy")]
     leave_behind: bool,
     /// How to handle schema migrations that an earlier version of Weft skipped in a database. Without this option they
@@ -129,6 +133,7 @@ fn apply(client: &AdminClient, deploy: &Deploy, output: Output) -> Result<(Chang
     (request.dry_run, request.expect) = (deploy.dry_run, deploy.expect);
     (request.immediate, request.paused) = (deploy.immediate, deploy.paused);
     request.break_callers = deploy.break_callers;
+    request.no_copy = deploy.no_copy;
     let locate = |failure| source.locate(failure, &request.manifest);
     if deploy.copy {
         let options = crate::commands::operate::provider::MigrationOptions {
@@ -257,6 +262,7 @@ pub(crate) fn pushed(
         immediate: false,
         paused: false,
         break_callers: false,
+        no_copy: false,
     })
 }
 

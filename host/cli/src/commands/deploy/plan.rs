@@ -36,6 +36,9 @@ pub(crate) struct Plan {
     /// Show the plan even if `protectCallers` would refuse the deploy.
     #[arg(long)]
     break_callers: bool,
+    /// Show the plan even if a provider would return to a store from which its data was copied.
+    #[arg(long)]
+    no_copy: bool,
     #[command(flatten)]
     overrides: OverrideArgs,
     #[command(flatten)]
@@ -57,6 +60,7 @@ pub(crate) fn run(plan: &Plan, output: Output) -> Result<bool, Failure> {
     )?;
     request.dry_run = true;
     request.break_callers = plan.break_callers;
+    request.no_copy = plan.no_copy;
     let planning = || client.send(&ops::DEPLOY.body(&request));
     let mut answer: Answer<Changed> = with_progress("planning", output, planning)
         .map_err(|failure| source.locate(failure, &request.manifest))?;

@@ -230,9 +230,15 @@ pub(crate) fn migrate_data(
     for note in notes {
         print_stderr(&format!("weft: {note}"));
     }
+    if moves.is_empty() && unchanged.is_empty() {
+        print_stderr(
+            "weft: warning: --copy moves nothing, because the manifest changes the store of no deployed provider. If an \
+             address is a secret, put the new address into a second secret, and name that secret in the manifest",
+        );
+    }
     for name in unchanged {
         print_stderr(&format!(
-            "weft: the new settings of {name} point to the same store, so nothing is copied"
+            "weft: warning: the new settings of {name} point to the same store, so nothing is copied"
         ));
     }
     moves.iter().try_for_each(|begun| follow(client, begun))

@@ -227,6 +227,7 @@ pub(crate) async fn deploy_manifest(
         immediate,
         paused,
         break_callers,
+        no_copy,
         migrations,
         skipped_migrations,
         signatures,
@@ -279,6 +280,7 @@ pub(crate) async fn deploy_manifest(
                 immediate,
                 paused,
                 break_callers,
+                no_copy,
                 migrations,
                 skipped_migrations,
                 ..DeployOptions::default()

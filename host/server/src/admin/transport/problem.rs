@@ -91,6 +91,7 @@ impl Problem {
             DeployError::Commit(CommitError::Conflict { .. }) | DeployError::Outdated { .. } => {
                 (StatusCode::CONFLICT, "conflict")
             }
+            DeployError::Abandoned { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "abandoned-store"),
             DeployError::NoRevision { .. } => (StatusCode::NOT_FOUND, "unknown-revision"),
             DeployError::Commit(CommitError::TooLarge { .. } | CommitError::EmptyKey) => {
                 (StatusCode::UNPROCESSABLE_ENTITY, "too-large")
