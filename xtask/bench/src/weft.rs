@@ -134,6 +134,7 @@ impl Weft {
         let known = known.collect();
         let http = HttpClient::new(Vec::new());
         let targets = Targets {
+            deployed: &Default::default(),
             http: &http,
             providers,
             actors: &known,

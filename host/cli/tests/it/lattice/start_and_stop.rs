@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weft_servers::{eventually, free_port, wait_for, when};
 
-use crate::support::guests::FAULT;
+use crate::support::guests::{CONFIG, FAULT, RESILIENT};
 use crate::support::lattice::Lattice;
 use crate::support::{AppFile, REAL_TIMERS, Weft, assert_has, guest};
 
@@ -125,4 +125,39 @@ async fn store_that_is_not_open_yet_is_unavailable_and_not_unlinked() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn provider_that_is_not_open_keeps_its_queue_and_its_link_keys() {
+    let host = Weft::app(&app(), &[]);
+    let worker = format!(
+        "{{ component: {}, links: {{ test:resilient/work: {{ actor: back, queue: db }}, weft:sql: {{ provider: db }}, \
+         wasi:keyvalue: {{ provider: keys }} }} }}",
+        guest(RESILIENT).display()
+    );
+    let locked = AppFile::new(&format!(
+        "
+apiVersion: weft/v1
+name: locked
+actors:
+  back: {worker}
+  reader: {{ component: {}, links: {{ weft:sql: {{ provider: db }} }} }}
+providers:
+  db: {{ capability: sql, backend: postgres, config: {{ url: '${{secret:missing}}' }} }}
+  keys: {{ capability: key-value, backend: memory }}
+routes: [{{ actor: reader, path: /config, stripPrefix: true }}]
+",
+        guest(CONFIG).display()
+    ));
+    host.cli(&["deploy", &locked.arg(), "--detach"]).await;
+
+    assert_eq!(
+        host.get("/config/").await.text(),
+        "weft.link.sql-backend=postgres\nweft.link.weft:sql=db@1\n"
+    );
+    let reason = "the provider default/locked/db is not open";
+    assert_has(&host.api("/v1/jobs?name=back")["errors"].to_string(), reason);
+    let retried = host.try_cli(&["jobs", "retry", "back", "--dead"]).await;
+    assert!(!retried.status.success());
+    assert_has(&String::from_utf8_lossy(&retried.stderr), reason);
 }
