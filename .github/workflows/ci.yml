@@ -46,3 +46,20 @@ jobs:
         with:
           name: test-times-${{ matrix.suite }}
           path: target/nextest/${{ matrix.suite }}/junit.xml
+  # Moves read the catalog, which differs between the oldest and the newest supported Postgres.
+  moves:
+    strategy:
+      fail-fast: false
+      matrix:
+        postgres: [15, 18]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    env:
+      WEFT_POSTGRES_SERVER: /tmp/postgres/bin/postgres
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/tools
+        with:
+          cache: default
+      - run: micromamba create --yes --prefix /tmp/postgres --override-channels --channel conda-forge postgresql=${{ matrix.postgres }}
+      - run: cargo xtask test --suite default --suite slow moves

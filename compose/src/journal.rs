@@ -3,11 +3,14 @@
 //! These records are not desired state. Their keys begin with `~`, which tells the control store to keep them only on
 //! the controllers.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::credentials;
 use crate::encoding::known_version;
+use crate::migration::BackendConfig;
 use crate::name::AppName;
 use crate::record::ProviderRecord;
 use crate::trigger::subscription::SubscriptionRecord;
@@ -24,6 +27,27 @@ pub const EVIDENCE: &str = "~evidence/";
 pub const GROUPS: &str = "~group/";
 /// The prefix of the keys that order the changes of an app with the changes of its callers. The name of the app follows.
 pub const CALLERS: &str = "~callers/";
+/// The prefix of the keys of [`CleanupRecord`]s.
+pub const CLEANUPS: &str = "~cleanup/";
+
+/// The work that remains after the move of a database. The record is written before that work arises, and outlives the move
+/// until the work is done.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CleanupRecord {
+    /// [`crate::encoding::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The provider with its old database.
+    pub provider: ProviderRecord,
+    /// The new database.
+    pub to: BackendConfig,
+    /// The id of the log of changes that must be removed from the old database.
+    pub log: Option<u64>,
+    /// The statements that validate foreign keys in the new database.
+    pub validations: BTreeSet<String>,
+    /// When the record was written, in seconds since 1970.
+    pub at: u64,
+}
 
 /// A subscription for which a server stores messages, or has stored them. The record outlives the subscription until none of its
 /// messages is left.

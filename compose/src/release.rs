@@ -80,6 +80,7 @@ pub enum Feature {
     RedirectParameters,
     SiteRules,
     NamedRevisions,
+    ChangeLogs,
 }
 
 impl Feature {
@@ -114,6 +115,7 @@ impl Feature {
             Self::SiteRules => (Release::V0_4, "`_headers` and `_redirects`"),
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
             Self::NamedRevisions => (Release::V0_5, "calls that name their revision outside a rollout"),
+            Self::ChangeLogs => (Release::V0_5, "logs of changed rows"),
             Self::StorePromises => (
                 Release::V0_4,
                 "markers of deleted keys, streams for single apps, or cursors that stand for a key",

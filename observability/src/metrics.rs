@@ -88,6 +88,7 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &HTTP_ACTIVE_REQUESTS,
         &HTTP_CONNECTIONS,
         &MOVE_KEYS,
+        &MOVE_REMAINING,
         &SCHEDULE_RUNS,
         &TLS_CERTIFICATE_EXPIRY,
         &CAPACITY_HOSTS_WANTED,

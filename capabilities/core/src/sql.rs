@@ -4,6 +4,7 @@
 //! are written `$1`, `$2` and so on, which both SQLite and Postgres support.
 
 pub mod batch;
+pub mod changes;
 pub mod consistency;
 pub mod execution;
 pub mod jobs;
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use self::batch::{BatchResult, Statement};
+use self::changes::{Changes, LogId, LogRequest};
 use self::replication::Replication;
 use self::schema::Script;
 use self::tables::SqlTables;
@@ -171,6 +173,12 @@ pub trait Sql: Send + Sync + 'static {
     /// The state of the database's servers, if it is not embedded.
     fn replication(&self) -> Option<Arc<dyn Replication>> {
         None
+    }
+
+    /// Operates on a [log of changed keys](changes). Only moves use it, and it works while writes are paused.
+    fn change_log(&self, _id: LogId, _request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
+        let what = "a log of changes".to_owned();
+        Box::pin(std::future::ready(Err(SqlError::Denied { what })))
     }
 
     /// The interface for copying tables, if supported.

@@ -16,6 +16,7 @@
 
 mod address;
 mod bounded;
+mod changes;
 mod columns;
 mod connect;
 pub mod direct;
@@ -55,6 +56,7 @@ use futures::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::sql::batch::{self, BatchError, BatchResult, Statement};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
 use weft_capabilities::sql::consistency::{Consistency, DatabaseId};
 use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::replication::{AnsweredBy, Replication};
@@ -485,6 +487,10 @@ impl Sql for PostgresSql {
             self.lease(deadline).await?.run_script(&script, deadline).await
         }
         .boxed()
+    }
+
+    fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
+        changes::perform(self, id, request).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

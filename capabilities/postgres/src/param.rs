@@ -11,6 +11,15 @@ use bytes::BytesMut;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
+const NUMBERS: [Type; 6] = [
+    Type::INT2,
+    Type::INT4,
+    Type::INT8,
+    Type::FLOAT4,
+    Type::FLOAT8,
+    Type::NUMERIC,
+];
+
 /// A value that is sent as a parameter. Its `Debug` output hides the value, because the client logs parameters.
 pub(crate) struct Param<'a>(pub(crate) &'a SqlValue);
 
@@ -44,9 +53,11 @@ impl fmt::Debug for Param<'_> {
 }
 
 impl ToSql for Param<'_> {
-    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
+    fn to_sql(&self, place: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
         match self.0 {
             SqlValue::Null => return Ok(IsNull::Yes),
+            // Schemas that come from SQLite store truth values as numbers.
+            SqlValue::Boolean(truth) if NUMBERS.contains(place) => write!(out, "{}", u8::from(*truth))?,
             SqlValue::Boolean(true) => out.extend_from_slice(b"true"),
             SqlValue::Boolean(false) => out.extend_from_slice(b"false"),
             SqlValue::Integer(number) => write!(out, "{number}")?,

@@ -4,10 +4,11 @@
 //! name of the table. Constraints and indexes are reproduced by the definitions that the server prints for them.
 
 use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use weft_capabilities::sql::jobs::is_table_of_jobs;
+use weft_capabilities::sql::execution::deadline_of;
 use weft_capabilities::sql::tables::{
     Check, Column, Dialect, Enum, Index, Kind, NotCopied, Reference, Schema, Sequence, SqlTables, Table,
     TablesError, Unique, listed, quoted,
@@ -16,12 +17,14 @@ use weft_capabilities::sql::{Sql, SqlError, SqlTransaction, SqlValue};
 
 use crate::PostgresSql;
 
-/// Relations with rows: whether each is a plain table, whether the role may change it, and whether it is unlogged.
-const RELATIONS: &str = "SELECT c.relname, c.relkind = 'r' AND NOT c.relispartition,
-        has_table_privilege(c.oid, 'UPDATE'), c.relpersistence = 'u'
-    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
-    ORDER BY c.oid";
+/// The tables of the current schema that inherit, each with its parents in order.
+const INHERITANCE: &str = "SELECT c.relname, p.relname
+    FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
+    JOIN pg_catalog.pg_class p ON p.oid = i.inhparent JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p') ORDER BY i.inhseqno";
+
+/// How often the fence checks whether the writers have ended.
+const FENCE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A row whose columns are read in order.
 struct Row(std::vec::IntoIter<SqlValue>);
@@ -146,7 +149,8 @@ impl Catalog {
     }
 
     async fn schema(mut self) -> Result<Schema, SqlError> {
-        let relations = self.rows(RELATIONS).await?;
+        let relations = self.rows(include_str!("tables/relations.sql")).await?;
+        let mut parents = self.by_table(INHERITANCE).await?;
         let mut columns = self.by_table(include_str!("tables/columns.sql")).await?;
         let mut constraints = self.by_table(include_str!("tables/constraints.sql")).await?;
         let mut indexes = self.by_table(include_str!("tables/indexes.sql")).await?;
@@ -154,28 +158,46 @@ impl Catalog {
         let mut sequences = self.sequences().await?;
         let mut schema = Schema::empty(Dialect::Postgres);
         for mut row in relations {
-            let (name, is_table, _, is_unlogged) = (row.text(), row.truth(), row.truth(), row.truth());
+            let (name, is_table, is_unlogged) = (row.text(), row.truth(), row.truth());
+            let (partition_key, bound) = (row.maybe(), row.maybe());
             if !is_table {
                 schema.views.push(name);
                 continue;
             }
             let mut table = Table {
                 name,
+                is_partitioned: partition_key.is_some(),
+                is_loggable: row.truth(),
                 ..Table::default()
             };
+            table.inherits = parents.take(&table).iter_mut().map(Row::text).collect();
+
             let rows = columns.take(&table).into_iter();
-            let definitions: Vec<_> = rows.map(|row| add_column(&mut table, row, &sequences)).collect();
-            let (persistence, name) = (persistence(is_unlogged), quoted(&table.name));
-            table.statements.push(format!(
-                "CREATE {persistence}TABLE {name} ({})",
+            let definitions: Vec<_> = rows
+                .filter_map(|row| add_column(&mut table, row, &sequences))
+                .collect();
+            let (name, inherited) = (quoted(&table.name), listed(&table.inherits));
+            let mut created = format!(
+                "CREATE {}TABLE {name} ({})",
+                persistence(is_unlogged),
                 definitions.join(", ")
-            ));
+            );
+            if bound.is_none() && !inherited.is_empty() {
+                created += &format!(" INHERITS ({inherited})");
+            }
+            created.extend(partition_key.map(|key| format!(" PARTITION BY {key}")));
+            table.statements.insert(0, created);
+
             table.last_statements = sequences.attachments.remove(&table.name).unwrap_or_default();
             if is_unlogged {
                 table.dialect_only.push("the property UNLOGGED".to_owned());
             }
             add_constraints(constraints.take(&table), &mut table);
             add_indexes(indexes.take(&table), &mut table);
+            table.statements.extend(
+                bound.map(|bound| format!("ALTER TABLE {inherited} ATTACH PARTITION {name} {bound}")),
+            );
+
             for mut row in others.take(&table) {
                 match (row.text(), row.truth()) {
                     (kind, true) => _ = table.incidentals.insert(kind),
@@ -194,11 +216,14 @@ fn persistence(is_unlogged: bool) -> &'static str {
     if is_unlogged { "UNLOGGED " } else { "" }
 }
 
-/// Adds the column of a row of `columns.sql`, and returns its definition.
-fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> String {
+/// Adds the column of a row of `columns.sql`, and returns its definition unless the column is inherited.
+fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> Option<String> {
     let (name, declared, base_type) = (row.text(), row.text(), row.text());
     let (not_null, expression, identity, generation) = (row.truth(), row.maybe(), row.text(), row.text());
     let (collation, sequence) = (row.maybe(), row.maybe());
+    let (is_local, inherits_not_null) = (row.truth(), row.truth());
+    let (constraint, is_added_later) = (row.maybe(), row.truth());
+
     let mut definition = format!("{} {declared}", quoted(&name));
     if let Some(collation) = collation {
         definition += &format!(" COLLATE {collation}");
@@ -220,9 +245,23 @@ fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> String 
         (None, .., Some(options)) => format!(" GENERATED BY DEFAULT AS IDENTITY ({options})"),
         (None, .., None) => String::new(),
     };
+    let not_null = not_null && !is_added_later;
     if not_null {
+        definition.extend(constraint.map(|name| format!(" CONSTRAINT {}", quoted(&name))));
         definition += " NOT NULL";
     }
+
+    if !is_local && generation.is_empty() {
+        let alter = format!("ALTER TABLE {} ALTER {}", quoted(&table.name), quoted(&name));
+        table.statements.push(match &expression {
+            Some(expression) => format!("{alter} SET DEFAULT {expression}"),
+            None => format!("{alter} DROP DEFAULT"),
+        });
+        if not_null && !inherits_not_null {
+            table.statements.push(format!("{alter} SET NOT NULL"));
+        }
+    }
+
     let is_serial = |text: &String| text.starts_with("nextval(") && text.ends_with("'::regclass)");
     let auto_increment =
         sequence.is_some() && (!identity.is_empty() || expression.as_ref().is_some_and(is_serial));
@@ -238,8 +277,9 @@ fn add_column(table: &mut Table, mut row: Row, sequences: &Sequences) -> String 
         is_always_numbered: identity == "a",
         sequence,
         generated: !generation.is_empty(),
+        ..Column::default()
     });
-    definition
+    is_local.then_some(definition)
 }
 
 /// Adds the rows of `constraints.sql`.
@@ -248,22 +288,22 @@ fn add_constraints(rows: Vec<Row>, table: &mut Table) {
     for mut row in rows {
         let (name, what, definition, is_plain) = (row.text(), row.text(), row.text(), row.truth());
         let (column, to, parent) = (row.text(), row.text(), row.maybe());
+        let (is_inherited, is_unchecked) = (row.truth(), row.truth());
         let is_new = last.replace(name.clone()).as_ref() != Some(&name);
-        // Since Postgres 18, `NOT NULL` is a constraint too. The definition of its column creates it under this name.
-        if what == "n" && is_plain && name == format!("{}_{column}_not_null", table.name) {
+        // Since Postgres 18, `NOT NULL` is a constraint too. The definition of its column creates it.
+        if what == "n" && is_plain {
             continue;
         }
         if is_new {
             let (own, constraint) = (quoted(&table.name), quoted(&name));
             let statement = format!("ALTER TABLE {own} ADD CONSTRAINT {constraint} {definition}");
             match what.as_str() {
-                "f" => table.last_statements.push(statement),
-                "n" if is_plain => {
-                    let given = quoted(&format!("{}_{column}_not_null", table.name));
-                    table.statements.push(format!(
-                        "ALTER TABLE {own} RENAME CONSTRAINT {given} TO {constraint}"
-                    ));
+                _ if is_inherited => {}
+                // A table that inherited a check from its creation on would treat that check as valid.
+                "c" if is_unchecked && table.inherits.is_empty() && !table.is_partitioned => {
+                    table.last_statements.push(statement)
                 }
+                "f" => table.last_statements.push(statement),
                 _ => table.statements.push(statement),
             }
             if !is_plain {
@@ -300,6 +340,8 @@ fn add_constraints(rows: Vec<Row>, table: &mut Table) {
                     on_update,
                     is_deferrable,
                     is_deferred,
+                    is_unchecked,
+                    is_inherited,
                 }),
             },
             ("c", _) if is_new && is_plain => table.checks.push(Check {
@@ -382,30 +424,75 @@ impl SqlTables for PostgresSql {
             let part = |mut row: Row| NotCopied {
                 description: row.text(),
                 is_data: row.truth(),
+                statements: Vec::new(),
             };
-            Ok(rows.into_iter().map(part).collect())
+            Ok(rows
+                .into_iter()
+                .map(part)
+                .chain(extensions(self).await?)
+                .collect())
         }
         .boxed()
     }
 
-    /// Waits for all writers. Each writer holds a lock on its table until its transaction ends.
+    /// Waits for all writers. Each writer holds a lock on its table until its transaction ends. The fence takes no lock
+    /// itself, because it would then wait for autovacuum too.
     fn fence(&self) -> BoxFuture<'_, Result<(), TablesError>> {
         async move {
-            let mut names = Vec::new();
-            for mut row in Catalog::read(self, RELATIONS).await? {
-                let (name, is_table) = (row.text(), row.truth());
-                let is_of_other_user = !row.truth() && is_table_of_jobs(&name);
-                names.extend((is_table && !is_of_other_user).then_some(name));
+            let deadline = deadline_of(None);
+            let mut awaited = writers(self).await?;
+            while !awaited.is_empty() {
+                if Instant::now() > deadline {
+                    return Err(SqlError::DeadlineExceeded.into());
+                }
+                tokio::time::sleep(FENCE_INTERVAL).await;
+
+                let running = writers(self).await?;
+                awaited.retain(|writer| running.contains(writer));
             }
-            if names.is_empty() {
-                return Ok(());
-            }
-            let mut transaction = Sql::begin(self, None).await?;
-            let lock = format!("LOCK TABLE {} IN SHARE MODE", listed(&names));
-            transaction.execute(&lock, Vec::new()).await?;
-            transaction.rollback().await?;
             Ok(())
         }
         .boxed()
     }
+}
+
+async fn writers(database: &PostgresSql) -> Result<Vec<String>, SqlError> {
+    let mut rows = Catalog::read(database, include_str!("tables/writers.sql")).await?;
+    Ok(rows.iter_mut().map(Row::text).collect())
+}
+
+/// The extensions, and the rows that users have stored in the tables of extensions.
+async fn extensions(database: &PostgresSql) -> Result<Vec<NotCopied>, SqlError> {
+    let mut parts = Vec::new();
+    for mut row in Catalog::read(database, include_str!("tables/extensions.sql")).await? {
+        let (name, schema) = (row.text(), row.maybe());
+        let create = format!("CREATE EXTENSION IF NOT EXISTS {} CASCADE", quoted(&name));
+        let statements = match schema.as_deref() {
+            None => vec![create],
+            Some("pg_catalog") => vec![format!("{create} SCHEMA pg_catalog")],
+            Some(schema) => vec![
+                format!("CREATE SCHEMA IF NOT EXISTS {}", quoted(schema)),
+                format!("{create} SCHEMA {}", quoted(schema)),
+            ],
+        };
+        let extension = NotCopied {
+            description: format!("the extension {name}"),
+            is_data: false,
+            statements,
+        };
+        if !parts.contains(&extension) {
+            parts.push(extension);
+        }
+
+        if let Some(table) = row.maybe()
+            && !Catalog::read(database, &row.text()).await?.is_empty()
+        {
+            parts.push(NotCopied {
+                description: format!("the table {table} of the extension {name}"),
+                is_data: true,
+                statements: Vec::new(),
+            });
+        }
+    }
+    Ok(parts)
 }

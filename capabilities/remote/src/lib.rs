@@ -56,6 +56,9 @@ pub const MIGRATION: &str = "weft:host/migration@1.0.0";
 const WITH_LAST_ROW: &str = "with-last-row";
 /// The function by which a host runs a batch in another host's database. It takes the statements and a time limit.
 const BATCH: &str = "batch";
+/// The function by which the leader operates on the log of changes of another host's database. It takes the log's id, an
+/// optional table to add, and an optional receipt for a read. Without either, it removes the log.
+const CHANGE_LOG: &str = "change-log";
 /// The function of [`BLOB_STORE`] by which a host keeps an idle read or write from ending. It takes the session's id.
 const KEEP: &str = "keep";
 /// The interfaces that [`Provided`] serves.

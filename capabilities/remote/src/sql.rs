@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{self, BoxFuture};
 use weft_capabilities::sql::batch::{self, BatchResult, Statement};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
 use weft_capabilities::sql::check_statement;
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::tables::{calls, verb};
@@ -15,7 +16,7 @@ use weft_lattice::envelope::FailureKind;
 
 use crate::cbor::{Read, Write, decode, encode};
 use crate::remote::{Function, NoAnswer, Remote, Run};
-use crate::{BATCH, SQL, WITH_LAST_ROW};
+use crate::{BATCH, CHANGE_LOG, SQL, WITH_LAST_ROW};
 
 /// How long a statement without a deadline may take: the limit of the backends.
 const CALL_MAX: Duration = Duration::from_secs(60);
@@ -250,6 +251,33 @@ impl Sql for RemoteSql {
                 }
             }
             batch::run_one_by_one(self, statements, deadline).await
+        }
+        .boxed()
+    }
+
+    fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
+        async move {
+            let (run, within) = (self.run()?, Within::until(None)?);
+            let (added, receipt) = match request {
+                LogRequest::Add { table, key } => (Some((table, key)), None),
+                LogRequest::Read { receipt } => (None, Some(receipt)),
+                LogRequest::Remove => (None, None),
+            };
+
+            let answer = call(
+                &self.remote,
+                &run,
+                CHANGE_LOG,
+                within.deadline,
+                &(id.0, added, receipt),
+            )
+            .await;
+            let (entries, versions, receipt) = answer.map_err(not_answered)??;
+            Ok(Changes {
+                entries,
+                versions,
+                receipt,
+            })
         }
         .boxed()
     }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
+use weft_capabilities::sql::execution::{Effect, Output, deadline_of};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{SqlError, SqlValue};
@@ -101,6 +102,7 @@ pub(crate) enum Task {
     Call(Call, Reply<Output>),
     Begin(Instant, Reply<Transaction>),
     Script(Box<Script>, Instant, Reply<()>),
+    ChangeLog(LogId, LogRequest, Reply<Changes>),
 }
 
 /// The queue of one thread, or of several that do the same work.
@@ -136,6 +138,11 @@ impl Queue {
             Task::Script(script.into(), deadline, reply)
         })
         .await
+    }
+
+    pub(crate) async fn change_log(&self, id: LogId, request: LogRequest) -> Result<Changes, SqlError> {
+        self.ask(0, deadline_of(None), |reply| Task::ChangeLog(id, request, reply))
+            .await
     }
 
     /// Adds a job that another thread had started. Never waits.

@@ -15,6 +15,7 @@
 //! recurses only in a few functions, for patterns and JSON. The worst that the limits allow was measured to need
 //! between 96 and 160 KiB (`tests/it/stack.rs` enforces the latter).
 
+mod changes;
 mod connection;
 mod copy;
 mod counters;
@@ -38,6 +39,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
 use weft_capabilities::sql::execution::{Effect, deadline_of};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::sql::lexer::first_word;
@@ -202,6 +204,10 @@ impl Sql for Connections {
 
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
         self.writer.queue().script(script, deadline).boxed()
+    }
+
+    fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
+        self.writer.queue().change_log(id, request).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -235,7 +235,7 @@ fn serve(pool: &Pool, jobs: &Mutex<mpsc::Receiver<Job>>, writer: &Queue) {
         let Some(mut reader) = pool.take() else { return };
         let answer = match &job.task {
             Task::Call(call, _) => reader.run(call, &job, pool.schema.number()),
-            Task::Begin(..) | Task::Script(..) => None,
+            Task::Begin(..) | Task::Script(..) | Task::ChangeLog(..) => None,
         };
         pool.return_to_pool(reader);
         match (answer, job) {

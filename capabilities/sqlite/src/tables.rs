@@ -8,9 +8,10 @@ use std::io;
 use std::path::Path;
 use std::time::Instant;
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use weft_capabilities::sql::batch::{BatchResult, Statement};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::{
     Column, Dialect, Index, Kind, Reference, Schema, SqlTables, Table, TablesError, Unique, quoted, tokens,
@@ -22,6 +23,9 @@ const OWN: &str = "sqlite_";
 
 /// The endings of the tables in which a full-text index stores its data.
 const SHADOWS: [&str; 5] = ["_config", "_content", "_data", "_docsize", "_idx"];
+
+/// The number of tables that are described at once, because the database may be on a distant host.
+const TABLES_AT_ONCE: usize = 16;
 
 /// The pragmas that describe a table.
 const DESCRIBING: [&str; 4] = ["table_xinfo", "index_list", "index_xinfo", "foreign_key_list"];
@@ -66,6 +70,10 @@ impl<D: Sql> Sql for WithTables<D> {
 
     fn run_script(&self, script: Script, deadline: Instant) -> BoxFuture<'_, Result<(), SqlError>> {
         self.0.run_script(script, deadline)
+    }
+
+    fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
+        self.0.change_log(id, request)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -156,6 +164,7 @@ impl<D: Sql> WithTables<D> {
         definition::parse_table(made, &mut table);
         table.statements.push(made.to_owned());
         table.name = name;
+        table.is_loggable = true;
         Ok(table)
     }
 
@@ -257,6 +266,7 @@ impl<D: Sql> SqlTables for WithTables<D> {
         async move {
             let text = "SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY rowid";
             let mut schema = Schema::empty(Dialect::Sqlite);
+            let mut tables = Vec::new();
             let (mut parts, mut full_text) = (Vec::new(), Vec::new());
             for mut row in self.rows(text, Vec::new()).await? {
                 let (what, name, of, made) = (row.text(), row.text(), row.text(), row.text());
@@ -266,12 +276,17 @@ impl<D: Sql> SqlTables for WithTables<D> {
                         if tokens(&made).get(1).is_some_and(|word| word.is("VIRTUAL")) {
                             full_text.push(name.clone());
                         }
-                        schema.tables.push(self.table(name, &made).await?);
+                        tables.push(async move { self.table(name, &made).await }.boxed());
                     }
                     "view" => schema.views.push(name),
                     _ => parts.push([what, name, of, made]),
                 }
             }
+            schema.tables = stream::iter(tables)
+                .buffered(TABLES_AT_ONCE)
+                .try_collect()
+                .await?;
+
             for table in &mut schema.tables {
                 let mut names = SHADOWS
                     .iter()

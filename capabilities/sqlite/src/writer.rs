@@ -7,12 +7,13 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{mpsc, watch};
 
+use crate::changes::ChangeLog;
 use crate::connection::Connection;
 use crate::group::{self, Write};
 use crate::job::{Job, Queue, Task};
 use crate::readers::PREPARED_MAX;
 use crate::schema::Schema;
-use crate::{script, transaction};
+use crate::{error, script, transaction};
 
 /// The most jobs that are taken from the queue at once, and so the most writes that share a commit.
 const GROUP_LEN_MAX: usize = 128;
@@ -68,6 +69,7 @@ impl Drop for Writer {
 }
 
 fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema) {
+    let log = ChangeLog::new(connection);
     let mut waiting = Vec::new();
     while jobs.blocking_recv_many(&mut waiting, GROUP_LEN_MAX) > 0 {
         // The parameters count against the queue's limit until they are dropped.
@@ -87,6 +89,9 @@ fn serve(connection: &Connection, mut jobs: mpsc::Receiver<Job>, schema: &Schema
                 _ if !job_state.start() => {}
                 Task::Script(script, deadline, reply) => {
                     drop(reply.send(script::run(connection, schema, &script, deadline, job_state)))
+                }
+                Task::ChangeLog(id, request, reply) => {
+                    drop(reply.send(log.perform(id, request).map_err(error::of_statement)))
                 }
                 Task::Begin(deadline, reply) => {
                     transaction::serve(connection, schema, deadline, reply, job_state)

@@ -144,6 +144,15 @@ pub struct Move {
     pub changed: Option<u64>,
     /// Number of bytes written.
     pub bytes: Option<u64>,
+    /// Number of rows that are known to need a comparison, including `keys`. It rises while actors write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total: Option<u64>,
+    /// Average number of rows compared per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_second: Option<u64>,
+    /// Estimated number of seconds until `total` rows are compared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_seconds: Option<u64>,
     /// The sender that started the move.
     pub by: String,
     /// When the move was started, as in RFC 3339.

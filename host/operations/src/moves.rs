@@ -8,15 +8,15 @@
 //! 1. `Checking`: the new store must respond, and must be empty unless its data may be replaced.
 //! 2. `Copying`: the leader copies all data and reads it back, while the hosts track the keys and objects that they write.
 //! 3. `Holding`: the hosts pause writes.
-//! 4. `Draining`: the hosts copy their [`tracked`] writes. SQL writes are not tracked, so the leader searches the old tables
-//!    for changed rows.
+//! 4. `Draining`: the hosts copy their [`tracked`] writes. In a database, the leader copies the rows that have changed.
 //! 5. `Switched`: the provider's record names the new store, and the hosts switch to it. They resume their writes when the
-//!    record of the move is deleted.
+//!    record of the move is deleted. The leader then does the [`cleanup`] of both databases.
 //!
 //! A *pass* is one attempt from `Copying` on. A new pass begins if tracked writes may have been lost, or if the pause
 //! takes too long. A new leader knows nothing about the running pass and begins another, so a leader may be killed at any moment.
 
 mod begin;
+mod cleanup;
 mod data;
 mod error;
 mod files;
@@ -35,6 +35,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -104,6 +106,8 @@ impl Mover {
     pub async fn run(mut self, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut driven: HashSet<ProviderName> = HashSet::new();
+        let mut cleaning = JoinSet::new();
+        cleaning.spawn(self.clone().keep_cleaning_up());
 
         loop {
             let desired = self.progress.borrow_and_update().desired.clone();
@@ -180,6 +184,8 @@ impl Mover {
         // The observations of an earlier move of this provider do not apply to this move.
         if state.started_at != current.record.at {
             *state = Move::new(&current.record, self.neighbours(name));
+            self.reports.update(name, |report| report.log = None);
+            self.reports.needs_cleanup.notify_one();
         }
 
         let seen = self.observe(current, state).await?;
@@ -252,18 +258,36 @@ impl Mover {
                 let checked = self.check(record, seen.current.modified, &mut state.tables);
                 state.pass.checked = Some(traced_as(span(record, "check"), checked, Clone::clone).await);
             }
-            Action::Copy => self.copy_while_used(record, state).await?,
+            Action::Copy => {
+                self.until_ended(&seen.current, self.copy_while_used(record, state).boxed())
+                    .await?
+            }
             Action::Drain => self.drain_within_pause(record, state).await,
             Action::Put(next) if next.pass != record.pass => self.begin_pass(seen, &next, state).await?,
+            Action::Put(next) if next.step == Step::Holding && state.recorded.log.is_some() => {
+                self.until_ended(
+                    &seen.current,
+                    self.pause_when_caught_up(seen, &next, state).boxed(),
+                )
+                .await?;
+            }
             Action::Put(next) => {
                 self.commit_step(writes::step(&seen.current, &next), &next)
                     .await?
             }
             Action::Switch(next) => self.switch(seen, &next, &mut state.pass).await?,
             Action::End => {
+                // The deploy that follows should find both databases in order. Writes are paused, so this cannot wait for the lock.
+                let has_leftovers = state.recorded != Default::default();
+                let app = name.app_name();
+                let _no_deploys = has_leftovers.then(|| self.deployer.exclude_deploys(&app).now_or_never());
+
                 self.control.commit(writes::end(&seen.current)).await?;
                 let moved = seen.facts.provider.as_ref() == Some(&record.to);
                 tracing::info!(provider = name.as_str(), moved, "data move finished");
+                if has_leftovers {
+                    self.wait_for_cleanup(name).await;
+                }
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -307,6 +331,44 @@ impl Mover {
         Ok(())
     }
 
+    /// Runs a long step, and drops it if the move is cancelled meanwhile.
+    async fn until_ended(
+        &self,
+        current: &Stored<MigrationRecord>,
+        step: BoxFuture<'_, Result<(), DriveError>>,
+    ) -> Result<(), DriveError> {
+        let has_ended = |progress: &Progress| {
+            let now = progress.desired.migrations.get(&current.record.provider);
+            progress.desired.index >= current.modified
+                && !now.is_some_and(|now| now.is_active() && now.at == current.record.at)
+        };
+        let mut progress = self.progress.clone();
+        tokio::select! {
+            done = step => done,
+            Ok(_) = progress.wait_for(has_ended) => Ok(()),
+        }
+    }
+
+    /// Begins the pause. The log has grown while views were refreshed or other moves were awaited, so the copy catches up first.
+    async fn pause_when_caught_up(
+        &self,
+        seen: &Observation,
+        next: &MigrationRecord,
+        state: &mut Move,
+    ) -> Result<(), DriveError> {
+        let record = &seen.current.record;
+        match traced_as(
+            span(record, "catch up"),
+            self.catch_up(record, state),
+            ToString::to_string,
+        )
+        .await
+        {
+            Ok(()) => self.commit_step(writes::step(&seen.current, next), next).await,
+            Err(error) => state.note_failure(error),
+        }
+    }
+
     /// Completes the copy. Writes are waiting, so a failure ends the pause instead of being retried.
     async fn drain_within_pause(&self, record: &MigrationRecord, state: &mut Move) {
         let paused = state.pass.paused_since.map(|since| since.elapsed());
@@ -318,7 +380,7 @@ impl Mover {
             ToString::to_string,
         );
         match timeout(time_left, drained).await {
-            Ok(Ok(())) => state.pass.drained = true,
+            Ok(Ok(())) => state.pass.drained = !state.pass.pause_ended,
             Ok(Err(error)) => {
                 if let Err(error) = state.note_failure(error) {
                     self.reports

@@ -1,7 +1,7 @@
 //! Wraps a database with health checks and support for migration. Actors and other hosts use this wrapper.
 //!
 //! Transactions, and statements that may write, pass through the gate ([`super::gate`]). They are not tracked, because
-//! the host does not know which rows a statement changes. A migration compares the tables instead.
+//! the host does not know which rows a statement changes. A move asks the database instead.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
 use weft_capabilities::sql::batch::{self, BatchError, BatchResult, Statement};
+use weft_capabilities::sql::changes::{Changes, LogId, LogRequest};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::verb;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
@@ -177,6 +178,10 @@ impl Sql for Guarded {
 
     fn announce_job(&self, actor: &str) {
         self.0.store().announce_job(actor);
+    }
+
+    fn change_log(&self, id: LogId, request: LogRequest) -> BoxFuture<'_, Result<Changes, SqlError>> {
+        async move { self.0.store().change_log(id, request).await }.boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

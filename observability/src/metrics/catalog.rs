@@ -202,6 +202,8 @@ catalog! {
             "1 while writes wait for the switch of a move: some milliseconds, at most 10 s.";
         MOVE_KEYS: Gauge, count("{key}"), "weft.move.keys", [],
             "Keys, rows and objects that the moves in progress have read. On the controller only.";
+        MOVE_REMAINING: Gauge, count("{row}"), "weft.move.remaining", [],
+            "Rows that the moves of databases still have to copy, as far as they are known. On the controller only.";
         PROVIDER_PROCESS_UP: Gauge, count("{process}"), "weft.provider.process.up", [WEFT_PROVIDER] up to OBJECTS_MAX,
             "1 while the process of an external provider is running and healthy. Reported by the hosts that start the process. At \
              most 1,024 providers have series.";

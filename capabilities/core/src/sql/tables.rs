@@ -78,6 +78,12 @@ pub struct Table {
     pub is_quoted: bool,
     /// Whether it is a full-text index of SQLite, or a table in which such an index stores its data.
     pub is_virtual: bool,
+    /// Whether its partitions store all of its rows.
+    pub is_partitioned: bool,
+    /// The tables from which it inherits, or of which it is a partition.
+    pub inherits: Vec<String>,
+    /// Whether the provider can [log its changes](super::changes).
+    pub is_loggable: bool,
     /// Its columns, in order.
     pub columns: Vec<Column>,
     /// The columns of its primary key; empty if it has none.
@@ -129,6 +135,24 @@ pub struct Column {
     pub sequence: Option<String>,
     /// Whether it is a generated column.
     pub generated: bool,
+    /// How a column of SQLite stores its times. The schema does not say that, so a copy derives it from the rows.
+    pub times: Times,
+}
+
+/// The form of the values in a column of times.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Times {
+    /// Text that fits the declared type.
+    #[default]
+    AsDeclared,
+    /// Text that the declared type would change or reject on Postgres, such as times with nanoseconds.
+    Text,
+    /// Integers of an unknown unit.
+    Integers,
+    /// Seconds since 1970.
+    Seconds,
+    /// Milliseconds since 1970.
+    Milliseconds,
 }
 
 /// A unique constraint.
@@ -185,6 +209,10 @@ pub struct Reference {
     pub is_deferrable: bool,
     /// Whether the check is postponed by default.
     pub is_deferred: bool,
+    /// Whether existing rows may violate it, because it is `NOT VALID` or `NOT ENFORCED`.
+    pub is_unchecked: bool,
+    /// Whether a partition has it from its partitioned table.
+    pub is_inherited: bool,
 }
 
 /// A sequence of Postgres.
@@ -218,6 +246,8 @@ pub struct NotCopied {
     pub description: String,
     /// Whether it holds data. Otherwise it is a definition, which the other database may have as well.
     pub is_data: bool,
+    /// For an extension, the statements that create it.
+    pub statements: Vec<String>,
 }
 
 /// Why copying tables failed.

@@ -2,13 +2,14 @@
 -- from a B-tree on columns only in ways that do not change which rows it accepts.
 WITH tables AS (
     SELECT c.* FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = current_schema() AND c.relkind = 'r' AND NOT c.relispartition
+    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p')
 ), parts AS (
     SELECT c.relname, ic.relname AS name, i.*, k.at, a.attname, k.option & 1 = 1 AS is_descending,
         pg_get_expr(i.indpred, i.indrelid) AS condition,
         -- The server always names the schema, which is another one in the new database.
-        substr(pg_get_indexdef(i.indexrelid), 1 + length(format('CREATE %sINDEX %I ON %I.%I ',
-            CASE WHEN i.indisunique THEN 'UNIQUE ' END, ic.relname, current_schema(), c.relname))) AS definition,
+        substr(pg_get_indexdef(i.indexrelid), 1 + length(format('CREATE %sINDEX %I ON %s%I.%I ',
+            CASE WHEN i.indisunique THEN 'UNIQUE ' END, ic.relname, CASE WHEN c.relkind = 'p' THEN 'ONLY ' END,
+            current_schema(), c.relname))) AS definition,
         string_agg(quote_ident(a.attname), ', ') OVER whole AS columns
     FROM tables c
     JOIN pg_catalog.pg_index i ON i.indrelid = c.oid AND i.indisvalid

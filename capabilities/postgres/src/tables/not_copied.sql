@@ -1,6 +1,5 @@
 -- The objects that the role can use other than the tables, sequences and enums of the current schema, and whether each
--- holds data. An extension is listed instead of its objects. The tables of jobs are left out, because jobs are copied
--- separately.
+-- holds data. `extensions.sql` lists the extensions. The tables of jobs are left out, because jobs are copied separately.
 WITH schemas AS (
     SELECT oid, nspname = current_schema() AS is_current,
         CASE WHEN nspname = current_schema() THEN '' ELSE nspname || '.' END AS prefix
@@ -12,13 +11,13 @@ WITH schemas AS (
     SELECT c.oid, c.relkind, c.relispartition, s.is_current, s.prefix || c.relname AS name
     FROM pg_catalog.pg_class c JOIN schemas s ON s.oid = c.relnamespace
     WHERE ('pg_class'::regclass::oid, c.oid) NOT IN (SELECT * FROM of_extensions)
-        AND c.relname !~ '^weft_jobs(_owners|_[0-9a-f]{8})*$'
+        AND c.relname !~ '^weft_(jobs(_owners|_[0-9a-f]{8})*|changes_[0-9a-f]{16})$'
 )
 SELECT CASE relkind WHEN 'p' THEN 'the partitioned table ' WHEN 'm' THEN 'the materialized view '
         WHEN 'v' THEN 'the view ' WHEN 'f' THEN 'the foreign table ' ELSE 'the table ' END || name,
-    relkind IN ('r', 'p', 'm')
+    relkind IN ('r', 'p')
 FROM relations
-WHERE NOT relispartition AND (relkind IN ('p', 'm') OR relkind IN ('r', 'v', 'f') AND NOT is_current)
+WHERE NOT relispartition AND relkind IN ('r', 'p', 'm', 'v', 'f') AND NOT is_current
     AND has_table_privilege(oid, 'SELECT, INSERT, UPDATE, DELETE')
 UNION ALL
 SELECT 'the sequence ' || name, TRUE FROM relations r
@@ -29,8 +28,10 @@ UNION ALL
 SELECT 'the rows that row-level security hides in ' || name, TRUE FROM relations
 WHERE is_current AND relkind = 'r' AND row_security_active(oid)
 UNION ALL
-SELECT 'the inheritance of the table ' || name, TRUE FROM relations
-WHERE is_current AND relkind = 'r' AND NOT relispartition AND oid IN (SELECT inhrelid FROM pg_catalog.pg_inherits)
+SELECT 'the rows of the table ' || r.name || ' that are stored in ' || c.oid::regclass::text, TRUE
+FROM relations r JOIN pg_catalog.pg_inherits i ON i.inhparent = r.oid JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid
+WHERE r.is_current AND r.relkind IN ('r', 'p')
+    AND c.oid NOT IN (SELECT oid FROM relations WHERE is_current AND relkind IN ('r', 'p'))
 UNION ALL
 SELECT 'large objects', TRUE WHERE EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata)
 UNION ALL
@@ -39,7 +40,7 @@ FROM pg_catalog.pg_policy p JOIN relations r ON r.oid = p.polrelid
 UNION ALL
 SELECT DISTINCT 'the function ' || s.prefix || p.proname, FALSE
 FROM pg_catalog.pg_proc p JOIN schemas s ON s.oid = p.pronamespace
-WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (SELECT * FROM of_extensions)
+WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (SELECT * FROM of_extensions) AND p.proname !~ '^weft_changes_[0-9a-f]{16}_'
 UNION ALL
 SELECT 'the type ' || s.prefix || t.typname, FALSE
 FROM pg_catalog.pg_type t JOIN schemas s ON s.oid = t.typnamespace
@@ -70,6 +71,4 @@ SELECT 'the event trigger ' || evtname, FALSE
 FROM pg_catalog.pg_event_trigger e JOIN pg_catalog.pg_proc p ON p.oid = e.evtfoid
 WHERE (pg_has_role(evtowner, 'USAGE') OR p.pronamespace IN (SELECT oid FROM schemas))
     AND ('pg_event_trigger'::regclass::oid, e.oid) NOT IN (SELECT * FROM of_extensions)
-UNION ALL
-SELECT 'the extension ' || extname, FALSE FROM pg_catalog.pg_extension WHERE extname <> 'plpgsql'
 ORDER BY 2 DESC, 1

@@ -2,7 +2,7 @@
 -- known columns from the rows of the catalog, so a property that a newer server adds is reported if it is set.
 WITH tables AS (
     SELECT c.* FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = current_schema() AND c.relkind = 'r' AND NOT c.relispartition
+    WHERE n.nspname = current_schema() AND c.relkind IN ('r', 'p')
 ), columns AS (
     SELECT c.relname, a.attrelid, a.attname, to_jsonb(a) AS entry, a.attstorage <> t.typstorage AS has_other_storage
     FROM tables c
@@ -17,7 +17,7 @@ WITH tables AS (
     SELECT relname, '', to_jsonb(c) - '{oid, relname, relnamespace, reltype, relowner, relam, relfilenode, reltablespace,
         relpages, reltuples, relallvisible, relallfrozen, reltoastrelid, relhasindex, relpersistence, relkind, relnatts,
         relchecks, relhasrules, relhastriggers, relhassubclass, relispopulated, relreplident, relfrozenxid, relminmxid,
-        relacl, reloptions}'::text[]
+        relacl, reloptions, relispartition, relpartbound}'::text[]
     FROM tables c
     UNION ALL
     SELECT relname, ' of the column ' || attname, entry - '{attrelid, attname, atttypid, attstattarget, attlen, attnum,
@@ -50,6 +50,7 @@ SELECT relname, 'the invalid index ' || name, FALSE FROM indexes WHERE NOT indis
 UNION
 SELECT c.relname, 'the trigger ' || t.tgname, FALSE
 FROM tables c JOIN pg_catalog.pg_trigger t ON t.tgrelid = c.oid AND NOT t.tgisinternal
+WHERE t.tgname !~ '^weft_changes_[0-9a-f]{16}$'
 UNION
 SELECT c.relname, 'the rule ' || r.rulename, FALSE FROM tables c JOIN pg_catalog.pg_rewrite r ON r.ev_class = c.oid
 UNION

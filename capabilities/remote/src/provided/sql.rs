@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use weft_capabilities::sql::changes::{LogId, LogRequest};
 use weft_capabilities::sql::last_row::LastRow;
 use weft_capabilities::{Sql, SqlError, SqlTransaction, SqlValue};
 use weft_lattice::envelope::Failure;
@@ -11,7 +12,7 @@ use super::sessions::{BorrowError, BorrowGuard, Session};
 use super::{Called, Shared};
 use crate::cbor::encode;
 use crate::shape::IDLE;
-use crate::{BATCH, SQL, WITH_LAST_ROW};
+use crate::{BATCH, CHANGE_LOG, SQL, WITH_LAST_ROW};
 
 /// A statement, its parameters, and its time limit in milliseconds.
 type Statement = (String, Vec<SqlValue>, Option<u64>);
@@ -53,6 +54,16 @@ async fn run_function(shared: &Shared, database: &dyn Sql, called: &Called<'_>) 
         BATCH => {
             let (statements, within) = called.args()?;
             encode(&(database.batch(statements, called.until(within)).await,))
+        }
+        CHANGE_LOG => {
+            let (id, added, receipt) = called.args()?;
+            let request = match (added, receipt) {
+                (Some((table, key)), _) => LogRequest::Add { table, key },
+                (None, Some(receipt)) => LogRequest::Read { receipt },
+                (None, None) => LogRequest::Remove,
+            };
+            let done = database.change_log(LogId(id), request).await;
+            encode(&(done.map(|changes| (changes.entries, changes.versions, changes.receipt)),))
         }
         "begin" => {
             let (id, within): (Bytes, Option<u64>) = called.args()?;

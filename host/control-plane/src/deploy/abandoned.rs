@@ -96,10 +96,10 @@ impl Deployer {
                 None => "may point",
             };
             warnings.push(format!(
-                "the new value {effect} {} at another store, and no data is copied. To move the data, restore the old \
-                 value, put the new address into a second secret, name that secret in the manifest, and run `weft deploy \
-                 --copy`. Writes that reach the other store meanwhile stay there",
-                record.name
+                "the new value {effect} {} at another store, and no data is copied. If the app's data is in the store that it \
+                 leaves, restore the previous value at once. Then put the new address into a second secret, name that secret in \
+                 the manifest, and run `weft deploy --copy`",
+record.name
             ));
         }
         Ok(warnings)

@@ -6,9 +6,10 @@ use weft_compose::deploy::{Change, CurrentApp, Stored, retain};
 use weft_compose::encoding::{decode, encode};
 use weft_compose::key::{self, Key};
 use weft_compose::manifest::Provider;
+use weft_compose::migration::BackendConfig;
 use weft_compose::record::AbandonedStore;
 use weft_compose::revision::{REVISIONS_MAX, RevisionRecord, manifest_of};
-use weft_compose::{AppName, AppRecord, FaultKind, Manifest, parse};
+use weft_compose::{AppName, AppRecord, FaultKind, Manifest, ProviderName, parse};
 use weft_lattice::control::{CommitError, Entry};
 
 use super::{DeployError, Deployer, read_all, transaction};
@@ -21,6 +22,8 @@ pub struct Retained {
     pub manifest: Manifest,
     /// See [`super::DeployOptions::digest`].
     pub digest: String,
+    /// The providers that keep their current store instead of the store that the revision had.
+    pub kept_stores: Vec<ProviderName>,
 }
 
 impl Deployer {
@@ -122,7 +125,9 @@ impl Deployer {
             if (record.abandoned.iter().any(was_left) || record.copied.contains(&wanted.name))
                 && let Some(now) = current.providers.get(short)
                 && earlier.capability == now.capability
+                && !BackendConfig::of(&wanted).has_same_data(&BackendConfig::of(&now.record()))
             {
+                retained.kept_stores.push(wanted.name);
                 *earlier = Provider {
                     allow_from: std::mem::take(&mut earlier.allow_from),
                     ..now.clone()
@@ -176,6 +181,7 @@ impl Deployer {
             manifest_of(parts).ok_or_else(|| missing(&format!("complete copy of revision {wanted}")))?;
         Ok(Retained {
             revision: wanted,
+            kept_stores: Vec::new(),
             manifest: parse("the retained manifest", &text).map_err(DeployError::Faults)?,
             digest: parts.first().map(|part| part.digest.clone()).unwrap_or_default(),
         })

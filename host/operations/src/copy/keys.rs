@@ -4,6 +4,7 @@
 //! compare them. A difference may be a write of an actor, so that key is written again, and must then read back as it was
 //! written. A key with its own TTL keeps the time that it has left. This module must not know why anything is copied.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ const OTHER_TTL: &str = "has another TTL";
 /// The owner of the buckets or containers to copy: an app, as namespace and name, or `None` for the shared ones.
 pub type Scope = Option<(String, String)>;
 
-/// How much was copied. The numbers only rise.
+/// How much was copied.
 #[derive(Debug, Default)]
 pub struct Copied {
     /// Keys, rows or objects that were compared.
@@ -39,6 +40,30 @@ pub struct Copied {
     pub changed: AtomicU64,
     /// Bytes that were written.
     pub bytes: AtomicU64,
+    /// The value that `keys` will reach, as far as it is known. Only a copy of tables sets it.
+    pub(crate) expected: AtomicU64,
+    /// When the first row was compared.
+    pub(crate) began: OnceLock<Instant>,
+}
+
+impl Copied {
+    /// The number of rows to compare, if it is known.
+    pub fn total(&self) -> Option<u64> {
+        let expected = self.expected.load(Relaxed);
+        (expected > 0).then(|| expected.max(self.keys.load(Relaxed)))
+    }
+
+    /// The average rate of rows, once a second has passed.
+    pub fn per_second(&self) -> Option<u64> {
+        let seconds = self.began.get()?.elapsed().as_secs_f64();
+        (seconds >= 1.0).then(|| (self.keys.load(Relaxed) as f64 / seconds) as u64)
+    }
+
+    /// The time that the remaining rows take at the average rate.
+    pub fn remaining_seconds(&self) -> Option<u64> {
+        let left = self.total()?.saturating_sub(self.keys.load(Relaxed));
+        left.checked_div(self.per_second()?)
+    }
 }
 
 /// Copying failed.

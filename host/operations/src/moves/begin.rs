@@ -194,7 +194,7 @@ impl Mover {
     }
 
     /// The new backend of a provider, if the manifest gives it other settings than it is deployed with.
-    async fn difference(
+    pub(super) async fn difference(
         &self,
         provider: &manifest::Provider,
         desired: &Desired,
@@ -261,6 +261,7 @@ impl Mover {
                         "the schema migrations {files} ran in the new database of {name}, before any row was copied"
                     ));
                 }
+                notes.extend(prepared.notes.iter().map(|note| format!("{name}: {note}")));
                 (options.replace, keeps_history) =
                     (options.replace || prepared.was_empty, prepared.keeps_history);
                 self.reports

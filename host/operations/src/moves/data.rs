@@ -10,11 +10,12 @@ use weft_capabilities::{BlobStore, Container, KeyValue, Sql, SqlTables, TablesEr
 use weft_compose::ProviderName;
 use weft_compose::capability::is_single_host;
 use weft_compose::migration::MigrationRecord;
+use weft_compose::release::Feature;
 use weft_control_plane::same_store::is_same_store;
 use weft_lattice::control::Index;
 use weft_providers::{Backend, Gate, blob_store, key_value};
 
-use super::tables::{Databases, Included, TableCopy, counted, first_with_rows, in_use};
+use super::tables::{Databases, Included, Outcome, TableCopy, counted, first_with_rows, in_use};
 use super::{BACKOFF_MIN, DriveError, Move, Mover, Pass, schema};
 use crate::copy::keys::{self, Copied, Scope, check_all, copy_all, copy_keys, first_in_use};
 use crate::copy::{ROUNDS_MAX, objects};
@@ -275,7 +276,8 @@ impl Mover {
                 if state.tables.create(databases).await? {
                     return Ok(CopyOutcome::CreatedTables);
                 }
-                state.tables.run(databases, false, &report.copied).await?;
+                self.catch_up(record, state).await?;
+                databases.refresh_views().await?;
                 if !is_single_host(&record.to.backend) {
                     // A file that passed on empty tables may still fail on the rows.
                     schema::rehearse(databases.to, &[], &report.pending)
@@ -285,6 +287,37 @@ impl Mover {
             }
         }
         Ok(CopyOutcome::Complete)
+    }
+
+    /// Copies the rows of a database until few changes are left.
+    pub(super) async fn catch_up(
+        &self,
+        record: &MigrationRecord,
+        state: &mut Move,
+    ) -> Result<(), DriveError> {
+        let Stores::Tables(from, to) = self.stores(&record.provider)? else {
+            return Ok(());
+        };
+        let databases = databases(&from, &to, record)?;
+        let report = self.reports.report(&record.provider).unwrap_or_default();
+        if !self.may_log() {
+            state.tables.forgo_log();
+        }
+
+        // Each unfinished run adds the log or a foreign key to the leftovers.
+        loop {
+            self.record_leftovers(record, state).await?;
+            if state.tables.run(databases, false, &report.copied).await? == Outcome::CaughtUp {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether moves may log changes. An older home cannot log, and an older leader would not remove a log.
+    pub(super) fn may_log(&self) -> bool {
+        self.mesh
+            .as_ref()
+            .is_none_or(|mesh| mesh.require(Feature::ChangeLogs).is_ok())
     }
 
     /// Completes the copy and its comparison while writes are paused.
@@ -310,8 +343,10 @@ impl Mover {
         }
 
         let report = self.reports.report(name).unwrap_or_default();
-        state.tables.run(databases, true, &report.copied).await?;
-        pass.compared = state.tables.report();
+        match state.tables.run(databases, true, &report.copied).await? {
+            Outcome::CaughtUp => pass.compared = state.tables.report(),
+            Outcome::Unfinished => state.note_timed_out_pause(),
+        }
         Ok(())
     }
 

@@ -1,13 +1,16 @@
 //! Asks the old and the new stores whether a move may begin, before its record is written.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tempfile::TempDir;
+use tokio::time::timeout;
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::{TablesError, error_chain};
 use weft_compose::capability::{OUTSIDE, is_single_host};
 use weft_compose::migration::BackendConfig;
 use weft_compose::record::ProviderRecord;
-use weft_compose::{Capability, ProviderName};
+use weft_compose::{Capability, Manifest, ProviderName};
 use weft_control_plane::deploy::DeployOptions;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::same_store::is_same_store;
@@ -18,6 +21,9 @@ use weft_providers::{Backend, Provider};
 use super::schema::Prepared;
 use super::tables::{Databases, Included};
 use super::{BeginError, Mover, tables_of};
+
+/// How long a plan waits for the schemas of two databases.
+const PREVIEW_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// A provider for which a manifest has another backend, or other options.
 pub(super) struct Wanted {
@@ -102,7 +108,7 @@ impl Mover {
     }
 
     /// The store that actors use through a provider, as this host has opened it.
-    fn store(&self, name: &ProviderName) -> Option<Backend> {
+    pub(super) fn store(&self, name: &ProviderName) -> Option<Backend> {
         Some(self.progress.borrow().guards.get(name)?.gate.as_ref()?.store())
     }
 
@@ -279,17 +285,84 @@ impl Mover {
                     error_chain(&error)
                 ),
             })?;
-            match deploy.and_then(|deploy| {
+            let mut prepared = match deploy.and_then(|deploy| {
                 Some((
                     deploy.migrations.get(name.name())?.as_slice(),
                     deploy.skipped_migrations,
                 ))
             }) {
-                Some(files) => self.prepare_schema(wanted, desired, databases, files).await,
-                None => Ok(Prepared::default()),
-            }
+                Some(files) => self.prepare_schema(wanted, desired, databases, files).await?,
+                None => Prepared::default(),
+            };
+
+            prepared.notes = match self.notes_on(databases).await {
+                // The check of the move decides that, because only the move sees an existing SQLite file.
+                Err(TablesError::Refused(_)) => Vec::new(),
+                notes => notes.map_err(|error| error_chain(&error))?,
+            };
+            Ok(prepared)
         };
         prepared.await.map_err(|why| refused(redacted(why, &new.secrets)))
+    }
+
+    /// Says what a copy would change in each database for which `manifest` has other settings. This changes nothing.
+    pub async fn preview(&self, manifest: &Manifest) -> Vec<String> {
+        let desired = self.progress.borrow().desired.clone();
+        let mut all = Vec::new();
+        for provider in manifest
+            .providers
+            .values()
+            .filter(|provider| provider.capability == Capability::Sql)
+        {
+            let Ok(Some(wanted)) = self.difference(provider, &desired).await else {
+                continue;
+            };
+
+            let found = timeout(PREVIEW_TIME_MAX, self.preview_of(&wanted)).await;
+            let found = found.unwrap_or_else(|_| Err("a database did not respond".to_owned()));
+            let mut notes =
+                found.unwrap_or_else(|why| vec![format!("the differences cannot be listed: {why}")]);
+            if provider.migrations.is_some() && wanted.record.backend != wanted.to.backend {
+                notes.push("if schema migrations for the new database create the tables, their names and types apply instead, and the \
+                     copy lists those before it starts".to_owned());
+            }
+
+            all.extend(
+                notes
+                    .iter()
+                    .map(|note| format!("with --copy of {}: {note}", wanted.record.name)),
+            );
+            wanted.close().await;
+        }
+        all
+    }
+
+    async fn preview_of(&self, wanted: &Wanted) -> Result<Vec<String>, String> {
+        let (name, old) = (&wanted.record.name, self.here(&wanted.record));
+        if old.has_same_data(&wanted.to) || old.backend == OUTSIDE || wanted.to.backend == OUTSIDE {
+            return Ok(Vec::new());
+        }
+
+        let (new, _) = wanted.opened.as_ref()?;
+        let (Some(Backend::Sql(from)), Some(Backend::Sql(to))) = (self.store(name), wanted.store()) else {
+            return Err("the provider's database is not open".to_owned());
+        };
+        let databases = Databases {
+            from: tables_of(&from)?,
+            to: tables_of(&to)?,
+            included: included(name, true),
+        };
+        self.notes_on(databases)
+            .await
+            .map_err(|error| redacted(error_chain(&error), &new.secrets))
+    }
+
+    async fn notes_on(&self, databases: Databases<'_>) -> Result<Vec<String>, TablesError> {
+        // SQLite moves to another host as a file, which keeps everything.
+        if [databases.from.dialect(), databases.to.dialect()] == [Dialect::Sqlite; 2] {
+            return Ok(Vec::new());
+        }
+        databases.preview(self.may_log()).await
     }
 }
 

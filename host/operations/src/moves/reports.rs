@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 use weft_capabilities::sql::schema::Migration;
 use weft_compose::ProviderName;
 
@@ -16,6 +17,10 @@ pub struct MoveReports {
     reports: Mutex<BTreeMap<ProviderName, Report>>,
     /// Held from the check of a new store until the record that claims it is written.
     pub(super) beginning: tokio::sync::Mutex<()>,
+    /// Wakes the task that cleans up after moves.
+    pub(super) needs_cleanup: Notify,
+    /// Changes after each round of that task.
+    pub(super) cleanups: watch::Sender<()>,
 }
 
 /// The state of one move.
@@ -31,6 +36,8 @@ pub struct Report {
     pub(super) scopes: Option<Vec<Scope>>,
     /// The schema migrations that the deploy will run after the switch, unless another leader began the move.
     pub(super) pending: Arc<[Migration]>,
+    /// The id of the log of changes that the move uses.
+    pub(super) log: Option<u64>,
 }
 
 impl MoveReports {
@@ -45,12 +52,24 @@ impl MoveReports {
         self.reports.lock().values().map(keys).sum()
     }
 
+    /// Rows that all running moves are known to have left.
+    pub fn remaining(&self) -> u64 {
+        let left = |report: &Report| {
+            report
+                .copied
+                .total()?
+                .checked_sub(report.copied.keys.load(Relaxed))
+        };
+        self.reports.lock().values().filter_map(left).sum()
+    }
+
     pub(super) fn update(&self, provider: &ProviderName, change: impl FnOnce(&mut Report)) {
         change(self.reports.lock().entry(provider.clone()).or_default());
     }
 
     pub(super) fn remove(&self, provider: &ProviderName) {
         self.reports.lock().remove(provider);
+        self.needs_cleanup.notify_one();
     }
 
     /// Sets what a move waits for; `None` if it continues.

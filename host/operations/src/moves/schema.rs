@@ -10,7 +10,7 @@ use std::time::Instant;
 use weft_api::{MigrateSchema, SchemaFile, SkippedFiles};
 use weft_capabilities::sql::lexer::{self, Piece};
 use weft_capabilities::sql::schema::{History, Migration, MigrationError, Script, has_tables};
-use weft_capabilities::sql::tables::Dialect;
+use weft_capabilities::sql::tables::{Column, Dialect};
 use weft_capabilities::{SqlTables, error_chain};
 use weft_compose::release::Feature;
 use weft_control_plane::deploy::schema::{TIME_MAX, migration};
@@ -18,7 +18,7 @@ use weft_control_plane::desired::Desired;
 
 use super::Mover;
 use super::prepare::Wanted;
-use super::tables::{Creation, Databases, statements};
+use super::tables::{Databases, statements};
 
 /// The result of checking a deploy's schema migrations before its data is copied.
 #[derive(Debug, Default)]
@@ -31,6 +31,8 @@ pub(super) struct Prepared {
     pub ran: Vec<String>,
     /// The files that will run after the switch.
     pub pending: Vec<Migration>,
+    /// Says what the copy will change.
+    pub notes: Vec<String>,
 }
 
 impl Mover {
@@ -93,6 +95,14 @@ impl Mover {
             .collect();
 
         rehearse(to, &[], &unknown).await.map_err(in_new)?;
+        if to.dialect() == Dialect::Sqlite {
+            // The temporary database gets the tables too, so that their names and types can be listed.
+            for file in all.iter().filter(|file| is_first(&file.name)) {
+                let ran = file.run(to, Instant::now() + TIME_MAX).await;
+                ran.map_err(|error| in_new(error_chain(&error)))?;
+            }
+        }
+
         let migrated = self
             .deployer
             .migrate(&wanted.after(), desired, wanted.to.host.as_ref(), &request)
@@ -105,6 +115,7 @@ impl Mover {
                 keeps_history: true,
                 was_empty: migrated.was_empty,
                 ran: migrated.ran,
+                notes: Vec::new(),
                 pending,
             }),
         }
@@ -139,11 +150,11 @@ async fn with_copied_history(
         .collect();
 
     let creation = databases.missing().await.map_err(|error| error_chain(&error))?;
-    if from.dialect() != to.dialect() && files_define_tables_better(databases, &creation, all).await? {
-        return Err("the files define the tables better than a translation".to_owned());
+    if from.dialect() != to.dialect() && files_keep_more(databases, history, all).await? {
+        return Err("the files keep more of the schema than a translation".to_owned());
     }
 
-    let objects: Vec<_> = creation.objects.iter().collect();
+    let objects: Vec<_> = creation.preparations.iter().chain(&creation.objects).collect();
     let created: Vec<_> = statements(&objects)
         .into_iter()
         .map(|(_, statement)| statement)
@@ -195,10 +206,10 @@ fn files_before_copy<'f>(
     Ok(first)
 }
 
-/// Whether `files` should create the tables of another dialect, although the old tables can be translated.
-async fn files_define_tables_better(
+/// Whether `files` should create the tables of another dialect, because a translation would lose a name or a definition.
+async fn files_keep_more(
     databases: Databases<'_>,
-    creation: &Creation,
+    history: &History,
     files: &[Migration],
 ) -> Result<bool, String> {
     let (schema, dialect) = (
@@ -209,6 +220,20 @@ async fn files_define_tables_better(
             .map_err(|error| error_chain(&error))?,
         databases.to.dialect(),
     );
+
+    // A file that was written for SQLite also runs with these types, but Postgres then drops digits and offsets.
+    let narrows = |column: &Column| {
+        ["REAL", "TIMESTAMP"]
+            .iter()
+            .any(|name| column.declared.eq_ignore_ascii_case(name))
+    };
+    let were_run_on_sqlite = dialect == Dialect::Postgres && history.names().next().is_some();
+    if files.is_empty()
+        || were_run_on_sqlite && schema.tables.iter().flat_map(|table| &table.columns).any(narrows)
+    {
+        return Ok(false);
+    }
+
     let names = schema.tables.iter().flat_map(|table| {
         let columns = table
             .columns
@@ -226,7 +251,10 @@ async fn files_define_tables_better(
         code.windows(2)
             .any(|pair| pair[0].is("TO") && quoted.contains(pair[1].text))
     });
-    let differs = creation.changes_types || !quoted.is_empty() || !creation.left_behind.is_empty();
+    let loses_parts = !databases
+        .reproduces_schema()
+        .await
+        .map_err(|error| error_chain(&error))?;
     let is_empty = || async {
         Ok::<_, String>(
             !has_tables(databases.to)
@@ -240,8 +268,7 @@ async fn files_define_tables_better(
             .is_ok_and(|history| history.names().next().is_some())
     };
     Ok(renames_unquoted
-        || differs
-            && !files.is_empty()
+        || loses_parts
             && (has_run().await || is_empty().await? && rehearse(databases.to, &[], files).await.is_ok()))
 }
 
@@ -307,7 +334,7 @@ pub(super) async fn rehearse(
         .collect();
     let texts: Vec<_> = files
         .iter()
-        .map(|file| without_transactions(&file.sql, dialect) + "\n;\n")
+        .map(|file| without_transactions(&file.sql, dialect) + "\n;\n" + &resets(&file.sql, dialect))
         .collect();
     let run_until = async |last: usize| {
         let script = Script {
@@ -332,6 +359,14 @@ pub(super) async fn rehearse(
         run_until(last).await?;
     }
     Ok(())
+}
+
+/// The statements that undo the settings of a file, as the end of its real run does. A dump empties the search path, for example.
+fn resets(sql: &str, dialect: Dialect) -> String {
+    let text = sql.to_ascii_lowercase();
+    let settings = ["search_path", "check_function_bodies", "row_security"].into_iter();
+    let changed = settings.filter(|name| dialect == Dialect::Postgres && text.contains(name));
+    changed.map(|name| format!("RESET {name};")).collect()
 }
 
 /// Blanks out the statements that begin or end a transaction, and keeps the numbers of the lines.

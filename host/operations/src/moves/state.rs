@@ -11,14 +11,14 @@ use super::data::Watched;
 use super::error::DriveError;
 use super::hosts::Runs;
 use super::neighbours::Neighbours;
-use super::tables::TableCopy;
+use super::tables::{Leftovers, TableCopy};
 
 /// How many pauses may time out before the move fails. The limit is low, because each pause delays statements.
 const TIMED_OUT_PAUSES_MAX: u32 = 3;
 /// The reason that is reported when comparing the tables has timed out [`TIMED_OUT_PAUSES_MAX`] times.
-const TOO_LARGE: &str = "the move must search the old tables for changed rows while SQL statements are paused, and \
-    there are too many rows or changes to finish within the pause: stop writes, copy the rows with the databases' own \
-    tools, then deploy without --copy";
+const TOO_LARGE: &str = "the move could not copy the last changes within three pauses of 8 s. `weft plan` names the large \
+    tables that each pause must read in full, and what they lack. If it names none, repeat the move with --replace while the \
+    app writes less and changes no schema";
 /// The reason that is reported when checking the keys of a Redis server has timed out [`TIMED_OUT_PAUSES_MAX`] times.
 const TOO_MANY_KEYS: &str = "the Redis server has evicted keys, has restarted or does not answer INFO, and there \
     are too many keys to check while writes are paused: allow the provider's user to run INFO, give the server enough \
@@ -37,6 +37,8 @@ pub(super) struct Move {
     pub started_at: String,
     /// The copy of a database, which each pass continues.
     pub tables: TableCopy,
+    /// The leftovers of that copy that a record names.
+    pub recorded: Leftovers,
     /// The other providers that are known not to use the new store.
     pub neighbours: Neighbours,
     /// The containers that were copied into a bucket that cannot list them.

@@ -1,46 +1,68 @@
 //! Copies tables from one database to another, and proves that the copy is equal.
 //!
 //! [`creation`] plans the tables that the new database lacks, and a part that it cannot reproduce stops the copy.
-//! [`transfer`] pairs the tables of both databases, and [`rounds`] copies the rows and reads each of them back. The host
-//! cannot tell which rows a statement changes, so the old tables are read once more while writes are paused. Only the rows
-//! that have changed are then copied and compared. This module must not know why anything is copied.
+//! [`transfer`] pairs the tables of both databases, and [`rounds`] copies the rows and reads each of them back. A [`log`] names
+//! the rows that change meanwhile, and small tables are scanned again. While writes are paused, only the rows that have
+//! changed are copied and compared. This module must not know why anything is copied.
 //!
 //! The table of jobs is not translated like the app's tables. It is prepared in the new database with all of its indexes,
 //! and gets only the rows of the provider's app, because other apps may have jobs in the same tables.
 
+mod arrays;
+mod clock;
 mod comparison;
 mod creation;
 mod database;
+mod deletion;
+mod derived;
+mod differences;
 mod expression;
 mod lacking;
 mod ledger;
+mod left_behind;
+mod log;
 mod names;
+mod overlap;
+mod preview;
+mod references;
 mod rounds;
 mod rows;
+mod scan;
 mod sequences;
+mod server;
+mod switches;
 mod target;
 #[cfg(test)]
 mod tests;
+mod times;
 mod transfer;
 mod translation;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use weft_capabilities::sql::SqlError;
+use futures::FutureExt as _;
 use weft_capabilities::sql::jobs::JobsTable;
-use weft_capabilities::sql::tables::{Schema, SqlTables, Table, TablesError};
+use weft_capabilities::sql::tables::{Schema, Sequence, SqlTables, Table, TablesError, quoted};
+use weft_capabilities::sql::{SqlError, SqlValue};
 
-pub(super) use self::creation::{Creation, statements};
-use self::creation::{id, listing};
+use self::creation::Creation;
+use self::creation::id;
+pub(super) use self::creation::statements;
 use self::database::Database;
+use self::deletion::Displaced;
 use self::ledger::PageFile;
+use self::log::Log;
+pub(super) use self::rounds::Outcome;
 use self::rounds::Rounds;
 use self::rows::{Steps, TableRows, file_error};
 use self::sequences::Numbered;
 pub(super) use self::target::{Databases, Included, first_with_rows, in_use};
 use self::transfer::Transfer;
 use crate::copy::keys::Copied;
+
+/// The longest list in one line of a report, in bytes. Each line becomes an event, and a longer event would be cut.
+const LIST_LEN_MAX: usize = 700;
 
 /// The state of the copy of one database. It lasts from the first check to the switch, and over all passes.
 #[derive(Default)]
@@ -52,6 +74,23 @@ pub(super) struct TableCopy {
     file: Option<PageFile>,
     /// The ways in which the new database differs from the old one, as sentences for the operator.
     notes: Vec<String>,
+    log: Log,
+    displaced: Displaced,
+    /// The statements that validate the foreign keys which the copy switches off.
+    validations: BTreeSet<String>,
+    /// Whether the last run has ended in order, so that none of its statements can still be running.
+    is_at_rest: bool,
+    /// Identifies the run of the new server in which the rows were proven.
+    server_run: Vec<SqlValue>,
+}
+
+/// The traces of a copy that must be cleaned up after the move.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Leftovers {
+    /// The id of the log in the old database.
+    pub log: Option<u64>,
+    /// The statements that validate foreign keys in the new database.
+    pub validations: BTreeSet<String>,
 }
 
 /// Both schemas, after the missing tables have been created.
@@ -99,8 +138,24 @@ impl TableCopy {
         })
     }
 
+    /// Scans all tables instead of logging their changes.
+    pub(super) fn forgo_log(&mut self) {
+        self.log.budget = u64::MAX;
+    }
+
+    /// The traces that the copy has left, or that its next run will leave.
+    pub(super) fn leftovers(&self) -> Leftovers {
+        Leftovers {
+            log: self.log.is_used.then_some(self.log.id.0),
+            validations: self.validations.clone(),
+        }
+    }
+
     /// Copies the tables. If writes to the old database are paused, both databases then have the same rows. Otherwise some
     /// rows may be left for a later call.
+    ///
+    /// A run is [unfinished](Outcome::Unfinished) if it would add to the [leftovers](Self::leftovers), so that the caller can
+    /// record them first. It is also unfinished if it would have to scan a large table during the pause.
     ///
     /// # Errors
     /// [`TablesError`]; what was copied stays.
@@ -109,82 +164,140 @@ impl TableCopy {
         databases: Databases<'_>,
         is_paused: bool,
         copied: &Copied,
-    ) -> Result<(), TablesError> {
-        let Created {
-            old, new, creation, ..
-        } = self.with_tables(databases).await?;
-        let dialects = databases.dialects();
-        let mut transfers =
-            transfer::plan(&old.tables, &new.tables, dialects).map_err(TablesError::Refused)?;
-        for transfer in &mut transfers {
-            transfer.is_created = self.created.contains_key(&id("table", &transfer.to.table));
+    ) -> Result<Outcome, TablesError> {
+        self.notice_restart(databases.to).await?;
+        let schemas = self.with_tables(databases).await?;
+        let transfers = self.plan_transfers(databases, &schemas).await?;
+        if self.note_validations(&transfers) {
+            return Ok(Outcome::Unfinished);
         }
-        let pairs = old
-            .tables
-            .iter()
-            .filter_map(|table| Some((table, dialects.table(table, &new.tables)?)));
-        let existing = pairs.filter(|(_, new)| !self.created.contains_key(&id("table", &new.name)));
-        self.notes = notes(
-            &creation,
-            existing
-                .flat_map(|(old, new)| lacking::lacking(old, new))
-                .collect(),
-        );
-        transfers.extend(transfer_of_jobs(databases).await?);
-        self.continue_with(transfers);
 
-        let names: Vec<_> = self
-            .tables
-            .iter()
-            .map(|table| table.transfer.to.table.clone())
-            .collect();
-        let (from, to) = (
-            Database::source(databases.from),
-            Database::target(databases.to, &names).await?,
-        );
+        if !self.is_at_rest {
+            server::remove_dumped_logs(databases.to, &transfers).await?;
+        }
+        let from = Database::source(databases.from);
+        let to = Database::target(databases.to, &transfers).await?;
+        if !std::mem::take(&mut self.is_at_rest) {
+            to.fence(&transfers).await?;
+        }
+
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(PageFile::create().map_err(file_error)?),
         };
+        let steps = Steps {
+            from: &from,
+            to: &to,
+            transfers: &transfers,
+            file,
+            displaced: &self.displaced,
+            copied,
+        };
         let mut rounds = Rounds {
-            steps: Steps {
-                from: &from,
-                to: &to,
-                file,
-                copied,
-            },
+            steps: &steps,
             tables: &mut self.tables,
+            log: &self.log,
             is_paused,
         };
-        if !is_paused {
-            return rounds.while_used().await;
-        }
-        rounds.while_paused().await?;
-        let transfers: Vec<_> = self.tables.iter().map(|table| &table.transfer).collect();
-        let (from, to) = (
-            Numbered {
+        let outcome = if is_paused {
+            rounds.while_paused().boxed().await?
+        } else {
+            tokio::select! {
+                outcome = rounds.while_used().boxed() => outcome?,
+                never = self.log.keep_short(&steps) => match never {},
+            }
+        };
+
+        if outcome == Outcome::Unfinished {
+            self.log.is_used = true;
+        } else if is_paused {
+            let old = Numbered {
                 database: &from,
-                schema: &old,
-            },
-            Numbered {
+                schema: &schemas.old,
+            };
+            let new = Numbered {
                 database: &to,
-                schema: &new,
-            },
-        );
-        sequences::copy(from, to, &transfers, |sequence| {
-            self.created.contains_key(&id("sequence", &sequence.name))
-        })
-        .await
+                schema: &schemas.new,
+            };
+            let is_created = |sequence: &Sequence| self.created.contains_key(&id("sequence", &sequence.name));
+            sequences::copy(old, new, &transfers, is_created).await?;
+
+            if self.notice_restart(databases.to).await? {
+                return Ok(Outcome::Unfinished);
+            }
+        }
+        self.is_at_rest = true;
+        Ok(outcome)
     }
 
-    /// Keeps the progress of each table whose definitions have not changed.
-    fn continue_with(&mut self, transfers: Vec<Transfer>) {
-        let mut before = std::mem::take(&mut self.tables);
-        for transfer in transfers {
-            let same = before.iter().position(|table| table.transfer == transfer);
-            self.tables
-                .push(same.map_or_else(|| TableRows::new(transfer), |at| before.swap_remove(at)));
+    /// Forgets all proofs if the new server has restarted since the last call, and returns whether it has.
+    async fn notice_restart(&mut self, new: &dyn SqlTables) -> Result<bool, SqlError> {
+        let run = server::current_run(new).await?;
+        let has_restarted = run != self.server_run;
+        if has_restarted {
+            self.tables.clear();
+            self.server_run = run;
         }
+        Ok(has_restarted)
+    }
+
+    /// Pairs the tables, and keeps the progress of each table whose definitions have not changed.
+    async fn plan_transfers(
+        &mut self,
+        databases: Databases<'_>,
+        schemas: &Created,
+    ) -> Result<Vec<Transfer>, TablesError> {
+        let Created {
+            old, new, creation, ..
+        } = schemas;
+        let dialects = databases.dialects();
+        let is_created = |table: &str| self.created.contains_key(&id("table", table));
+
+        let mut transfers =
+            transfer::plan(&old.tables, &new.tables, dialects).map_err(TablesError::Refused)?;
+        for transfer in &mut transfers {
+            transfer.is_created = is_created(&transfer.to.table);
+        }
+        transfers.extend(transfer_of_jobs(databases).await?);
+
+        let pairs = old
+            .tables
+            .iter()
+            .filter_map(|table| Some((table, dialects.table(table, &new.tables)?)));
+        let existing = pairs.filter(|(_, new)| !is_created(&new.name));
+        self.notes = notes(
+            creation,
+            existing
+                .flat_map(|(old, new)| lacking::lacking(old, new))
+                .collect(),
+        );
+
+        let mut before = std::mem::take(&mut self.tables);
+        for transfer in transfers.iter().cloned() {
+            let same = before
+                .iter()
+                .position(|table| transfer.continues(&table.transfer));
+            self.tables.push(match same {
+                Some(at) => TableRows {
+                    transfer,
+                    ..before.swap_remove(at)
+                },
+                None => TableRows::new(transfer),
+            });
+        }
+        Ok(transfers)
+    }
+
+    /// Remembers the foreign keys that `transfers` switch off, and returns whether any of them is new.
+    fn note_validations(&mut self, transfers: &[Transfer]) -> bool {
+        let before = self.validations.len();
+        for transfer in transfers {
+            let table = quoted(&transfer.to.table);
+            let keys = transfer.validated_later.iter();
+            self.validations
+                .extend(keys.map(|key| format!("ALTER TABLE {table} VALIDATE CONSTRAINT {}", quoted(key))));
+        }
+        self.validations.len() > before
     }
 
     /// The first row that a unique or a foreign key of the new database still rejects, as a message.
@@ -203,12 +316,15 @@ impl TableCopy {
             .iter()
             .map(|table| table.transfer.from.columns.len())
             .sum();
-        let compared = format!(
+        let mut compared = format!(
             "read back and compared {} with {} in {}",
             counted(rows, "row"),
             counted(columns as u64, "column"),
             counted(self.tables.len() as u64, "table")
         );
+        if self.tables.iter().any(|table| table.ledger.is_extended) {
+            compared += ", and all rows that were written meanwhile";
+        }
         [compared].into_iter().chain(self.notes.iter().cloned()).collect()
     }
 }
@@ -220,6 +336,10 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
 
 fn notes(creation: &Creation, lacking: Vec<String>) -> Vec<String> {
     let lists = [
+        (
+            "the rows or other data of these parts were left behind",
+            creation.data_left_behind.clone(),
+        ),
         ("these parts were left behind", creation.left_behind.clone()),
         (
             "these properties of the old tables were not copied",
@@ -230,10 +350,19 @@ fn notes(creation: &Creation, lacking: Vec<String>) -> Vec<String> {
             lacking,
         ),
     ];
-    let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
-    lists
-        .map(|(what, items)| format!("{what}: {}", listing(&items)))
-        .collect()
+
+    let mut lines: Vec<String> = Vec::new();
+    for (what, items) in lists {
+        for item in items {
+            match lines.last_mut() {
+                Some(line) if line.starts_with(what) && line.len() + item.len() < LIST_LEN_MAX => {
+                    *line += &format!(", {item}")
+                }
+                _ => lines.push(format!("{what}: {item}")),
+            }
+        }
+    }
+    lines
 }
 
 /// Plans the copy of the app's jobs, if either database has a table for them.
@@ -254,6 +383,8 @@ async fn transfer_of_jobs(databases: Databases<'_>) -> Result<Option<Transfer>, 
     for selection in [&mut transfer.from, &mut transfer.to] {
         selection.only = Some(("app".to_owned(), app.to_owned()));
     }
+    // A trigger would also log the jobs of other apps.
+    transfer.is_loggable = false;
     Ok(Some(transfer))
 }
 

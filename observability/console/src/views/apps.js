@@ -26,6 +26,18 @@ import {
 } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
+/** @param {Api["Move"]} moving */
+function move({ step, to, to_host, reason, keys, total, per_second, remaining_seconds }) {
+  if (step === "failed") return [" ", badge(`move to ${to_host ?? to} failed`, "bad"), " ", prose(reason ?? "")];
+
+  return [
+    `, moving to ${to_host ?? to}: ${step}`,
+    total ? `, ${(keys ?? 0).toLocaleString("en")} of ${count(total, "row")}` : "",
+    per_second ? `, ${per_second.toLocaleString("en")}/s` : "",
+    remaining_seconds ? `, about ${span(remaining_seconds)} left` : "",
+  ];
+}
+
 /** @param {Api["App"][]} apps @param {Api["Stats"]} stats @param {number} [rowsMax] */
 export function appTable(apps, stats, rowsMax) {
   const known = new Map(apps.map((app) => [app.name, app]));
@@ -189,11 +201,7 @@ export async function app(reader, params) {
         ["Provider", (row) => named("provider", row.name), "name"],
         [
           "Backend",
-          (row) => [
-            row.backend,
-            row.host && ` on ${row.host}`,
-            row.move && `, moving to ${row.move.to_host ?? row.move.to}`,
-          ],
+          (row) => [row.backend, row.host && ` on ${row.host}`, row.move && move(row.move)],
           "wide",
         ],
         ["State", (row) => health(row, allProblems)],

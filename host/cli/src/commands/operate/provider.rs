@@ -4,7 +4,7 @@
 mod backup;
 
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use weft_api::{
     BeginMoves, BegunMove, CancelMove, CancelledMove, Deploy, Event, EventQuery, Events, Move, MoveToHost,
@@ -20,6 +20,8 @@ use crate::output::{Output, print, print_json, print_stderr, with_progress};
 
 /// The interval at which the host is asked for a migration's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The shortest time between two lines that differ only in their numbers.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of an app's latest events among which the report of a migration is searched.
 const REPORT_TAIL: usize = 500;
 
@@ -247,6 +249,7 @@ pub(crate) fn migrate_data(
 /// Waits until a migration is over, and reports its progress.
 fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
     let (name, mut told) = (&begun.provider, String::new());
+    let mut last = None;
     let request = ops::LIST_PROVIDERS.query(&ProviderQuery {
         name: Some(name.to_string()),
         ..Default::default()
@@ -281,7 +284,12 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
             }
             Some(moving) => {
                 let line = format!("weft: {name} {}", progress(provider.capability, moving));
-                if line != told {
+                let state = (moving.step, moving.waiting.clone());
+                let is_due = last
+                    .as_ref()
+                    .is_none_or(|(at, before)| *before != state || Instant::elapsed(at) >= PROGRESS_INTERVAL);
+                if line != told && is_due {
+                    last = Some((Instant::now(), state));
                     print_stderr(&line);
                     told = line;
                 }
@@ -334,7 +342,18 @@ pub(crate) fn progress(capability: Capability, moving: &Move) -> String {
     let keys = match (moving.keys, moving.bytes) {
         // A file is being copied.
         (Some(0), Some(bytes @ 1..)) => Some(format!(", {}", crate::args::show_bytes(bytes))),
-        (keys, _) => keys.map(|keys| format!(", {keys} {unit}")),
+        (keys, _) => keys.map(|keys| {
+            let mut text = format!(", {keys}");
+            text.extend(moving.total.map(|total| format!(" of {total}")));
+            text += &format!(" {unit}");
+            text.extend(moving.per_second.map(|rate| format!(", {rate} per second")));
+            text.extend(moving.remaining_seconds.map(|seconds| match seconds {
+                0 => String::new(),
+                1..120 => format!(", about {seconds} s left"),
+                _ => format!(", about {} min left", seconds.div_ceil(60)),
+            }));
+            text
+        }),
     };
     let waiting = moving.waiting.as_ref();
     let waiting = waiting.map(|waiting| format!(", waiting: {waiting}"));

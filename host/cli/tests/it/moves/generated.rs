@@ -2,8 +2,11 @@
 //!
 //! A second host gets the same statements, and keeps its database. Each statement must have the same outcome on both
 //! hosts, before, during and after the copy, and both must end with the same rows. `WEFT_COPY_SEEDS` sets the number of seeds.
+//!
+//! The host logs the changes of even the smallest table. The seed also decides at which step of the move the host is killed.
 
-use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -11,13 +14,16 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use weft_capabilities::sql::lexer;
 use weft_capabilities::sql::tables::Dialect;
-use weft_servers::Postgres;
+use weft_servers::{Postgres, eventually};
 
 use crate::support::apps::component;
 use crate::support::guests::SQL;
-use crate::support::{AppFile, Weft};
+use crate::support::{AppFile, Weft, command};
 
 const SEEDS: u64 = 2;
+/// For each step of a move, the text by which the host's log shows it.
+const STEPS: [&str; 5] = ["data move started", "copying", "holding", "draining", "switched"];
+pub(super) const LOG_ALL: [(&str, &str); 1] = [("WEFT_TEST_SCANNED_ROWS", "0")];
 /// The number of different keys of each table. It is small, so that statements often collide.
 const KEYS: i64 = 12;
 
@@ -185,7 +191,8 @@ impl Generator {
             let action = self.pick(&[
                 "",
                 "ON DELETE CASCADE",
-                "ON DELETE SET NULL",
+                "ON DELETE CASCADE ON UPDATE CASCADE",
+                "ON DELETE SET NULL ON UPDATE SET NULL",
                 "DEFERRABLE INITIALLY DEFERRED",
             ]);
             parts.push(format!(
@@ -207,6 +214,32 @@ impl Generator {
             has_key,
         });
         indexes
+    }
+
+    /// Statements for the time of the copy. None draws a number, because a killed host would leave a gap in the sequence.
+    fn changes(&mut self, may_truncate: bool) -> Vec<Value> {
+        let table = &self.tables[self.random.random_range(0..self.tables.len())];
+        let name = &table.name;
+        let [one, other] = [(); 2].map(|()| self.random.random_range(0..KEYS));
+        let statements = match self.random.random_range(0..40) {
+            0 if may_truncate => vec![format!("TRUNCATE {name} CASCADE")],
+            0 => vec![format!("DELETE FROM {name}")],
+            1..6 => vec![format!("UPDATE {name} SET id = {other} WHERE id = {one}")],
+            // Two rows swap their keys, and thereby all of their unique values.
+            6..12 => Vec::from(
+                [(one, KEYS), (other, one), (KEYS, other)]
+                    .map(|(from, to)| format!("UPDATE {name} SET id = {to} WHERE id = {from}")),
+            ),
+            _ => {
+                return Vec::from_iter(
+                    Some(self.write()).filter(|write| !write.to_string().contains("INTO log")),
+                );
+            }
+        };
+        statements
+            .iter()
+            .map(|statement| json!({ "sql": statement }))
+            .collect()
     }
 
     /// A statement that may violate a constraint.
@@ -237,7 +270,7 @@ impl Generator {
     }
 }
 
-fn app(url: Option<&str>) -> AppFile {
+pub(super) fn app(url: Option<&str>) -> AppFile {
     let backend = url.map_or("sqlite".to_owned(), |url| {
         format!("postgres, config: {{ url: '{url}' }}")
     });
@@ -275,89 +308,192 @@ async fn rows(host: &Weft, table: &str, decimals: &[usize]) -> Vec<String> {
     rows
 }
 
+/// The host whose database is copied, and the host that gets the same statements.
+struct Twins {
+    host: Weft,
+    control: Weft,
+    generator: Generator,
+    context: String,
+}
+
+impl Twins {
+    /// Runs a statement on both hosts. Returns `None` if the first host is gone, and the second host then does not get it.
+    async fn run(&self, statement: &Value) -> Option<Value> {
+        let got = self
+            .host
+            .try_send("POST", "/execute", statement.to_string())
+            .await?
+            .json();
+        let expected = self
+            .control
+            .send("POST", "/execute", statement.to_string())
+            .await
+            .json();
+
+        // The databases check the constraints of one row in different orders. Only Postgres counts a row that a cascade also deletes.
+        let is_cleared = statement["sql"]
+            .as_str()
+            .is_some_and(|text| text.starts_with("DELETE") && !text.contains("WHERE"));
+        let outcome = |answer: &Value| {
+            (
+                (!is_cleared).then(|| answer["changed"].clone()),
+                answer["error"].clone(),
+            )
+        };
+        assert_eq!(
+            outcome(&got),
+            outcome(&expected),
+            "{statement}: {got} and {expected}; {}",
+            self.context
+        );
+        Some(got)
+    }
+
+    async fn write_some(&mut self) {
+        for _ in 0..60 {
+            let statement = self.generator.write();
+            self.run(&statement).await.unwrap();
+        }
+    }
+
+    async fn rows_of(&self, host: &Weft) -> Vec<Vec<String>> {
+        let mut all = vec![rows(host, "log", &[]).await];
+        for Table { name, columns, .. } in &self.generator.tables {
+            let decimals: Vec<_> = (1..=columns.len())
+                .filter(|at| columns[at - 1].1.contains(&json!(19.99)))
+                .collect();
+            all.push(rows(host, name, &decimals).await);
+        }
+        all
+    }
+
+    /// Runs a statement, and kills the host meanwhile if its move has reached `step`. The host is then started again.
+    async fn run_or_kill(mut self, statement: &Value, step: &mut Option<&str>) -> Self {
+        let is_answered = {
+            let mut running = std::pin::pin!(self.run(statement));
+            loop {
+                let log = self.host.log();
+                let is_reached = |step: &mut &str| {
+                    log.lines()
+                        .any(|line| line.contains("data move") && line.contains(*step))
+                };
+                if step.take_if(is_reached).is_some() {
+                    self.host.signal("-KILL");
+                    break Some(running.await.is_some());
+                }
+                if let Ok(answer) = tokio::time::timeout(Duration::from_millis(2), &mut running).await {
+                    assert!(answer.is_some(), "{log}");
+                    break None;
+                }
+            }
+        };
+        let Some(is_answered) = is_answered else {
+            return self;
+        };
+
+        self.host = Weft::up(&[], &[], &LOG_ALL, self.host.kill());
+        if !is_answered && self.rows_of(&self.host).await != self.rows_of(&self.control).await {
+            // The statement was committed before the kill.
+            self.control.send("POST", "/execute", statement.to_string()).await;
+        }
+        self.assert_same_rows().await;
+        self
+    }
+
+    async fn assert_same_rows(&self) {
+        assert_eq!(
+            self.rows_of(&self.host).await,
+            self.rows_of(&self.control).await,
+            "{}",
+            self.context
+        );
+    }
+
+    /// Copies the database to `target` while it changes, and returns the provider's final state.
+    async fn copy(mut self, target: &AppFile, mut step: Option<&str>, may_truncate: bool) -> (Self, Value) {
+        let mut deploy = command();
+        deploy
+            .args(["deploy", &target.arg(), "--copy", "--data"])
+            .arg(self.host.data.path());
+        let deploy = tokio::task::spawn_blocking(move || deploy.output());
+
+        loop {
+            let has_exited = deploy.is_finished();
+            for statement in self.generator.changes(may_truncate) {
+                self = self.run_or_kill(&statement, &mut step).await;
+            }
+
+            let provider = has_exited.then(|| self.host.api("/v1/providers")["providers"][0].take());
+            if let Some(provider) =
+                provider.filter(|own| own["move"].is_null() || own["move"]["step"] == "failed")
+            {
+                self.context += &String::from_utf8_lossy(&deploy.await.unwrap().unwrap().stderr);
+                return (self, provider);
+            }
+        }
+    }
+}
+
 async fn copy_changes_nothing(server: &Postgres, seed: u64, from: Dialect, to: Dialect) {
     let url = |dialect, name: &str| {
         (dialect == Dialect::Postgres).then(|| server.create_database(&format!("{name}_{seed}")))
     };
     let (old, twin, new) = (url(from, "old"), url(from, "twin"), url(to, "new"));
-    let (host, control) = (
-        Weft::app(&app(old.as_deref()), &[]),
-        Weft::app(&app(twin.as_deref()), &[]),
-    );
     let mut generator = Generator {
         random: StdRng::seed_from_u64(seed),
         tables: Vec::new(),
         is_risky: false,
     };
     let schema = generator.schema(from, to);
-    let context = format!("seed {seed}: {schema:#?}");
-    let run = async |statement: Value| {
-        let send = async |host: &Weft| host.send("POST", "/execute", statement.to_string()).await.json();
-        let (got, expected) = tokio::join!(send(&host), send(&control));
-        // The databases check the constraints of one row in different orders.
-        let outcome = |answer: &Value| (answer["changed"].clone(), answer["error"].clone());
-        assert_eq!(
-            outcome(&got),
-            outcome(&expected),
-            "{statement}: {got} and {expected}; {context}"
-        );
-        got
+    let mut twins = Twins {
+        host: Weft::up(
+            &[app(old.as_deref()).path()],
+            &[],
+            &LOG_ALL,
+            Arc::new(tempfile::tempdir().unwrap()),
+        ),
+        control: Weft::app(&app(twin.as_deref()), &[]),
+        generator,
+        context: format!("seed {seed}: {schema:#?}"),
     };
     for statement in &schema {
-        let done = run(json!({ "sql": statement })).await;
+        let done = twins.run(&json!({ "sql": statement })).await.unwrap();
         assert!(done["error"].is_null(), "{statement}: {done}");
     }
-    for _ in 0..60 {
-        run(generator.write()).await;
-    }
+    twins.write_some().await;
 
-    let (target, is_over) = (app(new.as_deref()), Cell::new(false));
-    let copying = async {
-        let output = host.try_cli(&["deploy", &target.arg(), "--copy"]).await;
-        is_over.set(true);
-        output
-    };
-    let writing = async {
-        while !is_over.get() {
-            run(generator.write()).await;
-        }
-    };
-    let (output, ()) = tokio::join!(copying, writing);
-    let said = String::from_utf8_lossy(&output.stderr);
+    // The first two seeds of the three directions cover all steps, and a move without a kill.
+    let turn = seed as usize + 2 * (2 * from as usize + to as usize);
+    let step = STEPS.get(turn % (STEPS.len() + 1)).copied();
+    let (mut twins, provider) = twins.copy(&app(new.as_deref()), step, from == to).await;
+    let has_moved = provider["revision"] != 1;
     assert!(
-        output.status.success() || generator.is_risky && output.status.code() == Some(3),
-        "{said}; {context}"
+        has_moved || twins.generator.is_risky,
+        "{provider}; {}",
+        twins.context
     );
-    for _ in 0..60 {
-        run(generator.write()).await;
-    }
+    twins.assert_same_rows().await;
+
+    twins.write_some().await;
     for statement in [
         "INSERT INTO log (id, a) SELECT max(id) + 5, 'x' FROM log HAVING count(*) > 0",
         "DELETE FROM log WHERE id = 1",
     ] {
-        run(json!({ "sql": statement })).await;
+        twins.run(&json!({ "sql": statement })).await.unwrap();
     }
+    twins.assert_same_rows().await;
 
-    assert_eq!(
-        rows(&host, "log", &[]).await,
-        rows(&control, "log", &[]).await,
-        "{context}"
-    );
-    for Table { name, columns, .. } in &generator.tables {
-        let decimals: Vec<_> = (1..=columns.len())
-            .filter(|at| columns[at - 1].1.contains(&json!(19.99)))
-            .collect();
-        assert_eq!(
-            rows(&host, name, &decimals).await,
-            rows(&control, name, &decimals).await,
-            "{name}; {context}"
-        );
-    }
-    if let (Some(old), Some(new), true) = (old, new, output.status.success()) {
+    let Some(old) = old else { return };
+    eventually("the log is removed", async || {
+        !Postgres::dump_schema(&old).contains("weft_changes")
+    })
+    .await;
+    if let Some(new) = new.filter(|_| has_moved) {
         assert_eq!(
             Postgres::dump_schema(&new),
             Postgres::dump_schema(&old),
-            "{context}"
+            "{}",
+            twins.context
         );
     }
 }

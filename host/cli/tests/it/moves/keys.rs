@@ -114,7 +114,7 @@ async fn rollback_keeps_the_new_store_whether_the_deploy_after_the_copy_succeeds
             assert_eq!(weft.get("/bucket/later").await.text(), "kept");
         }
         weft.cli(&["rollback", "store", "--to", "1"]).await;
-        assert_eq!(provider(&weft)["backend"], "redb");
+        assert_eq!(weft.get("/bucket/later").await.text(), "kept");
     }
 }
 

@@ -146,6 +146,65 @@ mod slow {
     }
 
     #[tokio::test]
+    async fn file_for_sqlite_never_gives_postgres_narrower_types() {
+        let server = Postgres::start();
+        let table = "CREATE TABLE notes (id integer PRIMARY KEY, amount real, at timestamp);";
+        let view = "CREATE VIEW amounts AS SELECT id, amount FROM notes;";
+        let insert = "INSERT INTO notes (amount) VALUES (1234567.89) RETURNING id || ' ' || amount AS note";
+
+        let books = Books::start(SQLITE, &[("1_notes.sql", table)]);
+        books
+            .deploy(&server.create_database("plain"), true, &["--copy"])
+            .await
+            .unwrap();
+        assert_eq!(books.sql(insert).await, "note\n1 1234567.89\n");
+
+        let whole = format!("{table} {view}");
+        let books = Books::start(
+            SQLITE,
+            &[("sqlite/1_notes.sql", &whole), ("postgres/1_notes.sql", &whole)],
+        );
+        let refused = books.deploy(&server.url(), true, &["--copy"]).await.unwrap_err();
+        assert_has(&refused, "in the schema migrations postgres/1_notes.sql");
+
+        add_file(
+            &books.app,
+            "postgres/1_notes.sql",
+            &whole.replace("real", "double precision"),
+        );
+        books.deploy(&server.url(), true, &["--copy"]).await.unwrap();
+        assert_eq!(books.sql(insert).await, "note\n1 1234567.89\n");
+    }
+
+    #[tokio::test]
+    async fn file_may_follow_a_file_that_is_a_dump() {
+        let server = Postgres::start();
+        server.run("CREATE TABLE notes (id bigserial PRIMARY KEY)");
+        let files = [
+            (
+                "sqlite/1_dump.sql",
+                "CREATE TABLE notes (id INTEGER PRIMARY KEY); INSERT INTO notes VALUES (4);",
+            ),
+            ("postgres/1_dump.sql", &Postgres::dump_schema(&server.url())),
+            ("2_title.sql", "ALTER TABLE notes ADD title TEXT"),
+        ];
+
+        let books = Books::start(SQLITE, &files);
+        for name in ["second", "third"] {
+            books
+                .deploy(&server.create_database(name), true, &["--copy"])
+                .await
+                .unwrap();
+        }
+        assert_eq!(
+            books
+                .sql("INSERT INTO notes (title) VALUES ('a') RETURNING id")
+                .await,
+            "id\n5\n"
+        );
+    }
+
+    #[tokio::test]
     async fn file_that_changes_rows_takes_effect_exactly_once() {
         let table = "CREATE TABLE IF NOT EXISTS items (id BIGINT PRIMARY KEY, price BIGINT)";
         let server = Postgres::start();

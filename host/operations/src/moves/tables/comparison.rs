@@ -7,6 +7,7 @@ use weft_capabilities::sql::tables::TablesError;
 
 use super::database::Database;
 use super::ledger::encode;
+use super::times;
 use super::transfer::Transfer;
 use super::values::{Meaning, convert};
 
@@ -30,6 +31,9 @@ impl Transfer {
         let column = &self.to.columns[at];
         if self.meanings[at] == Meaning::Unchanged || column.generated && !self.to.key.contains(&at) {
             return Ok(value.clone());
+        }
+        if let Some(time) = times::convert(value, self.from.columns[at].times, column) {
+            return Ok(time);
         }
         convert(value, column, to.dialect, self.is_created)
     }
@@ -116,7 +120,8 @@ impl Transfer {
     }
 
     fn first_difference(&self, row: &[SqlValue], copy: &[SqlValue]) -> Option<Difference> {
-        (0..row.len())
+        // A computed column differs too if a pinned column does.
+        (self.pinned.iter().copied().chain(0..row.len()))
             .find(|at| !self.meanings[*at].are_equal(&row[*at], &copy[*at]))
             .map(Difference::Column)
     }

@@ -1,10 +1,13 @@
 //! The statements with which a copy reads and writes rows, in both dialects.
-//!
-//! The triggers of the new database must not fire for copied rows, whose effects are among the copied data already. Each
-//! write switches them off and on again within its own transaction, so a failure or a crash never leaves them off.
 
+use weft_capabilities::sql::jobs::SHORT_LIVED_PLAN;
 use weft_capabilities::sql::tables::{Column, Dialect, Kind, SqlTables, TablesError, listed, quoted};
 use weft_capabilities::sql::{RESULT_BYTES_MAX, SqlError, SqlValue};
+
+use super::arrays;
+use super::references::Referrer;
+use super::switches::Switches;
+use super::transfer::Transfer;
 
 /// The maximum number of parameters of one statement. It keeps the text below the limit for statements.
 pub(super) const PARAMS_LEN: usize = 4_000;
@@ -12,16 +15,6 @@ pub(super) const PARAMS_LEN: usize = 4_000;
 const CONDITION_LEN: usize = 24 << 10;
 /// How many blocks of a Postgres table without a key are searched for the next page. The server sorts all their rows.
 const BLOCKS_AHEAD: u64 = 16;
-
-/// Queries that return the table of each trigger, and the statements that disable and enable the trigger.
-const SQLITE_TRIGGERS: &str = r#"SELECT tbl_name, 'DROP TRIGGER "' || replace(name, '"', '""') || '"', sql
-    FROM sqlite_schema WHERE type = 'trigger' ORDER BY rowid"#;
-const POSTGRES_TRIGGERS: &str = "SELECT c.relname, format('ALTER TABLE %I DISABLE TRIGGER %I', c.relname, t.tgname),
-        format('ALTER TABLE %I ENABLE %s TRIGGER %I', c.relname, CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' END, t.tgname)
-    FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
-    JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = current_schema() AND c.relkind = 'r' AND NOT c.relispartition
-        AND NOT t.tgisinternal AND t.tgenabled IN ('O', 'A')";
 
 /// The rows and columns of a table that are copied, as one database has them.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,6 +28,23 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    /// This selection with only the columns that identify a row.
+    pub(super) fn keys(&self) -> Self {
+        let columns = if self.key.is_empty() {
+            // These columns decide under which name SQLite offers the ID of a row.
+            let hides_id = |column: &&Column| column.name.to_ascii_lowercase().contains("rowid");
+            self.columns.iter().filter(hides_id).cloned().collect()
+        } else {
+            self.key.iter().map(|at| self.columns[*at].clone()).collect()
+        };
+        Self {
+            table: self.table.clone(),
+            columns,
+            key: (0..self.key.len()).collect(),
+            only: self.only.clone(),
+        }
+    }
+
     pub(super) fn key_of(&self, values: &[SqlValue]) -> Vec<SqlValue> {
         self.key.iter().map(|at| values[*at].clone()).collect()
     }
@@ -105,6 +115,43 @@ impl Params {
         }
     }
 
+    /// Adds the columns at `positions` of `rows` as arrays, if the database and their types allow that.
+    fn arrays(
+        &mut self,
+        columns: &[&Column],
+        positions: &[usize],
+        rows: &[impl AsRef<[SqlValue]>],
+    ) -> Option<String> {
+        // A single row may be too large for the escapes of an array.
+        if self.dialect == Dialect::Sqlite || rows.len() < 2 {
+            return None;
+        }
+
+        let types: Vec<_> = columns
+            .iter()
+            .map(|column| arrays::type_for(column))
+            .collect::<Option<_>>()?;
+        let places = types.iter().zip(positions).map(|(of_type, at)| {
+            self.values
+                .push(arrays::literal(rows.iter().map(|row| &row.as_ref()[*at])));
+            format!("${}::{of_type}", self.values.len())
+        });
+        Some(places.collect::<Vec<_>>().join(", "))
+    }
+
+    /// Adds the columns at `positions` of `rows`, and returns the query that yields them.
+    fn rows(&mut self, of: &Selection, positions: &[usize], rows: &[&[SqlValue]]) -> String {
+        let columns: Vec<_> = positions.iter().map(|at| &of.columns[*at]).collect();
+        if let Some(arrays) = self.arrays(&columns, positions, rows) {
+            return format!("SELECT * FROM unnest({arrays})");
+        }
+
+        let lists = rows
+            .iter()
+            .map(|row| format!("({})", self.list(positions.iter().map(|at| &row[*at]))));
+        format!("VALUES {}", lists.collect::<Vec<_>>().join(", "))
+    }
+
     fn list<'v>(&mut self, values: impl IntoIterator<Item = &'v SqlValue>) -> String {
         values
             .into_iter()
@@ -118,8 +165,7 @@ impl Params {
 pub(super) struct Database<'d> {
     pub sql: &'d dyn SqlTables,
     pub dialect: Dialect,
-    /// For each trigger, the statements that switch it off and on.
-    switches: Vec<[String; 2]>,
+    switches: Switches,
 }
 
 impl<'d> Database<'d> {
@@ -128,39 +174,30 @@ impl<'d> Database<'d> {
         Self {
             sql,
             dialect: sql.dialect(),
-            switches: Vec::new(),
+            switches: Switches::default(),
         }
     }
 
-    /// A database whose writes fire none of the triggers that `tables` have now. An interrupted copy may still be writing to
-    /// these tables, so this waits for it. Other tables are not touched, because other apps may use them.
-    pub(super) async fn target(sql: &'d dyn SqlTables, tables: &[String]) -> Result<Self, SqlError> {
-        let mut fence = sql.begin(None).await?;
-        if sql.dialect() == Dialect::Postgres && !tables.is_empty() {
-            fence
-                .execute(
-                    &format!("LOCK TABLE {} IN SHARE MODE", listed(tables)),
-                    Vec::new(),
-                )
-                .await?;
-        }
-        fence.rollback().await?;
-        let query = match sql.dialect() {
-            Dialect::Sqlite => SQLITE_TRIGGERS,
-            Dialect::Postgres => POSTGRES_TRIGGERS,
-        };
-        let rows = sql.query(query, Vec::new(), None).await?.rows.into_iter();
-        let switches = rows.filter_map(|row| match <[SqlValue; 3]>::try_from(row) {
-            Ok([SqlValue::Text(table), SqlValue::Text(off), SqlValue::Text(on)]) => tables
-                .iter()
-                .any(|name| name.eq_ignore_ascii_case(&table))
-                .then_some([off, on]),
-            _ => None,
-        });
+    /// A database into which `transfers` write.
+    pub(super) async fn target(sql: &'d dyn SqlTables, transfers: &[Transfer]) -> Result<Self, SqlError> {
         Ok(Self {
-            switches: switches.collect(),
+            switches: Switches::read(sql, transfers).await?,
             ..Self::source(sql)
         })
+    }
+
+    /// Waits for the statements of an interrupted copy, which may still be writing to the tables of `transfers`.
+    pub(super) async fn fence(&self, transfers: &[Transfer]) -> Result<(), SqlError> {
+        let tables: Vec<_> = transfers
+            .iter()
+            .map(|transfer| transfer.to.table.clone())
+            .collect();
+        let mut fence = self.sql.begin(None).await?;
+        if self.dialect == Dialect::Postgres && !tables.is_empty() {
+            let lock = format!("LOCK TABLE {} IN SHARE MODE", listed(&tables));
+            fence.execute(&lock, Vec::new()).await?;
+        }
+        fence.rollback().await
     }
 
     /// The first value of a result, if it is an integer.
@@ -173,18 +210,18 @@ impl<'d> Database<'d> {
         )
     }
 
-    pub(super) async fn count(&self, of: &Selection) -> Result<u64, SqlError> {
+    /// Counts the rows, and stops at `limit`.
+    pub(super) async fn count(&self, of: &Selection, limit: Option<u64>) -> Result<u64, SqlError> {
         let mut params = self.params();
-        let query = format!(
-            "SELECT count(*) FROM {} WHERE {}",
-            quoted(&of.table),
-            selected(of, &mut params)
-        );
-        Ok(self
-            .number(&query, params.values)
-            .await?
-            .unwrap_or_default()
-            .unsigned_abs())
+        let mut rows = format!("{} WHERE {}", self.table(of), selected(of, &mut params));
+        if let Some(limit) = limit {
+            rows = format!("(SELECT 1 FROM {rows} LIMIT {limit}) AS first_rows");
+        }
+
+        let count = self
+            .number(&format!("SELECT count(*) FROM {rows}"), params.values)
+            .await?;
+        Ok(count.unwrap_or_default().unsigned_abs())
     }
 
     /// Reads up to `limit` rows of a range. It lowers `limit` if they do not fit into a result, and else raises it again up
@@ -259,26 +296,37 @@ impl<'d> Database<'d> {
         }
     }
 
+    /// Returns the keys that exist among `keys`, as the database spells them.
+    pub(super) async fn find_keys(
+        &self,
+        of: &Selection,
+        mut keys: &[Vec<SqlValue>],
+    ) -> Result<Vec<Vec<SqlValue>>, TablesError> {
+        let mut found = Vec::new();
+        while !keys.is_empty() {
+            found.extend(self.find(of, &mut keys).await?.into_iter().map(|row| row.key));
+        }
+        Ok(found)
+    }
+
     /// Writes rows with one statement, and replaces those with the same key. Rows without a key cannot be looked up, so
     /// for them it returns the values that were stored.
     pub(super) async fn write(
         &self,
-        to: &Selection,
+        transfer: &Transfer,
         rows: &[&[SqlValue]],
     ) -> Result<Vec<Vec<SqlValue>>, TablesError> {
+        let to = &transfer.to;
         let written: Vec<_> = (0..to.columns.len())
             .filter(|at| !to.columns[*at].generated)
             .collect();
         let name = |at: &usize| quoted(&to.columns[*at].name);
         let names = |positions: &[usize]| positions.iter().map(name).collect::<Vec<_>>().join(", ");
         let mut params = self.params();
-        let lists = rows
-            .iter()
-            .map(|row| format!("({})", params.list(written.iter().map(|at| &row[*at]))));
-        let lists = lists.collect::<Vec<_>>().join(", ");
+        let source = params.rows(to, &written, rows);
         let updated = written
             .iter()
-            .filter(|at| !to.key.contains(at) && !to.columns[**at].is_always_numbered);
+            .filter(|at| !to.key.contains(at) && !transfer.pinned.contains(at));
         let updated: Vec<_> = updated
             .map(|at| format!("{0} = excluded.{0}", name(at)))
             .collect();
@@ -299,25 +347,45 @@ impl<'d> Database<'d> {
             ""
         };
         let statement = format!(
-            "INSERT INTO {} ({}){overriding} VALUES {lists} {end}",
+            "INSERT INTO {} ({}){overriding} {source} {end}",
             quoted(&to.table),
             names(&written)
         );
-        let stored = self.change(&statement, params.values).await?.into_iter();
+        let stored = self.change(to, &statement, params).await?.into_iter();
         stored.map(|values| self.decoded(to, values)).collect()
     }
 
-    /// Deletes the rows that have one of the first keys of `keys`, and removes those keys, even if that fails.
-    pub(super) async fn delete(&self, of: &Selection, keys: &mut &[Vec<SqlValue>]) -> Result<(), SqlError> {
-        let (first, rest) = keys.split_at(self.keys_at_once(of, keys));
-        *keys = rest;
+    /// Returns the keys of up to `limit` rows of `referrer` that refer to the rows with `keys`. The keys must [fit into one
+    /// statement](Self::keys_at_once).
+    pub(super) async fn referring(
+        &self,
+        of: &Selection,
+        keys: &[Vec<SqlValue>],
+        referrer: &Referrer,
+        limit: usize,
+    ) -> Result<Vec<Vec<SqlValue>>, TablesError> {
+        let mut params = self.params();
+        let condition = format!(
+            "({}) IN (SELECT {} FROM {} WHERE {}) LIMIT {limit}",
+            listed(&referrer.columns),
+            listed(&referrer.referenced),
+            self.table(of),
+            self.having_keys(of, keys, &mut params)
+        );
+
+        let rows = self.select(&referrer.keys, &condition, params).await?;
+        Ok(rows.into_iter().map(|row| row.key).collect())
+    }
+
+    /// Deletes the rows with `keys`, which must fit into one statement.
+    pub(super) async fn delete(&self, of: &Selection, keys: &[Vec<SqlValue>]) -> Result<(), SqlError> {
         let mut params = self.params();
         let statement = format!(
             "DELETE FROM {} WHERE {}",
-            quoted(&of.table),
-            self.having_keys(of, first, &mut params)
+            self.table(of),
+            self.having_keys(of, keys, &mut params)
         );
-        self.change(&statement, params.values).await.map(drop)
+        self.change(of, &statement, params).await.map(drop)
     }
 
     /// Deletes all rows.
@@ -325,17 +393,31 @@ impl<'d> Database<'d> {
         let mut params = self.params();
         let statement = format!(
             "DELETE FROM {} WHERE {}",
-            quoted(&of.table),
+            self.table(of),
             selected(of, &mut params)
         );
-        self.change(&statement, params.values).await.map(drop)
+        self.change(of, &statement, params).await.map(drop)
     }
 
-    /// Sets a column to null in all rows.
-    pub(super) async fn clear_column(&self, of: &Selection, at: usize) -> Result<(), SqlError> {
-        let (table, column) = (quoted(&of.table), quoted(&of.columns[at].name));
-        let statement = format!("UPDATE {table} SET {column} = NULL WHERE {column} IS NOT NULL");
-        self.change(&statement, Vec::new()).await.map(drop)
+    /// Sets `columns` to null in the rows with `keys`, which must fit into one statement. Returns the number of those rows.
+    pub(super) async fn set_null(
+        &self,
+        of: &Selection,
+        columns: &[String],
+        keys: &[Vec<SqlValue>],
+    ) -> Result<usize, SqlError> {
+        let nulls: Vec<_> = columns
+            .iter()
+            .map(|column| format!("{} = NULL", quoted(column)))
+            .collect();
+        let mut params = self.params();
+        let statement = format!(
+            "UPDATE {} SET {} WHERE {} RETURNING 1",
+            self.table(of),
+            nulls.join(", "),
+            self.having_keys(of, keys, &mut params)
+        );
+        Ok(self.change(of, &statement, params).await?.len())
     }
 
     /// Returns `values` as Postgres spells them in the type of `column`, without that column's length or precision.
@@ -358,39 +440,42 @@ impl<'d> Database<'d> {
         Ok(self.sql.query(&query, params.values, None).await?.rows.concat())
     }
 
-    async fn change(&self, statement: &str, params: Vec<SqlValue>) -> Result<Vec<Vec<SqlValue>>, SqlError> {
-        if self.switches.is_empty() {
-            return Ok(self.sql.query(statement, params, None).await?.rows);
+    async fn change(
+        &self,
+        of: &Selection,
+        statement: &str,
+        params: Params,
+    ) -> Result<Vec<Vec<SqlValue>>, SqlError> {
+        self.switches
+            .change(self.sql, &of.table, statement, params.values)
+            .await
+    }
+
+    /// Names a table without its partitions and heirs, which are copied separately.
+    fn table(&self, of: &Selection) -> String {
+        match self.dialect {
+            Dialect::Sqlite => quoted(&of.table),
+            Dialect::Postgres => format!("ONLY {}", quoted(&of.table)),
         }
-        let mut transaction = self.sql.begin(None).await?;
-        for [off, _] in &self.switches {
-            transaction.execute(off, Vec::new()).await?;
-        }
-        let rows = transaction.query(statement, params).await?.rows;
-        if self.dialect == Dialect::Postgres {
-            // A table cannot be altered while a deferred key of it waits for its check.
-            transaction
-                .execute("SET CONSTRAINTS ALL IMMEDIATE", Vec::new())
-                .await?;
-        }
-        for [_, on] in &self.switches {
-            transaction.execute(on, Vec::new()).await?;
-        }
-        transaction.commit().await?;
-        Ok(rows)
     }
 
     async fn select(&self, of: &Selection, condition: &str, params: Params) -> Result<Vec<Row>, TablesError> {
         let id = match self.dialect {
             _ if !of.key.is_empty() => String::new(),
-            Dialect::Sqlite => format!(", {}", self.key(of).concat()),
-            Dialect::Postgres => ", ctid::text".to_owned(),
+            Dialect::Sqlite => self.key(of).concat(),
+            Dialect::Postgres => "ctid::text".to_owned(),
         };
+        let results: Vec<_> = [self.readings(of), id]
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .collect();
+        // A plan for the empty table would scan the full table.
         let query = format!(
-            "SELECT {}{id} FROM {} WHERE {condition}",
-            self.readings(of),
-            quoted(&of.table)
+            "SELECT {} FROM {} WHERE {condition} {SHORT_LIVED_PLAN}",
+            results.join(", "),
+            self.table(of)
         );
+
         let row = |mut values: Vec<SqlValue>| {
             let id = values.split_off(of.columns.len().min(values.len()));
             let values = self.decoded(of, values)?;
@@ -450,7 +535,12 @@ impl<'d> Database<'d> {
         Some(vec![SqlValue::Text(format!("({},0)", block + BLOCKS_AHEAD))])
     }
 
-    fn keys_at_once(&self, of: &Selection, keys: &[Vec<SqlValue>]) -> usize {
+    /// How many of `keys` fit into one statement.
+    pub(super) fn keys_at_once(&self, of: &Selection, keys: &[Vec<SqlValue>]) -> usize {
+        keys.len().min(self.keys_max(of))
+    }
+
+    fn keys_max(&self, of: &Selection) -> usize {
         let len_of_one = match self.key(of).as_slice() {
             [_] => "$1234, ".len(),
             names => {
@@ -461,16 +551,29 @@ impl<'d> Database<'d> {
                     + "(() OR )".len()
             }
         };
-        keys.len().min((CONDITION_LEN / len_of_one).max(1))
+        (CONDITION_LEN / len_of_one).max(1)
     }
 
     fn having_keys(&self, of: &Selection, keys: &[Vec<SqlValue>], params: &mut Params) -> String {
         let (selected, names) = (selected(of, params), self.key(of));
+        if let [at] = of.key[..]
+            && let Some(array) = params.arrays(&[&of.columns[at]], &[0], keys)
+        {
+            return format!("{selected} AND {} = ANY ({array})", names.concat());
+        }
+
+        // SQLite keeps a large prepared statement for each number of keys, so keys are repeated up to one of a few numbers.
+        let len = match self.dialect {
+            Dialect::Sqlite => keys
+                .len()
+                .next_power_of_two()
+                .min(self.keys_max(of))
+                .max(keys.len()),
+            Dialect::Postgres => keys.len(),
+        };
+        let keys = keys.iter().cycle().take(len);
         if let [name] = names.as_slice() {
-            return format!(
-                "{selected} AND {name} IN ({})",
-                params.list(keys.iter().flatten())
-            );
+            return format!("{selected} AND {name} IN ({})", params.list(keys.flatten()));
         }
         // SQLite accepts no list of rows here, and can use its index for this form.
         let term = |key: &Vec<SqlValue>| {
@@ -480,10 +583,7 @@ impl<'d> Database<'d> {
                 .map(|(name, value)| format!("{name} = {}", params.add(value)));
             format!("({})", parts.collect::<Vec<_>>().join(" AND "))
         };
-        format!(
-            "{selected} AND {}",
-            balanced(&keys.iter().map(term).collect::<Vec<_>>())
-        )
+        format!("{selected} AND {}", balanced(&keys.map(term).collect::<Vec<_>>()))
     }
 
     fn readings(&self, of: &Selection) -> String {
@@ -533,8 +633,7 @@ impl<'d> Database<'d> {
                     Err(_) => invalid = Some((column, "a string that is not UTF-8")),
                 },
                 SqlValue::Text(digits) if is_swapped => {
-                    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-                    *value = SqlValue::Blob((0..digits.len()).step_by(2).filter_map(byte).collect());
+                    *value = from_hex(digits);
                 }
                 // The backend has replaced the bytes that are not UTF-8.
                 SqlValue::Text(text) if text.contains(char::REPLACEMENT_CHARACTER) => {
@@ -547,6 +646,12 @@ impl<'d> Database<'d> {
         invalid.map_or(Ok(()), |(column, what)| Err(of.refused(column, what, &values)))?;
         Ok(values)
     }
+}
+
+/// The blob that hexadecimal digits spell.
+pub(super) fn from_hex(digits: &str) -> SqlValue {
+    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    SqlValue::Blob((0..digits.len()).step_by(2).filter_map(byte).collect())
 }
 
 /// The condition for all rows of a selection.

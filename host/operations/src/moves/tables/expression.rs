@@ -2,6 +2,7 @@
 
 use weft_capabilities::sql::tables::{Column, Dialect, Kind, Token, quoted, tokens};
 
+use super::clock;
 use super::values::truth;
 
 /// Signs with the same meaning in both dialects.
@@ -22,19 +23,6 @@ const CASTS: [(&str, Kind); 8] = [
     ("numeric", Kind::Numeric),
     ("smallint", Kind::Integer),
     ("text", Kind::Text),
-];
-const NOW_AS_TEXT: &str = "to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS')";
-const NOW_IN_SECONDS: &str = "floor(EXTRACT(epoch FROM now()))::bigint";
-/// Defaults with the current time: the type of the column in Postgres, SQLite's expression and Postgres's.
-const CLOCKS: [(&str, &str, &str); 8] = [
-    ("text", "CURRENT_TIMESTAMP", NOW_AS_TEXT),
-    ("text", "(datetime('now'))", NOW_AS_TEXT),
-    ("int8", "(unixepoch())", NOW_IN_SECONDS),
-    ("int8", "(strftime('%s', 'now'))", NOW_IN_SECONDS),
-    ("timestamp", "CURRENT_TIMESTAMP", "CURRENT_TIMESTAMP"),
-    ("timestamp", "(datetime('now'))", "CURRENT_TIMESTAMP"),
-    ("timestamptz", "CURRENT_TIMESTAMP", "CURRENT_TIMESTAMP"),
-    ("date", "CURRENT_DATE", "CURRENT_DATE"),
 ];
 
 /// Translates the condition of a check or an index of `table`. `columns` are the table's columns in the new database.
@@ -87,20 +75,15 @@ pub(super) fn condition(expression: &str, table: &str, columns: &[Column]) -> Op
 
 /// Translates the default of `column`, which is in the dialect `to` already.
 pub(super) fn default(expression: &str, column: &Column, to: Dialect) -> Option<String> {
-    let all = bare(expression);
-    for (base_type, of_sqlite, of_postgres) in CLOCKS {
-        match to {
-            Dialect::Postgres if base_type == column.base_type && all == bare(of_sqlite) => {
-                return Some(of_postgres.to_owned());
-            }
-            Dialect::Sqlite
-                if of_sqlite != of_postgres && all == bare(of_postgres) && of_postgres.contains('(') =>
-            {
-                return Some(of_sqlite.to_owned());
-            }
-            _ => {}
-        }
+    let time = match to {
+        Dialect::Postgres => clock::for_postgres(expression, column),
+        Dialect::Sqlite => clock::for_sqlite(expression),
+    };
+    if time.is_some() {
+        return time;
     }
+
+    let all = bare(expression);
     let (literal, value) = match all.as_slice() {
         [word] if word.is("NULL") => return Some("NULL".to_owned()),
         [word] if word.is("TRUE") || word.is("FALSE") => (None, u8::from(word.is("TRUE")).to_string()),

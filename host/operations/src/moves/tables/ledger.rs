@@ -3,11 +3,17 @@
 //! A ledger has the key of each row of the old table, with a hash of the row if its copy has been read back. It is divided
 //! into pages, which follow each other in the old database's order. The pages are in a temporary file, and memory holds only
 //! their positions.
+//!
+//! The keys from a [log](super::log) are appended as further pages. A key can then have several entries, and the ledger cannot
+//! be compared with another scan.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::{Buf as _, Bytes};
 use weft_capabilities::sql::SqlValue;
@@ -21,9 +27,9 @@ pub(super) struct State(u64);
 impl State {
     /// The row has to be copied.
     pub(super) const PENDING: Self = Self(0);
-    /// The old table lacks the row, so its copy has to be deleted.
+    /// The old table lacks the row, so its copy has to be deleted. A logged key has this state until it is looked up.
     pub(super) const GONE: Self = Self(1);
-    /// Neither table has the row.
+    /// Neither table has the row, or another entry stands for it.
     pub(super) const DELETED: Self = Self(2);
 
     pub(super) fn is_proven(self) -> bool {
@@ -57,6 +63,8 @@ pub(super) struct Stored {
     entries: usize,
     /// The number of its entries that are pending or gone.
     open: usize,
+    /// The number of its entries that are deleted.
+    deleted: usize,
 }
 
 /// An entry and its position.
@@ -70,7 +78,7 @@ pub(super) struct Slot {
 /// The file that holds the pages of all tables. It has no name, and disappears with the process.
 pub(super) struct PageFile {
     file: File,
-    len: u64,
+    len: AtomicU64,
     hasher: RandomState,
 }
 
@@ -78,7 +86,7 @@ impl PageFile {
     pub(super) fn create() -> io::Result<Self> {
         Ok(Self {
             file: tempfile::tempfile()?,
-            len: 0,
+            len: AtomicU64::new(0),
             hasher: RandomState::new(),
         })
     }
@@ -88,7 +96,20 @@ impl PageFile {
         State(self.hasher.hash_one(encode(row)).max(State::DELETED.0 + 1))
     }
 
-    pub(super) fn append(&mut self, page: &Page) -> io::Result<Stored> {
+    /// Stores keys that are in no order, once each.
+    pub(super) fn append_keys(&self, keys: &[Vec<SqlValue>], state: State) -> io::Result<Stored> {
+        let keys: BTreeSet<_> = keys.iter().map(encode).collect();
+        let entries = keys.into_iter().map(|key| Entry {
+            key: key.into(),
+            state,
+        });
+        self.append(&Page {
+            last: Bytes::new(),
+            entries: entries.collect(),
+        })
+    }
+
+    pub(super) fn append(&self, page: &Page) -> io::Result<Stored> {
         let states = page.entries.iter().flat_map(|entry| entry.state.0.to_le_bytes());
         let mut bytes: Vec<_> = states.collect();
         for key in [&page.last]
@@ -97,16 +118,17 @@ impl PageFile {
         {
             put_bytes(&mut bytes, key);
         }
-        self.file.write_all_at(&bytes, self.len)?;
+        let offset = self.len.fetch_add(bytes.len() as u64, Relaxed);
+        self.file.write_all_at(&bytes, offset)?;
+
         let open = page.entries.iter().filter(|entry| entry.state.is_open()).count();
-        let stored = Stored {
-            offset: self.len,
+        Ok(Stored {
+            offset,
             len: bytes.len(),
             entries: page.entries.len(),
             open,
-        };
-        self.len += bytes.len() as u64;
-        Ok(stored)
+            deleted: 0,
+        })
     }
 
     pub(super) fn read(&self, stored: &Stored) -> io::Result<Page> {
@@ -138,6 +160,7 @@ impl PageFile {
             .map(|bytes| State(u64::from_le_bytes(*bytes)));
         let mut states: Vec<_> = states.collect();
         change(&mut states);
+        stored.deleted = states.iter().filter(|state| **state == State::DELETED).count();
         stored.open = states.iter().filter(|state| state.is_open()).count();
         let bytes: Vec<_> = states.iter().flat_map(|state| state.0.to_le_bytes()).collect();
         self.file.write_all_at(&bytes, stored.offset)
@@ -148,9 +171,22 @@ impl PageFile {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub pages: Vec<Stored>,
+    /// Whether pages were appended after the scan.
+    pub is_extended: bool,
 }
 
 impl Ledger {
+    pub(super) fn extend(&mut self, page: Stored) {
+        self.pages.push(page);
+        self.is_extended = true;
+    }
+
+    /// The numbers of rows that the new table may have, unless a key may have several entries.
+    pub(super) fn possible_counts(&self) -> Option<RangeInclusive<u64>> {
+        let most: usize = self.pages.iter().map(|page| page.entries - page.deleted).sum();
+        (!self.is_extended).then(|| (most - self.open()) as u64..=most as u64)
+    }
+
     /// The number of entries that are pending or gone.
     pub(super) fn open(&self) -> usize {
         self.pages.iter().map(|page| page.open).sum()

@@ -1,107 +1,209 @@
 //! Runs the [steps](super::rows) for all tables, in an order that their foreign keys allow.
 //!
-//! A *round* scans the old tables, deletes rows from the last table to the first, and writes rows from the first to the
-//! last. It ends with a count of the rows, which notices keys that the new database has merged, and rows that a foreign key
-//! or another program has deleted or added.
+//! A *round* finds the changed rows, through the [log](super::log) or by a scan. Its *sweeps* delete rows from the last table
+//! to the first, and write rows from the first to the last. A round ends with a count of the rows, which notices keys that the
+//! new database has merged, and rows that another program has deleted or added. A logged table is counted only after its scan,
+//! unless its keys can merge.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::try_join;
 use weft_capabilities::{SqlError, TablesError};
 
-use super::ledger::State;
+use super::deletion::IfReferenced;
+use super::derived::analyze;
+use super::log::{COUNT_LIMIT, Log, is_large};
+use super::names::Dialects;
+use super::overlap::{ALONE, BESIDE_ACTORS, overlap};
 use super::rows::{ISOLATED_MAX, OnConflict, Steps, TableRows};
-use super::transfer::Reaction;
 
-/// The maximum number of rounds before the pause.
-const ROUNDS_MAX: usize = 4;
+/// The maximum number of rounds before the pause. A round follows only if the previous round had less to do than its predecessor.
+const ROUNDS_MAX: usize = 30;
 /// A round that had at most this many rows to copy is the last one before the pause.
-const PAUSED_ROWS_MAX: usize = 2_000;
+const PAUSED_ROWS_MAX: usize = 200;
+/// How often rows are displaced without leaving less work, before the remaining conflicts count as permanent.
+const FRUITLESS_MAX: usize = 3;
+
+/// How far the rounds have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// Few changes are left, or none if writes are paused.
+    CaughtUp,
+    /// The copy must continue while writes are not paused.
+    Unfinished,
+}
 
 /// Copies all tables.
 pub(super) struct Rounds<'r> {
-    pub steps: Steps<'r>,
+    pub steps: &'r Steps<'r>,
     /// The tables, with referenced tables first.
     pub tables: &'r mut [TableRows],
+    pub log: &'r Log,
     /// Whether writes to the old database are paused.
     pub is_paused: bool,
 }
 
+/// The numbers of rows of a table in both databases.
+struct Counts {
+    table: usize,
+    old: u64,
+    new: u64,
+}
+
 impl Rounds<'_> {
-    /// Copies the rows while actors change them, until few changes are left.
-    pub(super) async fn while_used(&mut self) -> Result<(), TablesError> {
-        let (mut before, mut had_orphans) = (usize::MAX, false);
-        for _ in 0..ROUNDS_MAX {
-            self.scan().await?;
-            let open = self.open();
+    /// Copies the rows while actors change them, until few changes are left. It ends early if a table needs the log, and the log
+    /// is not marked as used.
+    pub(super) async fn while_used(&mut self) -> Result<Outcome, TablesError> {
+        let mut work_before = usize::MAX;
+        let mut orphaned_before = usize::MAX;
+        for round in 0..ROUNDS_MAX {
+            self.follow_log().await?;
+            let wanted = self.log.wanted(self.tables).await;
+            if !wanted.is_empty() && !self.log.is_used {
+                return Ok(Outcome::Unfinished);
+            }
+            self.find_changes(&wanted).await?;
+
+            let work = self.open();
             self.sweep(OnConflict::Postpone).await?;
             self.repeat(OnConflict::Skip).await?;
-            let mut has_orphans = false;
-            if self.open() > PAUSED_ROWS_MAX {
-                self.sweep(OnConflict::Isolate).await?;
-                has_orphans = self
-                    .tables
-                    .iter()
-                    .any(|table| table.open() > 0 && table.orphans >= ISOLATED_MAX);
+            for at in &wanted {
+                analyze(self.steps.to.sql, &self.tables[*at].transfer.to.table).await?;
             }
-            // A pause would not help these rows, and would only delay the actors.
-            if has_orphans && had_orphans {
+            // The first round is long, so most of its conflicts involve rows that only the next round knows.
+            if round > 0 {
+                self.resolve_conflicts(1).await?;
+            }
+
+            // A pause would not help rows whose parents do not exist, and would only delay the actors.
+            let has_orphans = self
+                .tables
+                .iter()
+                .any(|table| table.open() > 0 && table.orphans >= ISOLATED_MAX);
+            if has_orphans && self.open() >= orphaned_before {
                 return Err(self.refusal());
             }
-            had_orphans = has_orphans;
+            orphaned_before = if has_orphans { self.open() } else { usize::MAX };
+
             if self.recount().await? {
                 self.sweep(OnConflict::Skip).await?;
                 self.check_counts().await?;
             }
-            if !has_orphans && (open <= PAUSED_ROWS_MAX || open >= before) {
+
+            let is_last = work <= PAUSED_ROWS_MAX || work >= work_before && wanted.is_empty();
+            if is_last && !has_orphans && !self.needs_long_scan().await {
                 break;
             }
-            before = open;
+            work_before = work;
         }
-        Ok(())
+        Ok(Outcome::CaughtUp)
     }
 
     /// Copies the rest while nobody writes. Every row is then proven.
-    pub(super) async fn while_paused(&mut self) -> Result<(), TablesError> {
-        self.scan().await?;
+    pub(super) async fn while_paused(&mut self) -> Result<Outcome, TablesError> {
+        if !self.follow_log().await? || self.needs_long_scan().await {
+            return Ok(Outcome::Unfinished);
+        }
+
         self.settle().await?;
         if self.recount().await? {
-            self.scan().await?;
             self.settle().await?;
             self.check_counts().await?;
         }
-        Ok(())
+        Ok(Outcome::CaughtUp)
     }
 
     fn open(&self) -> usize {
         self.tables.iter().map(TableRows::open).sum()
     }
 
-    async fn scan(&mut self) -> Result<(), TablesError> {
+    fn at_once(&self) -> usize {
+        if self.is_paused { ALONE } else { BESIDE_ACTORS }
+    }
+
+    /// Takes over the logged keys, and weighs the tables that are new. Returns whether the log has been read to its end.
+    async fn follow_log(&mut self) -> Result<bool, TablesError> {
+        let steps = self.steps;
+        steps.displaced.hand_over(self.tables);
+        let is_read = self.log.hand_over(steps, self.tables).await?;
+
+        let at_once = self.at_once();
+        let unknown = self.tables.iter_mut().filter(|table| table.weight.is_none());
+        let counts = unknown.map(|table| async move {
+            table.weight = Some(steps.from.count(&table.transfer.from, COUNT_LIMIT).await?);
+            Ok(())
+        });
+        overlap(at_once, counts.collect()).await?;
+        Ok(is_read)
+    }
+
+    /// Whether a large table could be logged, but is not.
+    async fn needs_long_scan(&self) -> bool {
+        let wanted = self.log.wanted(self.tables).await;
+        is_large(wanted.iter().filter_map(|at| self.tables[*at].weight).sum())
+    }
+
+    /// Starts to log the tables at `wanted`, and notes the changed rows of all tables in their ledgers.
+    async fn find_changes(&mut self, wanted: &[usize]) -> Result<(), TablesError> {
+        let steps = self.steps;
+        let wanted: Vec<_> = wanted.iter().map(|at| &self.tables[*at]).collect();
+        let versions = if wanted.is_empty() {
+            HashMap::new()
+        } else {
+            self.log.add(steps, &wanted).await?
+        };
+
         // A row that is inserted meanwhile refers to rows that a later scan still finds.
-        for table in self.tables.iter_mut().rev() {
-            self.steps.scan(table).await?;
+        let at_once = self.at_once();
+        let scans = self.tables.iter_mut().rev().map(|table| {
+            let version = versions.get(&table.transfer.from.table).cloned();
+            async move {
+                if table.is_logged() {
+                    return steps.look_up(table).await;
+                }
+                steps.scan(table, version.is_some()).await?;
+                table.log_version = version;
+                Ok(())
+            }
+        });
+        overlap(at_once, scans.collect()).await.map(drop)
+    }
+
+    /// Proves every row.
+    async fn settle(&mut self) -> Result<(), TablesError> {
+        self.find_changes(&[]).await?;
+        self.sweep(OnConflict::Postpone).await?;
+        self.repeat(OnConflict::Skip).await?;
+        self.resolve_conflicts(FRUITLESS_MAX).await?;
+
+        if self.open() == 0 {
+            Ok(())
+        } else {
+            Err(self.refusal())
+        }
+    }
+
+    /// Writes the rows that violate a key one by one, and then displaces the rows that still stand in their way.
+    async fn resolve_conflicts(&mut self, mut tries: usize) -> Result<(), TablesError> {
+        self.repeat(OnConflict::Isolate).await?;
+
+        let mut least = self.open();
+        while least > 0 && tries > 0 {
+            self.delete(IfReferenced::Displace).await?;
+            self.sweep(OnConflict::Postpone).await?;
+            self.repeat(OnConflict::Isolate).await?;
+
+            tries -= usize::from(self.open() >= least);
+            least = least.min(self.open());
         }
         Ok(())
     }
 
-    /// Sweeps until every row is proven. Rows that have exchanged a unique value block each other, so their copies are
-    /// deleted. If other rows prevent that, all tables are filled again.
-    async fn settle(&mut self) -> Result<(), TablesError> {
-        if self.sweep_while_useful().await? {
-            return Ok(());
-        }
-        let is_deleted = self.delete_pending().await?;
-        if self.sweep_while_useful().await? {
-            return Ok(());
-        }
-        if !is_deleted && self.clear().await? && self.sweep_while_useful().await? {
-            return Ok(());
-        }
-        Err(self.refusal())
-    }
-
     /// Says why rows stay pending. A row that refers to a rejected row fails too, so the first table has the cause.
     fn refusal(&self) -> TablesError {
-        let table = self.tables.iter().find(|table| table.open() > 0);
+        let open = self.tables.iter().filter(|table| table.open() > 0);
+        let table = open.min_by_key(|table| table.conflict.is_none());
         TablesError::Refused(table.map_or_else(String::new, |table| match &table.conflict {
             Some(conflict) => format!(
                 "{conflict}; change the row in the old database, or create the table in the new database yourself without \
@@ -115,14 +217,6 @@ impl Rounds<'_> {
         }))
     }
 
-    /// Returns whether every row is proven.
-    async fn sweep_while_useful(&mut self) -> Result<bool, TablesError> {
-        self.sweep(OnConflict::Postpone).await?;
-        self.repeat(OnConflict::Skip).await?;
-        self.repeat(OnConflict::Isolate).await?;
-        Ok(self.open() == 0)
-    }
-
     /// Sweeps as long as that leaves less work.
     async fn repeat(&mut self, on_conflict: OnConflict) -> Result<(), TablesError> {
         let mut before = usize::MAX;
@@ -134,133 +228,138 @@ impl Rounds<'_> {
     }
 
     async fn sweep(&mut self, on_conflict: OnConflict) -> Result<(), TablesError> {
-        for at in (0..self.tables.len()).rev() {
-            if self.tables[at].open() > 0 && self.steps.has_stale_rows(&mut self.tables[at]).await? {
-                // During the pause, an unchanged row that the old foreign key has checked refers to no row that is gone.
-                let are_only_gone = self.is_paused && !self.tables[at].has_unknown_rows;
-                self.suspect_children(at, |reaction| {
-                    reaction.on_delete && !(are_only_gone && reaction.is_in_old)
-                });
-                self.steps.delete(&mut self.tables[at]).await?;
-            }
-        }
-        for at in 0..self.tables.len() {
-            if self.tables[at].open() > 0 {
-                let written = self.steps.write(&mut self.tables[at], on_conflict).await;
-                if !matches!(written, Ok(false)) {
-                    self.suspect_children(at, |reaction| reaction.on_update);
-                }
-                written?;
-            }
+        self.delete(IfReferenced::Keep).await?;
+
+        let steps = self.steps;
+        steps
+            .copied
+            .expected
+            .store(steps.copied.keys.load(Relaxed) + self.open() as u64, Relaxed);
+
+        let at_once = self.at_once();
+        for group in unrelated_groups(self.tables) {
+            let writes = group.into_iter().map(|table| steps.write(table, on_conflict));
+            overlap(at_once, writes.collect()).await?;
         }
         Ok(())
     }
 
-    /// Marks the tables whose foreign keys react to a change of the table at `parent`.
-    fn suspect_children(&mut self, parent: usize, reacts: impl Fn(&Reaction) -> bool) {
-        let parent = self.tables[parent].transfer.to.table.clone();
-        for table in &mut *self.tables {
-            table.is_suspect |= table
-                .transfer
-                .reactions
-                .iter()
-                .any(|reaction| reaction.parent == parent && reacts(reaction));
+    async fn delete(&mut self, mode: IfReferenced) -> Result<(), TablesError> {
+        let steps = self.steps;
+        // Two tables could displace the same rows.
+        let at_once = if mode == IfReferenced::Keep {
+            self.at_once()
+        } else {
+            1
+        };
+        for group in unrelated_groups(self.tables).into_iter().rev() {
+            let deletions = group.into_iter().map(|table| steps.delete(table, mode));
+            overlap(at_once, deletions.collect()).await?;
         }
+
+        steps.displaced.hand_over(self.tables);
+        Ok(())
     }
 
-    /// Deletes the copies of all pending rows. Returns whether nothing prevented that, and no other row waits for its deletion.
-    async fn delete_pending(&mut self) -> Result<bool, TablesError> {
-        let mut is_deleted = true;
-        for at in (0..self.tables.len()).rev() {
-            if self.tables[at].open() > 0 {
-                self.suspect_children(at, |reaction| reaction.on_delete);
-                let table = &mut self.tables[at];
-                table.conflict = None;
-                if table.has_key() {
-                    self.steps
-                        .delete_entries(table, State::PENDING, State::PENDING)
-                        .await?;
-                }
-                is_deleted &= table.conflict.is_none() && !self.steps.has_stale_rows(table).await?;
-            }
-        }
-        // A cascade may have deleted proven rows, which pending rows then cannot refer to.
-        for table in self.tables.iter_mut().filter(|table| table.open() == 0) {
-            table.has_unknown_rows = self.steps.to.count(&table.transfer.to).await? != table.count;
-        }
-        Ok(is_deleted)
-    }
+    /// The counts of the table at `at`, if they are known to be wrong.
+    async fn wrong_counts(&self, at: usize) -> Result<Option<Counts>, TablesError> {
+        let Steps { from, to, .. } = self.steps;
+        let table = &self.tables[at];
+        let transfer = &table.transfer;
 
-    /// Deletes all rows of all tables. Returns whether nothing prevented that.
-    async fn clear(&mut self) -> Result<bool, TablesError> {
-        for table in &mut *self.tables {
-            table.has_unknown_rows = true;
+        if !self.is_paused {
+            let is_known =
+                !(table.has_unknown_rows || table.is_suspect || table.is_logged() && table.was_counted);
+            let Some(possible) = table.ledger.possible_counts().filter(|_| is_known) else {
+                return Ok(None);
+            };
+            let new = match to.count(&transfer.to, None).await {
+                // The table is too large for one statement. Each of its rows has been read back.
+                Err(SqlError::DeadlineExceeded) => return Ok(None),
+                new => new?,
+            };
+            return Ok((!possible.contains(&new)).then_some(Counts {
+                table: at,
+                old: table.count,
+                new,
+            }));
         }
-        for table in &*self.tables {
-            for at in &table.transfer.postponed {
-                match self.steps.to.clear_column(&table.transfer.to, *at).await {
-                    // The deletion may succeed anyway.
-                    Ok(()) | Err(SqlError::Constraint { .. }) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
-        }
-        for table in self.tables.iter_mut().rev() {
-            let cleared = self.steps.to.clear(&table.transfer.to).await;
-            if !table.note_conflict(cleared)? {
-                return Ok(false);
-            }
-            table.cleared(self.steps.file)?;
-        }
-        Ok(true)
-    }
 
-    /// The numbers of rows in the old and the new table, if every row is proven and they differ from the scan's.
-    async fn wrong_counts(&self, table: &TableRows) -> Result<Option<[u64; 2]>, TablesError> {
-        if table.open() > 0 {
+        let dialects = Dialects {
+            from: from.dialect,
+            to: to.dialect,
+        };
+        if table.is_logged() && !transfer.needs_count(dialects) {
             return Ok(None);
         }
-        let old = async {
-            if self.is_paused {
-                self.steps.from.count(&table.transfer.from).await
-            } else {
-                Ok(table.count)
-            }
-        };
-        let (old, new) = try_join(old, self.steps.to.count(&table.transfer.to)).await?;
-        Ok((old != table.count || new != table.count).then_some([old, new]))
+        let (old, new) = try_join(from.count(&transfer.from, None), to.count(&transfer.to, None)).await?;
+        let is_right = old == new && (table.is_logged() || old == table.count);
+        Ok((!is_right).then_some(Counts { table: at, old, new }))
+    }
+
+    async fn all_wrong_counts(&mut self) -> Result<Vec<Counts>, TablesError> {
+        let counts = (0..self.tables.len()).map(|at| self.wrong_counts(at)).collect();
+        let counts = overlap(self.at_once(), counts).await?;
+
+        for (table, wrong) in self.tables.iter_mut().zip(&counts) {
+            table.was_counted = wrong.is_none();
+        }
+        Ok(counts.into_iter().flatten().collect())
     }
 
     /// Marks the tables with wrong counts for a full comparison, and returns whether there are any.
     async fn recount(&mut self) -> Result<bool, TablesError> {
-        let mut is_wrong = false;
-        for at in 0..self.tables.len() {
-            if self.wrong_counts(&self.tables[at]).await?.is_some() {
-                (self.tables[at].has_unknown_rows, is_wrong) = (true, true);
-            }
+        let wrong = self.all_wrong_counts().await?;
+        for counts in &wrong {
+            self.tables[counts.table].has_unknown_rows = true;
         }
-        Ok(is_wrong)
+        Ok(!wrong.is_empty())
     }
 
-    async fn check_counts(&self) -> Result<(), TablesError> {
-        for table in &*self.tables {
-            let Some([old, new]) = self.wrong_counts(table).await? else {
-                continue;
-            };
-            let advice = if table.has_key() && new < old {
-                format!(
-                    "the new database treats different values of the primary key ({}) or of a unique key as equal, so give \
-                     that key another type or collation there, or first change the rows in the old database",
-                    table.transfer.key_names()
-                )
-            } else {
-                "stop the other programs that write to either database".to_owned()
-            };
-            let name = &table.transfer.from.table;
-            return Err(TablesError::Refused(format!(
-                "the table {name} has {old} rows in the old database and {new} in the new one: {advice}"
-            )));
-        }
-        Ok(())
+    async fn check_counts(&mut self) -> Result<(), TablesError> {
+        let Some(Counts { table, old, new }) = self.all_wrong_counts().await?.into_iter().next() else {
+            return Ok(());
+        };
+
+        let table = &self.tables[table];
+        let advice = if table.has_key() && new < old {
+            format!(
+                "the new database treats different values of the primary key ({}) or of a unique key as equal, so give \
+                 that key another type or collation there, or first change the rows in the old database",
+                table.transfer.key_names()
+            )
+        } else {
+            "stop the other programs that write to either database".to_owned()
+        };
+        let name = &table.transfer.from.table;
+        Err(TablesError::Refused(format!(
+            "the table {name} has {old} rows in the old database and {new} in the new one: {advice}"
+        )))
     }
+}
+
+/// Divides the tables with open work into consecutive groups, within which no table refers to another.
+fn unrelated_groups(tables: &mut [TableRows]) -> Vec<Vec<&mut TableRows>> {
+    let refers = |child: &TableRows, parent: &TableRows| {
+        parent
+            .transfer
+            .referrers
+            .iter()
+            .any(|referrer| referrer.keys.table == child.transfer.to.table)
+    };
+
+    let mut groups: Vec<Vec<&mut TableRows>> = Vec::new();
+    for table in tables.iter_mut().filter(|table| table.open() > 0) {
+        match groups.last_mut() {
+            Some(group)
+                if group
+                    .iter()
+                    .all(|other| !refers(table, other) && !refers(other, table)) =>
+            {
+                group.push(table)
+            }
+            _ => groups.push(vec![table]),
+        }
+    }
+    groups
 }

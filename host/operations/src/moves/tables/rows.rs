@@ -9,23 +9,25 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
-use weft_capabilities::sql::tables::TablesError;
+use tokio::time::Instant;
+use weft_capabilities::sql::tables::{Column, Kind, TablesError};
 use weft_capabilities::sql::{ConstraintKind, SqlError, SqlValue};
 
 use super::comparison::Difference;
-use super::database::{Database, PARAMS_LEN, Range};
-use super::ledger::{Entry, Ledger, Page, PageFile, Slot, State, decode, encode};
+use super::database::{Database, PARAMS_LEN, Row};
+use super::deletion::Displaced;
+use super::ledger::{Ledger, PageFile, Slot, State, decode, encode};
 use super::transfer::Transfer;
-use super::values::convert;
 use crate::copy::keys::Copied;
 
 /// Rows that are read at once.
-const PAGE_LEN: usize = 1_000;
+pub(super) const PAGE_LEN: usize = 1_000;
 /// The maximum number of bytes of values in one statement that writes rows.
 const WRITE_BYTES: usize = 2 << 20;
 /// The most rows of a table that one step isolates. Each takes about two statements.
 pub(super) const ISOLATED_MAX: usize = 500;
+/// The most blocked rows of a table that are remembered. A later step finds the others again.
+const BLOCKED_MAX: usize = 50_000;
 
 /// The progress of one table.
 #[derive(Debug)]
@@ -36,14 +38,22 @@ pub(super) struct TableRows {
     pub count: u64,
     /// Whether the new table may have rows that the ledger does not know.
     pub has_unknown_rows: bool,
-    /// Whether a foreign key may have changed rows that were proven.
+    /// Whether the deletion of other rows has changed rows that were proven.
     pub is_suspect: bool,
     /// Whether pending rows may be in the new table already, so that they are compared before they are written.
-    compares_first: bool,
+    pub compares_first: bool,
     /// The last row that violated a unique or a foreign key, as a message.
     pub conflict: Option<String>,
     /// The number of single rows that have violated a foreign key in the last step that wrote.
     pub orphans: usize,
+    /// The keys of pending rows whose copies must be deleted before they can be written, as of the last step that wrote.
+    pub blocked: Vec<Vec<SqlValue>>,
+    /// Whether the last count of the new table was right.
+    pub was_counted: bool,
+    /// The cost of a scan in rows, once it is known. A wide row counts several times.
+    pub weight: Option<u64>,
+    /// The version of the log before the last scan, if the log names every row that has changed since that scan.
+    pub log_version: Option<String>,
 }
 
 impl TableRows {
@@ -57,11 +67,25 @@ impl TableRows {
             compares_first: false,
             conflict: None,
             orphans: 0,
+            blocked: Vec::new(),
+            was_counted: false,
+            weight: None,
+            log_version: None,
         }
     }
 
     pub(super) fn has_key(&self) -> bool {
         !self.transfer.from.key.is_empty()
+    }
+
+    pub(super) fn is_logged(&self) -> bool {
+        self.log_version.is_some()
+    }
+
+    fn block(&mut self, values: &[SqlValue]) {
+        if self.has_key() && self.blocked.len() < BLOCKED_MAX {
+            self.blocked.push(self.transfer.to.key_of(values));
+        }
     }
 
     /// The amount of work that is left. It is 0 if every row is proven.
@@ -96,269 +120,122 @@ struct Pending<'s> {
     values: Vec<SqlValue>,
 }
 
+/// Entries of a ledger, with their keys.
+pub(super) struct Entries {
+    pub slots: Vec<Slot>,
+    pub keys: Vec<Vec<SqlValue>>,
+}
+
 /// Runs the steps.
 pub(super) struct Steps<'s> {
     pub from: &'s Database<'s>,
     pub to: &'s Database<'s>,
-    pub file: &'s mut PageFile,
+    pub transfers: &'s [Transfer],
+    pub file: &'s PageFile,
+    pub displaced: &'s Displaced,
     pub copied: &'s Copied,
 }
 
 impl Steps<'_> {
-    /// Reads the old table, and compares it with the ledger.
-    pub(super) async fn scan(&mut self, table: &mut TableRows) -> Result<(), TablesError> {
-        let (mut pages, mut count, mut limit) = (Vec::new(), 0, PAGE_LEN);
-        let mut after: Option<Vec<SqlValue>> = None;
-        // The last range is open, and has the rows that follow all known pages.
-        for stored in table.ledger.pages.iter().map(Some).chain([None]) {
-            let known = stored
-                .map(|stored| self.file.read(stored))
-                .transpose()
-                .map_err(file_error)?;
-            let until = known
-                .as_ref()
-                .map(|known| decode(known.last.clone()))
-                .transpose()
-                .map_err(file_error)?;
-            let known = known.unwrap_or_default();
-            let mut states: HashMap<&[u8], State> = known
-                .entries
-                .iter()
-                .map(|entry| (&*entry.key, entry.state))
-                .collect();
-            loop {
-                let range = Range {
-                    after: after.as_deref(),
-                    until: until.as_deref(),
-                };
-                let found = self
-                    .from
-                    .page(&table.transfer.from, range, &mut limit, PAGE_LEN)
-                    .await?;
-                let mut page = Page::default();
-                for row in &found.rows {
-                    let key = encode(&row.key);
-                    let before = states.remove(key.as_slice()).filter(|state| state.is_proven());
-                    let state = before.filter(|before| *before == self.file.proof(&row.values));
-                    // The copy of a changed row without a key cannot be found.
-                    table.has_unknown_rows |= !table.has_key() && before != state;
-                    page.entries.push(Entry {
-                        key: key.into(),
-                        state: state.unwrap_or(State::PENDING),
-                    });
-                }
-                count += found.rows.len() as u64;
-                after = until
-                    .clone()
-                    .filter(|_| found.is_last)
-                    .or_else(|| Some(found.rows.last()?.key.clone()))
-                    .or(after);
-                page.last = encode(after.iter().flatten()).into();
-                if found.is_last {
-                    for (key, state) in states.drain().filter(|(_, state)| *state != State::DELETED) {
-                        if table.has_key() {
-                            page.entries.push(Entry {
-                                key: Bytes::copy_from_slice(key),
-                                state: State::GONE,
-                            });
-                        } else {
-                            table.has_unknown_rows |= state.is_proven();
-                        }
-                    }
-                }
-                match stored {
-                    Some(stored) if page == known => pages.push(*stored),
-                    _ if page.entries.is_empty() => {}
-                    _ => pages.push(self.file.append(&page).map_err(file_error)?),
-                }
-                // A read of SQLite may never have to wait.
-                tokio::task::yield_now().await;
-                if found.is_last {
-                    break;
-                }
-            }
-        }
-        (table.ledger.pages, table.count) = (pages, count);
-        Ok(())
-    }
-
-    /// Whether [`Self::delete`] has anything to do.
-    pub(super) async fn has_stale_rows(&self, table: &mut TableRows) -> Result<bool, TablesError> {
-        table.has_unknown_rows |= table.is_suspect && !table.has_key();
-        if table.has_unknown_rows && self.to.count(&table.transfer.to).await? == 0 {
-            table.cleared(self.file)?;
-        }
-        let gone = table
-            .ledger
-            .find(self.file, State::GONE, &mut 0, 1)
-            .map_err(file_error)?;
-        Ok(table.has_unknown_rows || !gone.is_empty())
-    }
-
-    /// Deletes the rows that only the new table has.
-    pub(super) async fn delete(&self, table: &mut TableRows) -> Result<(), TablesError> {
-        if table.has_unknown_rows && !table.has_key() {
-            let cleared = self.to.clear(&table.transfer.to).await;
-            return if table.note_conflict(cleared)? {
-                table.cleared(self.file)
-            } else {
-                Ok(())
-            };
-        }
-        if table.has_unknown_rows {
-            table.ledger.doubt(self.file, false).map_err(file_error)?;
-            table.compares_first = true;
-            table.has_unknown_rows = !self.delete_unknown(table).await?;
-        }
-        self.delete_entries(table, State::GONE, State::DELETED).await
-    }
-
-    /// Deletes the copies of the entries in `state`, and gives these entries the state `after`.
-    pub(super) async fn delete_entries(
-        &self,
-        table: &mut TableRows,
-        state: State,
-        after: State,
-    ) -> Result<(), TablesError> {
-        let mut next = 0;
-        loop {
-            let slots = table
-                .ledger
-                .find(self.file, state, &mut next, PAGE_LEN)
-                .map_err(file_error)?;
-            if slots.is_empty() {
-                return Ok(());
-            }
-            let mut keys = Vec::new();
-            for slot in &slots {
-                let key = table
-                    .transfer
-                    .to
-                    .key
-                    .iter()
-                    .zip(decode(slot.key.clone()).map_err(file_error)?);
-                // A key that cannot be converted has not been written.
-                keys.extend(
-                    key.map(|(at, value)| table.transfer.converted(self.to, *at, &value).ok())
-                        .collect::<Option<Vec<_>>>(),
-                );
-            }
-            if self.delete_keys(table, &keys).await? {
-                let changes: Vec<_> = slots.iter().map(|slot| (slot, after)).collect();
-                table.ledger.set(self.file, &changes).map_err(file_error)?;
-            }
-        }
-    }
-
-    /// Looks up each row of the new table in the old one, and deletes it if it is missing. Returns whether all of those
-    /// were deleted.
-    async fn delete_unknown(&self, table: &mut TableRows) -> Result<bool, TablesError> {
-        let (transfer, mut limit) = (table.transfer.clone(), PAGE_LEN);
-        let (mut after, mut is_complete) = (None, true);
-        loop {
-            let range = Range {
-                after: after.as_deref(),
-                until: None,
-            };
-            let mut page = self.to.page(&transfer.to, range, &mut limit, PAGE_LEN).await?;
-            after = page.rows.last().map(|row| row.key.clone());
-            let in_old = |values: &[SqlValue]| -> Option<Vec<_>> {
-                let value = |at: &usize| {
-                    convert(
-                        &values[*at],
-                        &transfer.from.columns[*at],
-                        self.from.dialect,
-                        false,
-                    )
-                    .ok()
-                };
-                transfer.from.key.iter().map(value).collect()
-            };
-            let keys: Vec<_> = page.rows.iter().filter_map(|row| in_old(&row.values)).collect();
-            let (mut keys, mut found) = (keys.as_slice(), HashSet::new());
-            while !keys.is_empty() {
-                match self.from.find(&transfer.from, &mut keys).await {
-                    // The old type rejects one of the keys. The rows that the old table has are written again.
-                    Err(TablesError::Sql(SqlError::Constraint { .. })) => {}
-                    rows => found.extend(rows?.iter().map(|row| transfer.identity(&row.values))),
-                }
-            }
-            page.rows
-                .retain(|row| !found.contains(&transfer.identity(&row.values)));
-            let stale: Vec<_> = page.rows.into_iter().map(|row| row.key).collect();
-            is_complete &= self.delete_keys(table, &stale).await?;
-            if page.is_last {
-                return Ok(is_complete);
-            }
-        }
-    }
-
-    /// Returns whether all of the rows were deleted.
-    async fn delete_keys(
-        &self,
-        table: &mut TableRows,
-        mut keys: &[Vec<SqlValue>],
-    ) -> Result<bool, TablesError> {
-        self.copied.changed.fetch_add(keys.len() as u64, Relaxed);
-        let mut is_complete = true;
-        while !keys.is_empty() {
-            let deleted = self.to.delete(&table.transfer.to, &mut keys).await;
-            is_complete &= table.note_conflict(deleted)?;
-        }
-        Ok(is_complete)
-    }
-
-    /// Copies the pending rows, and reads them back. Returns whether it may have changed a row of the new table.
+    /// Copies the pending rows, and reads them back.
     pub(super) async fn write(
         &self,
         table: &mut TableRows,
         on_conflict: OnConflict,
-    ) -> Result<bool, TablesError> {
+    ) -> Result<(), TablesError> {
         if !table.has_key() && (table.has_unknown_rows || table.is_suspect) {
-            return Ok(false);
+            return Ok(());
         }
         if table.is_suspect {
             table.ledger.doubt(self.file, false).map_err(file_error)?;
             (table.is_suspect, table.compares_first) = (false, true);
         }
-        let (mut next, mut has_written) = (0, false);
         table.orphans = 0;
-        loop {
-            let slots = table
-                .ledger
-                .find(self.file, State::PENDING, &mut next, PAGE_LEN)
-                .map_err(file_error)?;
-            if slots.is_empty() {
-                table.compares_first = false;
-                return Ok(has_written);
-            }
-            let keys = slots.iter().map(|slot| decode(slot.key.clone()));
-            let keys = keys.collect::<io::Result<Vec<_>>>().map_err(file_error)?;
-            let (mut keys, mut slots_left) = (keys.as_slice(), slots.as_slice());
+        table.blocked.clear();
+
+        let mut next = 0;
+        while let Some(Entries { slots, keys }) = self.entries(table, State::PENDING, &mut next)? {
+            let (mut keys, mut slots) = (keys.as_slice(), slots.as_slice());
             while !keys.is_empty() {
-                let found = self.from.find(&table.transfer.from, &mut keys).await?.into_iter();
-                let mut found: HashMap<_, _> = found.map(|row| (encode(&row.key), row.values)).collect();
-                let mut rows = Vec::with_capacity(found.len());
-                for slot in slots_left
-                    .split_off(..slots_left.len() - keys.len())
-                    .unwrap_or_default()
-                {
-                    // A row that was deleted since the scan stays pending until the next scan.
-                    if let Some(values) = found.remove(&*slot.key) {
-                        let proof = self.file.proof(&values);
-                        rows.push(Pending {
-                            slot,
-                            proof,
-                            values: table.transfer.converted_row(self.to, &values)?,
-                        });
-                    }
-                }
+                let found = self.from.find(&table.transfer.from, &mut keys).await?;
+                let asked = slots.split_off(..slots.len() - keys.len()).unwrap_or_default();
+                let rows = self.pending(table, asked, found)?;
+
+                self.copied.began.get_or_init(Instant::now);
                 self.copied.keys.fetch_add(rows.len() as u64, Relaxed);
                 for batch in batches(&rows) {
-                    has_written |= self.write_batch(table, batch, on_conflict).await?;
+                    self.write_batch(table, batch, on_conflict).await?;
                 }
             }
         }
+
+        table.compares_first = false;
+        Ok(())
+    }
+
+    /// Returns some entries in `state` from the page `next` on, and advances `next`. A key that has several of them is returned once.
+    pub(super) fn entries(
+        &self,
+        table: &mut TableRows,
+        state: State,
+        next: &mut usize,
+    ) -> Result<Option<Entries>, TablesError> {
+        let mut slots = table
+            .ledger
+            .find(self.file, state, next, PAGE_LEN)
+            .map_err(file_error)?;
+        if table.ledger.is_extended {
+            let mut seen = HashSet::new();
+            let repeated: Vec<_> = slots
+                .extract_if(.., |slot| !seen.insert(slot.key.clone()))
+                .collect();
+            self.mark(table, &repeated, State::DELETED)?;
+        }
+
+        let keys = slots.iter().map(|slot| decode(slot.key.clone()));
+        let keys = keys.collect::<io::Result<_>>().map_err(file_error)?;
+        Ok((!slots.is_empty()).then_some(Entries { slots, keys }))
+    }
+
+    pub(super) fn mark<'s>(
+        &self,
+        table: &mut TableRows,
+        slots: impl IntoIterator<Item = &'s Slot>,
+        state: State,
+    ) -> Result<(), TablesError> {
+        let changes: Vec<_> = slots.into_iter().map(|slot| (slot, state)).collect();
+        table.ledger.set(self.file, &changes).map_err(file_error)
+    }
+
+    /// Pairs entries with the rows that the old table has for them.
+    fn pending<'s>(
+        &self,
+        table: &mut TableRows,
+        slots: &'s [Slot],
+        found: Vec<Row>,
+    ) -> Result<Vec<Pending<'s>>, TablesError> {
+        let mut found: HashMap<_, _> = found
+            .into_iter()
+            .map(|row| (encode(&row.key), row.values))
+            .collect();
+        let mut rows = Vec::with_capacity(found.len());
+        let mut missing = Vec::new();
+        for slot in slots {
+            match found.remove(&*slot.key) {
+                Some(values) => rows.push(Pending {
+                    slot,
+                    proof: self.file.proof(&values),
+                    values: table.transfer.converted_row(self.to, &values)?,
+                }),
+                None => missing.push(slot),
+            }
+        }
+
+        // Without a log, a row that was deleted since the scan stays pending until the next scan.
+        if table.is_logged() {
+            self.mark(table, missing, State::GONE)?;
+        }
+        Ok(rows)
     }
 
     /// Writes the rows of one statement. If the database rejects them, it halves them until it can name a row.
@@ -367,7 +244,7 @@ impl Steps<'_> {
         table: &mut TableRows,
         batch: &[Pending<'_>],
         on_conflict: OnConflict,
-    ) -> Result<bool, TablesError> {
+    ) -> Result<(), TablesError> {
         let mut rows: Vec<_> = batch.iter().collect();
         if table.compares_first {
             match table
@@ -392,7 +269,8 @@ impl Steps<'_> {
         {
             let (ready, waiting) = self.with_parents(&table.transfer, rows).await?;
             if on_conflict == OnConflict::Postpone && !waiting.is_empty() {
-                self.write_without_references(table, &waiting).await?;
+                self.write_provisionally(&table.transfer, &waiting, &table.transfer.postponed)
+                    .await?;
             }
             rows = ready;
         }
@@ -401,7 +279,7 @@ impl Steps<'_> {
             // If this is cancelled, a row without a key may or may not have been added.
             let was_unknown = table.has_unknown_rows;
             table.has_unknown_rows |= !table.has_key();
-            let error = match self.to.write(&table.transfer.to, &values_of(part)).await {
+            let error = match self.to.write(&table.transfer, &values_of(part)).await {
                 Ok(stored) => {
                     self.read_back(table, part, stored).await?;
                     table.has_unknown_rows = was_unknown;
@@ -431,25 +309,27 @@ impl Steps<'_> {
                     "{why}; give the table in the new database the schema that the app needs, or change the row in the old database"
                 )));
             } else {
-                table.orphans += usize::from(
-                    part.len() == 1
-                        && matches!(
-                            error,
-                            SqlError::Constraint {
-                                kind: ConstraintKind::ForeignKey,
-                                ..
-                            }
-                        ),
-                );
+                match (part, error) {
+                    (
+                        [_],
+                        SqlError::Constraint {
+                            kind: ConstraintKind::ForeignKey,
+                            ..
+                        },
+                    ) => table.orphans += 1,
+                    ([row], _) if on_conflict == OnConflict::Isolate => self.park(table, row).await?,
+                    _ => {}
+                }
                 if part.len() == 1 || table.orphans == 0 {
                     table.conflict = Some(why);
                 }
                 if on_conflict == OnConflict::Postpone {
-                    self.write_without_references(table, part).await?;
+                    self.write_provisionally(&table.transfer, part, &table.transfer.postponed)
+                        .await?;
                 }
             }
         }
-        Ok(!rows.is_empty())
+        Ok(())
     }
 
     /// Splits the rows of a table that refers to itself. The first group has the rows whose ancestors are all in the new table
@@ -526,11 +406,9 @@ impl Steps<'_> {
         for (row, difference) in differing {
             let refusal = table.transfer.refusal(&row.values, difference);
             match difference {
-                // No update can change such a column, so the copy has to be deleted first.
-                Difference::Column(at)
-                    if table.has_key() && table.transfer.to.columns[at].is_always_numbered =>
-                {
+                Difference::Column(at) if table.has_key() && table.transfer.pinned.contains(&at) => {
                     table.conflict = Some(refusal.to_string());
+                    table.block(&row.values);
                 }
                 _ => return Err(refusal),
             }
@@ -556,48 +434,51 @@ impl Steps<'_> {
         Ok(differing)
     }
 
-    async fn write_without_references(
-        &self,
-        table: &TableRows,
-        rows: &[&Pending<'_>],
-    ) -> Result<(), TablesError> {
-        if table.transfer.postponed.is_empty() || !table.has_key() {
-            return Ok(());
+    /// Writes a row that violates a unique key with provisional values, which frees its former values for other rows.
+    async fn park(&self, table: &mut TableRows, row: &Pending<'_>) -> Result<(), TablesError> {
+        if !self
+            .write_provisionally(&table.transfer, &[row], &table.transfer.parkable)
+            .await?
+        {
+            table.block(&row.values);
         }
+        Ok(())
+    }
+
+    /// Writes rows with nulls in `columns`, or with random values if they allow no nulls. Returns whether that has succeeded.
+    /// The rows stay pending, and the next write reports the conflict that they have with all of their values.
+    async fn write_provisionally(
+        &self,
+        transfer: &Transfer,
+        rows: &[&Pending<'_>],
+        columns: &[usize],
+    ) -> Result<bool, TablesError> {
+        if columns.is_empty() {
+            return Ok(false);
+        }
+
         let mut rows: Vec<_> = rows.iter().map(|row| row.values.clone()).collect();
         for row in &mut rows {
-            for at in &table.transfer.postponed {
-                row[*at] = SqlValue::Null;
+            for at in columns {
+                row[*at] = provisional(&transfer.to.columns[*at]);
             }
         }
-        match self
-            .to
-            .write(
-                &table.transfer.to,
-                &rows.iter().map(Vec::as_slice).collect::<Vec<_>>(),
-            )
-            .await
-        {
-            // The rows stay pending, and the next write reports the conflict that they have with all of their values.
-            Ok(_) | Err(TablesError::Sql(SqlError::Constraint { .. })) => Ok(()),
-            Err(error) => Err(error),
+
+        let rows: Vec<_> = rows.iter().map(Vec::as_slice).collect();
+        match self.to.write(transfer, &rows).await {
+            Err(TablesError::Sql(SqlError::Constraint { .. })) => Ok(false),
+            written => written.map(|_| true),
         }
     }
 }
 
-impl TableRows {
-    /// Returns whether a deletion has succeeded, and remembers it if a foreign key prevented it.
-    pub(super) fn note_conflict(&mut self, deleted: Result<(), SqlError>) -> Result<bool, TablesError> {
-        match deleted {
-            Err(error @ SqlError::Constraint { .. }) => {
-                let table = &self.transfer.to.table;
-                self.conflict = Some(format!(
-                    "rows that only the new database has cannot be deleted from its table {table}: {error}"
-                ));
-                Ok(false)
-            }
-            deleted => Ok(deleted.map(|()| true)?),
-        }
+fn provisional(column: &Column) -> SqlValue {
+    let bits = if column.base_type == "int2" { 15 } else { 31 };
+    let number: i64 = rand::random_range(1 << (bits - 1)..1 << bits);
+    match column.kind {
+        _ if !column.not_null => SqlValue::Null,
+        Kind::Integer => SqlValue::Integer(number),
+        _ => SqlValue::Text(format!("{number:x}")),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Makes the new database continue numbering where the old one has stopped.
 
-use std::collections::HashSet;
+use std::collections::BTreeMap;
 
 use weft_capabilities::sql::tables::{Column, Dialect, Kind, Schema, Sequence, TablesError, quoted, tokens};
 use weft_capabilities::sql::{SqlError, SqlValue};
 
 use super::database::Database;
+use super::overlap::{ALONE, overlap};
 use super::rows::is_rejection;
 use super::transfer::Transfer;
 
@@ -140,68 +141,103 @@ impl<'n> Numbered<'n> {
     }
 }
 
+/// The place from which a counter of the new database takes its position.
+#[derive(Clone, Copy, PartialEq)]
+enum Origin<'n> {
+    Sequence(&'n Sequence),
+    /// A column without a sequence, and its table.
+    Column(&'n str, &'n Column),
+}
+
+impl Origin<'_> {
+    async fn position(self, from: Numbered<'_>) -> Result<Option<Position>, TablesError> {
+        Ok(match self {
+            Self::Sequence(sequence) => Some(from.position(sequence).await?),
+            Self::Column(table, column) => from.last_number(table, column).await?.map(Position::after),
+        })
+    }
+}
+
+/// A sequence of the new database. It has several origins if columns share it.
+struct Target<'n> {
+    sequence: &'n Sequence,
+    origins: Vec<Origin<'n>>,
+    /// Whether the first origin may set it back.
+    may_rewind: bool,
+}
+
 /// Copies the state of every sequence and of every numbered column. `is_created` tells whether the copy has created a sequence.
-pub(super) async fn copy(
-    from: Numbered<'_>,
-    to: Numbered<'_>,
-    transfers: &[&Transfer],
+pub(super) async fn copy<'n>(
+    from: Numbered<'n>,
+    to: Numbered<'n>,
+    transfers: &'n [Transfer],
     is_created: impl Fn(&Sequence) -> bool,
 ) -> Result<(), TablesError> {
-    // A sequence without a table may have other users in the new database, and two columns may share a sequence.
-    let mut done = HashSet::new();
-    let mut may_rewind = |sequence: &Sequence| {
-        done.insert(sequence.name.clone()) && (sequence.table.is_some() || is_created(sequence))
+    let mut targets = BTreeMap::new();
+    let mut add = |sequence: &'n Sequence, origin: Origin<'n>, is_counterpart: bool| {
+        let target = targets.entry(&sequence.name).or_insert_with(|| Target {
+            sequence,
+            origins: Vec::new(),
+            // A sequence without a table may have other users in the new database.
+            may_rewind: is_counterpart && (sequence.table.is_some() || is_created(sequence)),
+        });
+        if !target.origins.contains(&origin) {
+            target.origins.push(origin);
+        }
     };
-    let mut copied = HashSet::new();
+
+    let mut of_sqlite = Vec::new();
     for transfer in transfers {
         for (old, new) in transfer.from.columns.iter().zip(&transfer.to.columns) {
-            let (source, target) = (
-                from.sequence(old.sequence.as_ref()),
-                to.sequence(new.sequence.as_ref()),
-            );
-            if target.is_none() && !(new.auto_increment && to.remembers(&transfer.to.table)) {
-                continue;
-            }
-            let position = match source {
-                Some(source) => Some(from.position(source).await?),
-                None if old.kind == Kind::Integer => from
-                    .last_number(&transfer.from.table, old)
-                    .await?
-                    .map(Position::after),
-                None => None,
+            let origin = match from.sequence(old.sequence.as_ref()) {
+                Some(sequence) => Origin::Sequence(sequence),
+                None if old.kind == Kind::Integer => Origin::Column(&transfer.from.table, old),
+                None => continue,
             };
-            match (position, target) {
-                (Some(position), Some(target)) => {
-                    to.set(target, position, may_rewind(target) && source.is_some())
-                        .await?;
-                    copied.extend(
-                        source
-                            .filter(|source| source.name == target.name)
-                            .map(|source| &source.name),
-                    );
-                }
-                (Some(Position { last, is_called }), None) => {
-                    to.set_last_number(&transfer.to.table, last.saturating_sub((!is_called).into()))
-                        .await?;
-                }
-                (None, _) => {}
+            if let Some(sequence) = to.sequence(new.sequence.as_ref()) {
+                add(sequence, origin, matches!(origin, Origin::Sequence(_)));
+            } else if new.auto_increment && to.remembers(&transfer.to.table) {
+                of_sqlite.push(continue_table(from, to, &transfer.to.table, origin));
             }
         }
     }
-    for source in from
-        .schema
-        .sequences
-        .iter()
-        .filter(|source| !copied.contains(&source.name))
-    {
-        if let Some(target) = to.sequence(Some(&source.name)) {
-            to.set(
-                target,
-                from.position(source).await?,
-                may_rewind(target) && target.table == source.table,
-            )
-            .await?;
+    for source in &from.schema.sequences {
+        if let Some(sequence) = to.sequence(Some(&source.name)) {
+            add(sequence, Origin::Sequence(source), sequence.table == source.table);
         }
+    }
+
+    let of_postgres = targets
+        .into_values()
+        .map(|target| continue_sequence(from, to, target))
+        .collect();
+    overlap(ALONE, of_postgres).await?;
+    overlap(ALONE, of_sqlite).await.map(drop)
+}
+
+async fn continue_sequence(
+    from: Numbered<'_>,
+    to: Numbered<'_>,
+    target: Target<'_>,
+) -> Result<(), TablesError> {
+    for (at, origin) in target.origins.into_iter().enumerate() {
+        if let Some(position) = origin.position(from).await? {
+            to.set(target.sequence, position, target.may_rewind && at == 0)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn continue_table(
+    from: Numbered<'_>,
+    to: Numbered<'_>,
+    table: &str,
+    origin: Origin<'_>,
+) -> Result<(), TablesError> {
+    if let Some(Position { last, is_called }) = origin.position(from).await? {
+        to.set_last_number(table, last.saturating_sub((!is_called).into()))
+            .await?;
     }
     Ok(())
 }

@@ -12,11 +12,13 @@ use weft_capabilities::sql::jobs::{JobsTable, is_table_of_jobs};
 use weft_capabilities::sql::schema::{HISTORY_TABLE, History};
 use weft_capabilities::sql::tables::{Dialect, Schema, SqlTables, Table, TablesError};
 
-use super::creation::{self, BY_HAND, Creation, digest, drops, id, listing, statements};
+use super::creation::{self, BY_HAND, Creation, digest, drops, id, statements};
 use super::lacking::lacking;
 use super::names::Dialects;
+use super::references::Graph;
 use super::rows::is_rejection;
-use super::transfer::{self, Transfer, parents_first};
+use super::times;
+use super::transfer::{self, Transfer};
 
 /// The digest of an object from an earlier use of the database. No definition has it.
 const OUTDATED: &str = "outdated";
@@ -60,16 +62,26 @@ impl Databases<'_> {
         old.tables.retain(|table| is_copied(&table.name));
         old.sequences
             .retain(|sequence| sequence.table.as_deref().is_none_or(is_copied));
+
+        if (old.dialect, new.dialect) == (Dialect::Sqlite, Dialect::Postgres) {
+            times::detect(self.from, &mut old, &new).await?;
+        }
         Ok((old, new))
     }
 
-    /// Plans the objects that the new database lacks now.
+    /// Plans the objects that the new database lacks now, whatever stays behind.
     ///
     /// # Errors
     /// [`TablesError::Refused`] names the types that have no translation.
     pub(crate) async fn missing(self) -> Result<Creation, TablesError> {
         let (old, new) = self.schemas().await?;
-        creation::plan(&old, &new).map_err(TablesError::Refused)
+        self.plan(&old, &new).await
+    }
+
+    pub(super) async fn plan(self, old: &Schema, new: &Schema) -> Result<Creation, TablesError> {
+        let mut creation = creation::plan(old, new).map_err(TablesError::Refused)?;
+        self.add_other_parts(&mut creation).await?;
+        Ok(creation)
     }
 
     /// Plans the objects of `created`, and those that the new database lacks.
@@ -95,47 +107,10 @@ impl Databases<'_> {
         others
             .enums
             .retain(|own| !created.contains_key(&id("type", &own.name)));
-        let mut creation = creation::plan(old, &others).map_err(TablesError::Refused)?;
-        creation.left_behind.splice(..0, self.not_copied().await?);
-        self.check_left_behind(&creation.left_behind)?;
+
+        let creation = self.plan(old, &others).await?;
+        self.check_left_behind(&creation).await?;
         Ok(creation)
-    }
-
-    /// Checks, before schema migrations run in the new database, that it gets everything besides the tables.
-    ///
-    /// # Errors
-    /// [`TablesError::Refused`] names what would stay behind.
-    pub(crate) async fn check_other_parts(self) -> Result<(), TablesError> {
-        let mut parts = self.not_copied().await?;
-        // An operator decides about --leave-behind by this list, so it includes the parts of the tables.
-        if !parts.is_empty()
-            && let Ok(creation) = self.missing().await
-        {
-            parts.extend(creation.left_behind);
-        }
-        self.check_left_behind(&parts)
-    }
-
-    async fn not_copied(self) -> Result<Vec<String>, TablesError> {
-        let mut parts = self.from.not_copied().await?;
-        if !parts.is_empty() {
-            let there = self.to.not_copied().await?;
-            parts.retain(|part| part.is_data || !there.contains(part));
-        }
-        Ok(parts.into_iter().map(|part| part.description).collect())
-    }
-
-    fn check_left_behind(self, parts: &[String]) -> Result<(), TablesError> {
-        if parts.is_empty() || self.included.leave_behind {
-            return Ok(());
-        }
-        Err(TablesError::Refused(format!(
-            "the copy to {} would leave this behind: {}. Create these parts and their empty tables in the new database \
-             yourself; or stop writes, copy the database with its own tools and deploy without --copy; or add \
-             --leave-behind if the app does not need these parts",
-            self.to.dialect().name(),
-            listing(parts)
-        )))
     }
 
     /// Whether the new database has an object of `created` that `creation` defines differently, or not at all.
@@ -162,11 +137,11 @@ impl Databases<'_> {
             .objects
             .iter()
             .filter(|object| is_outdated || !existing.contains(&object.id));
-        let missing: Vec<_> = missing.collect();
+        let missing: Vec<_> = creation.preparations.iter().chain(missing).collect();
         if missing.is_empty() && !is_outdated {
             return Ok(false);
         }
-        let dropped = drops(new, &parents_first(&new.tables), |id| {
+        let dropped = drops(new, &Graph::of(&new.tables).parents_first(), |id| {
             is_outdated && created.contains_key(id)
         });
         // The commit may succeed although this is cancelled, so the objects count as created from here on.
@@ -244,9 +219,8 @@ impl Databases<'_> {
         let all: Created = all.into_iter().map(|id| (id, OUTDATED.to_owned())).collect();
         let is_used_file = new.dialect == Dialect::Sqlite && !self.included.keeps_history && !used.is_empty();
         let from_nothing = creation::plan(&old, &Schema::empty(new.dialect));
-        let suffices = |creation: Creation| {
-            creation.left_behind.is_empty() || outdated.is_some() && self.included.leave_behind
-        };
+        let suffices =
+            |creation: Creation| creation.is_complete() || outdated.is_some() && self.included.leave_behind;
         if is_used_file && from_nothing.is_ok_and(suffices) {
             created = all;
         } else if let Some(why) = outdated {
@@ -370,7 +344,7 @@ impl Databases<'_> {
             }
         }
         Ok((!parts.is_empty() && !self.included.leave_behind)
-            .then(|| listing(&parts) + " (--leave-behind accepts that)"))
+            .then(|| parts.join(", ") + " (--leave-behind accepts that)"))
     }
 
     /// Whether the new database has a table with the name of one that is copied.
@@ -418,7 +392,9 @@ fn definitions(schema: &Schema) -> BTreeMap<String, String> {
             id("table", &table.name),
             [&table.statements, &table.last_statements, &table.others]
                 .map(|part| part.join(";"))
-                .concat(),
+                .concat()
+                // The copy itself changes the state of the foreign key of a cycle.
+                .replace(" NOT VALID", ""),
         )
     });
     let views = schema.views.iter().map(|view| (id("view", view), String::new()));

@@ -1,11 +1,14 @@
 //! Copies between real databases.
 
+mod logged;
+mod schemas;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use weft_capabilities::Sql;
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::tables::{Dialect, quoted};
-use weft_capabilities::{Sql, SqlValue};
 use weft_postgres::{PostgresOptions, PostgresSql};
 use weft_servers::Postgres;
 use weft_sqlite::{SqliteOptions, SqliteSql};
@@ -20,7 +23,7 @@ const FILES: [Dialect; 2] = [Dialect::Sqlite, Dialect::Sqlite];
 /// Opens empty databases.
 struct Place {
     folder: tempfile::TempDir,
-    _server: Postgres,
+    server: Postgres,
     /// The URLs of two databases, which are emptied for each use.
     urls: [String; 2],
 }
@@ -31,7 +34,7 @@ impl Place {
         Self {
             folder: tempfile::tempdir().unwrap(),
             urls: [server.url(), server.create_database("new")],
-            _server: server,
+            server,
         }
     }
 
@@ -132,10 +135,15 @@ impl Both {
             databases(&*self.old, &*self.new, self.leave_behind),
             self.copied.keys.load(Relaxed),
         );
-        self.state
+        while self
+            .state
             .run(databases, is_paused, &self.copied)
             .await
-            .map_err(refusal)?;
+            .map_err(refusal)?
+            == Outcome::Unfinished
+        {
+            assert!(!is_paused, "the pause has ended early");
+        }
         Ok(self.copied.keys.load(Relaxed) - before)
     }
 
@@ -331,7 +339,7 @@ mod slow {
             ("a BLOB", "'text'", "not a blob"),
             ("a BOOLEAN", "7", "neither true nor false"),
             ("a NUMERIC", "'x'", "not a number"),
-            ("a DATETIME", "1709200800000", "not text"),
+            ("a DATETIME", "2460370.5", "not text"),
             ("a TEXT PRIMARY KEY", "NULL", "no value"),
         ] {
             let mut both = place

@@ -1,11 +1,12 @@
-//! Pairs the tables and columns of both databases, and orders the tables so that they can be filled. Pure functions.
+//! Pairs the tables and columns of both databases. Pure functions.
 
 use std::collections::BTreeSet;
 
-use weft_capabilities::sql::tables::{Column, Reference, Table};
+use weft_capabilities::sql::tables::{Column, Dialect, Kind, Reference, Table};
 
 use super::database::Selection;
 use super::names::Dialects;
+use super::references::{Graph, Referrer};
 use super::values::Meaning;
 
 /// How the rows of one table are copied.
@@ -22,19 +23,17 @@ pub(super) struct Transfer {
     pub postponed: Vec<usize>,
     /// The columns that hold the key of another row of the same table, in the order of that key.
     pub parent_key: Vec<usize>,
-    /// The foreign keys of the new table that change its rows when a referenced row is deleted or changed.
-    pub reactions: Vec<Reaction>,
-}
-
-/// A foreign key that changes rows without deleting them. A count of the rows does not notice that.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Reaction {
-    /// The referenced table.
-    pub parent: String,
-    pub on_delete: bool,
-    pub on_update: bool,
-    /// Whether the old table has the foreign key too.
-    pub is_in_old: bool,
+    /// The foreign keys that refer to the new table.
+    pub referrers: Vec<Referrer>,
+    /// The columns that a write does not update, because no update can set them or because other rows refer to them. If such
+    /// a value changes, the copy of the row is deleted first.
+    pub pinned: Vec<usize>,
+    /// The columns of unique keys that can take a provisional value, so that another row can have theirs.
+    pub parkable: Vec<usize>,
+    /// The foreign keys that are switched off during the copy, and are validated after the move.
+    pub validated_later: Vec<String>,
+    /// Whether the old database can log the keys of changed rows.
+    pub is_loggable: bool,
 }
 
 impl Transfer {
@@ -43,6 +42,14 @@ impl Transfer {
     /// # Errors
     /// Says why the new table cannot take the rows.
     pub(super) fn new(old: &Table, new: &Table, dialects: Dialects) -> Result<Self, String> {
+        if (old.is_partitioned, &old.inherits) != (new.is_partitioned, &new.inherits) {
+            return Err(format!(
+                "the table {} would have other partitions or another inheritance in the new database: copy to a Postgres \
+                 database that lacks this table, or that has it with the same partitions and parents",
+                old.name
+            ));
+        }
+
         let (name, mut columns) = (&new.name, Vec::new());
         for column in &old.columns {
             let found = dialects.column(column, new).ok_or_else(|| {
@@ -60,6 +67,12 @@ impl Transfer {
                  the old table"
             )
         })?;
+
+        let pinned = (0..columns.len())
+            .filter(|at| columns[*at].is_always_numbered)
+            .collect();
+        let is_computed = key.iter().any(|at| old.columns[*at].generated);
+        let is_loggable = old.is_loggable && !key.is_empty() && !is_computed;
         let pairs = old.columns.iter().zip(&columns);
         Ok(Self {
             meanings: pairs
@@ -80,13 +93,41 @@ impl Transfer {
             is_created: false,
             postponed: Vec::new(),
             parent_key: Vec::new(),
-            reactions: Vec::new(),
+            referrers: Vec::new(),
+            pinned,
+            parkable: Vec::new(),
+            validated_later: Vec::new(),
+            is_loggable,
         })
+    }
+
+    /// Whether rows that were proven under `other` are still proven.
+    pub(super) fn continues(&self, other: &Self) -> bool {
+        (&self.from, &self.to, self.is_created) == (&other.from, &other.to, other.is_created)
+    }
+
+    /// Whether both databases return the key of a row as identical values, so that no two keys can merge.
+    pub(super) fn keeps_keys(&self) -> bool {
+        self.from.key.iter().all(|at| {
+            let (old, new) = (&self.from.columns[*at], &self.to.columns[*at]);
+            match old.kind {
+                Kind::Integer | Kind::Text | Kind::Blob | Kind::Boolean => old.kind == new.kind,
+                Kind::Numeric | Kind::Other => self.meanings[*at] == Meaning::Unchanged,
+                Kind::Real => false,
+            }
+        })
+    }
+
+    /// Whether only a count shows that no row has replaced another row. In SQLite, a collation or a clause `ON CONFLICT` can
+    /// cause that, unless the table is a translation.
+    pub(super) fn needs_count(&self, dialects: Dialects) -> bool {
+        !self.keeps_keys() || dialects.to == Dialect::Sqlite && (dialects.are_one() || !self.is_created)
     }
 }
 
 /// The positions of the columns that identify a row in both tables. `columns` are the new table's, in the old table's order.
-/// If only one table has a primary key, a unique key on the same columns serves in the other.
+/// If only one table has a primary key, a unique key on the same columns serves in the other. If neither has one, a
+/// unique key without nulls serves in both.
 fn shared_key(old: &Table, new: &Table, columns: &[Column]) -> Option<Vec<usize>> {
     let positions = |names: &[String], columns: &[Column]| -> Option<Vec<usize>> {
         names
@@ -95,30 +136,43 @@ fn shared_key(old: &Table, new: &Table, columns: &[Column]) -> Option<Vec<usize>
             .collect()
     };
     let has_unique = |table: &Table, columns: &[Column], key: &[usize]| {
-        let indexes = table
-            .indexes
-            .iter()
-            .filter(|index| index.unique && index.condition.is_none());
-        let mut all = indexes
-            .map(|index| &index.columns)
-            .chain(table.uniques.iter().map(|unique| &unique.columns));
         let key: Vec<_> = key.iter().map(|at| columns[*at].name.clone()).collect();
-        all.any(|names| set_of(names) == set_of(&key))
+        unique_keys(table).any(|names| set_of(names) == set_of(&key))
     };
+
     // `ON CONFLICT` does not work with a deferrable key, so such a table is copied like one without a key.
-    if new
-        .dialect_only
-        .iter()
-        .any(|part| part.contains("(PRIMARY KEY") && part.contains("DEFERRABLE"))
-    {
+    let is_deferrable = |kind: &str| {
+        new.dialect_only
+            .iter()
+            .any(|part| part.contains(kind) && part.contains("DEFERRABLE"))
+    };
+    if is_deferrable("(PRIMARY KEY") {
         return Some(Vec::new());
     }
+
     match (positions(&old.key, &old.columns)?, positions(&new.key, columns)?) {
+        (here, there) if here.is_empty() && there.is_empty() && !is_deferrable("(UNIQUE") => {
+            let mut keys = unique_keys(old).filter_map(|names| positions(names, &old.columns));
+            let found = keys
+                .find(|key| key.iter().all(|at| old.columns[*at].not_null) && has_unique(new, columns, key));
+            Some(found.unwrap_or_default())
+        }
         (here, there) if BTreeSet::from_iter(&here) == BTreeSet::from_iter(&there) => Some(here),
         (here, there) if there.is_empty() && has_unique(new, columns, &here) => Some(here),
         (here, there) if here.is_empty() && has_unique(old, &old.columns, &there) => Some(there),
         _ => None,
     }
+}
+
+/// The columns of each unique key that covers all rows.
+fn unique_keys(table: &Table) -> impl Iterator<Item = &Vec<String>> {
+    let indexes = table
+        .indexes
+        .iter()
+        .filter(|index| index.unique && index.condition.is_none());
+    indexes
+        .map(|index| &index.columns)
+        .chain(table.uniques.iter().map(|unique| &unique.columns))
 }
 
 /// Plans the transfer of each table of `old` to its counterpart in `new`, referenced tables first.
@@ -135,124 +189,22 @@ pub(super) fn plan(old: &[Table], new: &[Table], dialects: Dialects) -> Result<V
         sources.push(table);
         targets.push(target.clone());
     }
-    let (order, mut transfers) = (parents_first(&targets), Vec::new());
-    for (done, at) in order.iter().enumerate() {
-        let (old, new) = (sources[*at], &targets[*at]);
+
+    let mut transfers = Vec::new();
+    for (old, new) in sources.into_iter().zip(&targets) {
         let mut transfer = Transfer::new(old, new, dialects)?;
-        for reference in &new.references {
-            let Some(parent) = targets.iter().position(|table| refers_to(reference, table)) else {
-                continue;
-            };
-            let is_optional = |at: &usize| {
-                let column = &transfer.to.columns[*at];
-                !column.not_null
-                    && reference
-                        .columns
-                        .iter()
-                        .any(|name| name.eq_ignore_ascii_case(&column.name))
-            };
-            if order[done..].contains(&parent) {
-                let optional: Vec<_> = (0..transfer.to.columns.len()).filter(is_optional).collect();
-                if optional.is_empty() && parent != *at {
-                    return Err(format!(
-                        "the tables {} and {} are in a cycle of foreign keys that allow no nulls, so neither can be filled \
-                         first: create the tables in the new database yourself without one of those keys, and add the \
-                         key after the data has moved",
-                        new.name, reference.table
-                    ));
-                }
-                transfer.postponed.extend(optional);
-                if parent == *at {
-                    transfer.parent_key = parent_key(reference, new, &transfer.to).unwrap_or_default();
-                }
-            }
-            transfer
-                .reactions
-                .extend(reaction(reference, old, &targets[parent]));
-        }
+        // An earlier pass or attempt has switched these keys off.
+        let switched = new.references.iter().filter(|reference| {
+            reference.is_unchecked
+                && old
+                    .references
+                    .iter()
+                    .any(|other| !other.is_unchecked && is_same_reference(reference, other))
+        });
+        transfer.validated_later = switched.filter_map(|reference| reference.name.clone()).collect();
         transfers.push(transfer);
     }
-    Ok(transfers)
-}
-
-/// The positions of the columns by which a table refers to its own key, in the order of that key.
-fn parent_key(reference: &Reference, table: &Table, selection: &Selection) -> Option<Vec<usize>> {
-    let referenced = if reference.to.is_empty() {
-        &table.key
-    } else {
-        &reference.to
-    };
-    let position = |key: &usize| {
-        let part = referenced
-            .iter()
-            .position(|name| name.eq_ignore_ascii_case(&selection.columns[*key].name))?;
-        let name = reference.columns.get(part)?;
-        selection
-            .columns
-            .iter()
-            .position(|column| column.name.eq_ignore_ascii_case(name))
-    };
-    selection.key.iter().map(position).collect()
-}
-
-fn refers_to(reference: &Reference, table: &Table) -> bool {
-    table.name.eq_ignore_ascii_case(&reference.table)
-}
-
-/// Returns the positions of `tables`, each after the tables that it refers to. In a cycle, a table whose remaining
-/// references allow nulls comes first.
-pub(super) fn parents_first(tables: &[Table]) -> Vec<usize> {
-    let parents = |(at, table): (usize, &Table)| -> Vec<(usize, bool)> {
-        let parent = |reference: &Reference| {
-            let parent = tables
-                .iter()
-                .position(|other| refers_to(reference, other))
-                .filter(|parent| *parent != at)?;
-            let mut columns = table.columns.iter().filter(|column| !column.not_null);
-            Some((
-                parent,
-                columns.any(|column| {
-                    reference
-                        .columns
-                        .iter()
-                        .any(|name| name.eq_ignore_ascii_case(&column.name))
-                }),
-            ))
-        };
-        table.references.iter().filter_map(parent).collect()
-    };
-    let parents: Vec<_> = tables.iter().enumerate().map(parents).collect();
-    let (mut order, mut is_done) = (Vec::new(), vec![false; tables.len()]);
-    loop {
-        let obstacle = |at: &usize| {
-            let waiting = parents[*at].iter().filter(|(parent, _)| !is_done[*parent]);
-            waiting
-                .map(|(_, is_optional)| if *is_optional { 1 } else { 2 })
-                .max()
-        };
-        let Some(next) = (0..tables.len()).filter(|at| !is_done[*at]).min_by_key(obstacle) else {
-            return order;
-        };
-        is_done[next] = true;
-        order.push(next);
-    }
-}
-
-fn reaction(reference: &Reference, old: &Table, parent: &Table) -> Option<Reaction> {
-    let on_delete = reference.on_delete.starts_with("SET");
-    // A copy never changes the primary key of a row.
-    let is_to_key = reference.to.is_empty() || set_of(&reference.to) == set_of(&parent.key);
-    let on_update =
-        !is_to_key && (reference.on_update == "CASCADE" || reference.on_update.starts_with("SET"));
-    (on_delete || on_update).then(|| Reaction {
-        parent: parent.name.clone(),
-        on_delete,
-        on_update,
-        is_in_old: old
-            .references
-            .iter()
-            .any(|other| is_same_reference(reference, other)),
-    })
+    Graph::of(&targets).arrange(transfers, dialects.to)
 }
 
 pub(super) fn set_of(names: &[String]) -> BTreeSet<String> {

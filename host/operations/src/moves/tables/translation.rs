@@ -3,22 +3,23 @@
 use std::collections::HashSet;
 
 use weft_capabilities::sql::tables::{
-    Check, Column, Dialect, Index, Kind, Reference, Schema, Table, listed, quoted,
+    Check, Column, Dialect, Index, Kind, Reference, Schema, Table, Times, listed, quoted,
 };
 
 use super::expression;
 use super::names::Dialects;
 
-/// Types that SQLite stores as text, and the types of Postgres that they become.
+/// Types that SQLite stores as text, and the types of Postgres that they become. A `timestamp` would drop the offset
+/// of a time that an actor writes.
 const NAMED_TYPES: [(&str, &str); 10] = [
     ("DATE", "date"),
-    ("DATETIME", "timestamp"),
+    ("DATETIME", "timestamptz"),
     ("JSON", "json"),
     ("JSONB", "jsonb"),
     ("TIME", "time"),
-    ("TIMESTAMP", "timestamp"),
+    ("TIMESTAMP", "timestamptz"),
     ("TIMESTAMP WITH TIME ZONE", "timestamptz"),
-    ("TIMESTAMP WITHOUT TIME ZONE", "timestamp"),
+    ("TIMESTAMP WITHOUT TIME ZONE", "timestamptz"),
     ("TIMESTAMPTZ", "timestamptz"),
     ("UUID", "uuid"),
 ];
@@ -143,8 +144,12 @@ impl Translator<'_> {
 
 /// A column with the type that corresponds to the type of `old`, if there is one.
 fn with_type(old: &Column, to: Dialect) -> Option<Column> {
-    let without_precision = old.declared.split('(').next().unwrap_or_default().trim();
-    let (declared, base_type) = match (to, old.kind) {
+    let kind = match (old.kind, old.times) {
+        (Kind::Other, Times::Text) => Kind::Text,
+        (Kind::Other, Times::Integers | Times::Seconds | Times::Milliseconds) => Kind::Integer,
+        (kind, _) => kind,
+    };
+    let (declared, base_type) = match (to, kind) {
         // A domain may have checks.
         (Dialect::Sqlite, _) if !is_built_in(old) => return None,
         (Dialect::Sqlite, Kind::Integer) => ("BIGINT", ""),
@@ -161,20 +166,25 @@ fn with_type(old: &Column, to: Dialect) -> Option<Column> {
         (Dialect::Postgres, Kind::Numeric) => ("NUMERIC", "numeric"),
         (Dialect::Postgres, Kind::Blob) => ("BYTEA", "bytea"),
         (Dialect::Postgres, Kind::Boolean) => ("BOOLEAN", "bool"),
-        (Dialect::Postgres, Kind::Other) => {
-            let (_, name) = NAMED_TYPES
-                .iter()
-                .find(|(known, _)| known.eq_ignore_ascii_case(without_precision))?;
-            (*name, *name)
-        }
+        (Dialect::Postgres, Kind::Other) => named_type(old).map(|name| (name, name))?,
     };
     Some(Column {
         declared: declared.to_owned(),
         base_type: base_type.to_owned(),
-        kind: old.kind,
+        kind,
+        times: old.times,
         not_null: old.not_null,
         ..Column::default()
     })
+}
+
+/// The type of Postgres that a column of SQLite names, if SQLite stores its values as text.
+pub(super) fn named_type(column: &Column) -> Option<&'static str> {
+    let without_precision = column.declared.split('(').next().unwrap_or_default().trim();
+    let (_, name) = NAMED_TYPES
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(without_precision))?;
+    Some(name)
 }
 
 /// Whether a column of Postgres is declared with one of the server's own types that have a [`Kind`].

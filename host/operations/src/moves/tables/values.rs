@@ -95,6 +95,7 @@ impl Meaning {
         };
         let meant = match self {
             Self::Unchanged | Self::Text | Self::Respelled => None,
+            Self::Number if matches!(value, SqlValue::Integer(_)) => None,
             Self::Number => decimal(&text),
             Self::Truth => truth(&text).map(|truth| u8::from(truth).to_string()),
             Self::Instant => instant(&text).map(|nanoseconds| format!("{nanoseconds} ns")),
@@ -268,7 +269,7 @@ fn offset(text: &str) -> Option<(&str, i64)> {
 }
 
 /// Reads a date, with a time and an offset or a zone if it has them, as nanoseconds since 1970.
-fn instant(text: &str) -> Option<i128> {
+pub(super) fn instant(text: &str) -> Option<i128> {
     if let Some((local, zone)) = text
         .rsplit_once(' ')
         .filter(|(_, zone)| zone.contains('/') && !zone.contains(':'))

@@ -289,6 +289,11 @@ pub(crate) async fn deploy_manifest(
         .await;
     let mut deployed = deployed.map_err(|error| Problem::of_change(&error, &text))?;
     deployed.warnings.append(&mut permit.warnings);
+    if dry_run {
+        deployed
+            .warnings
+            .extend(admin.services.mover.preview(&manifest).await);
+    }
     deployed.warnings.extend(namesake.map(|other| {
         format!("{app} is a new app and does not replace {other}, which stays deployed with its triggers and its data")
     }));

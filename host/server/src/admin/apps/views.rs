@@ -441,6 +441,9 @@ fn migration(record: &MigrationRecord, report: Option<Report>) -> api::Move {
         keys: copied.map(|copied| copied.keys.load(Relaxed)),
         changed: copied.map(|copied| copied.changed.load(Relaxed)),
         bytes: copied.map(|copied| copied.bytes.load(Relaxed)),
+        total: copied.and_then(|copied| copied.total()),
+        per_second: copied.and_then(|copied| copied.per_second()),
+        remaining_seconds: copied.and_then(|copied| copied.remaining_seconds()),
         by: record.by.clone(),
         at: record.at.clone(),
     }

@@ -1,0 +1,83 @@
+//! Updates what a new Postgres database derives from its rows: the statistics of its planner, and its materialized views.
+
+use std::time::{Duration, Instant};
+
+use weft_capabilities::sql::schema::Script;
+use weft_capabilities::sql::tables::{Dialect, SqlTables, TablesError, quoted};
+use weft_capabilities::sql::{SqlError, SqlValue};
+
+use super::target::Databases;
+
+/// How long the refresh of one view may take.
+const REFRESH_TIME_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The materialized views that read a table, directly or through other views. Each follows the views that it reads.
+const VIEWS: &str = "WITH RECURSIVE readers (oid, depth) AS (
+        SELECT to_regclass(name)::oid, 0 FROM json_array_elements_text($1::text::json) AS name
+        UNION
+        SELECT r.ev_class, readers.depth + 1 FROM readers
+        JOIN pg_catalog.pg_depend d ON d.refobjid = readers.oid AND d.classid = 'pg_rewrite'::regclass
+        JOIN pg_catalog.pg_rewrite r ON r.oid = d.objid AND r.ev_type = '1' AND r.ev_class <> readers.oid
+        WHERE readers.depth < 100
+    )
+    SELECT c.oid::regclass::text FROM readers JOIN pg_catalog.pg_class c ON c.oid = readers.oid AND c.relkind = 'm'
+    GROUP BY c.oid ORDER BY max(depth), c.oid";
+
+/// Gathers the statistics of a table. Without them, the app and the copy itself would scan where an index helps.
+pub(super) async fn analyze(database: &dyn SqlTables, table: &str) -> Result<(), SqlError> {
+    if database.dialect() == Dialect::Sqlite {
+        return Ok(());
+    }
+    match database
+        .execute(&format!("ANALYZE {}", quoted(table)), Vec::new(), None)
+        .await
+    {
+        // Autovacuum catches up later.
+        Ok(_) | Err(SqlError::DeadlineExceeded) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+impl Databases<'_> {
+    /// Refreshes the materialized views that the old database has too, or that read a copied table.
+    pub(crate) async fn refresh_views(self) -> Result<(), TablesError> {
+        if self.to.dialect() == Dialect::Sqlite {
+            return Ok(());
+        }
+
+        let (old, new) = self.schemas().await?;
+        let tables = old
+            .tables
+            .iter()
+            .filter_map(|table| self.dialects().table(table, &new.tables));
+        let names: Vec<_> = tables
+            .map(|table| &table.name)
+            .chain(&old.views)
+            .map(|name| quoted(name))
+            .collect();
+        let names = SqlValue::Text(serde_json::Value::from(names).to_string());
+
+        for view in self.to.query(VIEWS, vec![names], None).await?.rows.concat() {
+            let SqlValue::Text(view) = view else { continue };
+            let script = Script {
+                before: "SELECT 1".to_owned(),
+                body: format!("REFRESH MATERIALIZED VIEW {view}"),
+                after: "SELECT 1".to_owned(),
+                is_atomic: true,
+            };
+            match self
+                .to
+                .run_script(script, Instant::now() + REFRESH_TIME_MAX)
+                .await
+            {
+                Err(SqlError::Syntax { message }) => {
+                    return Err(TablesError::Refused(format!(
+                        "the materialized view {view} cannot be refreshed in the new database: {message}"
+                    )));
+                }
+                ran => ran?,
+            }
+        }
+        Ok(())
+    }
+}
