@@ -64,7 +64,7 @@ pub(crate) struct Args {
     /// Use the programs in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `copy`, `saves`, `types`, `workloads` and `telemetry` measure beside this one
+    /// Another build's `weft`, which the parts `http`, `peers`, `record`, `commits`, `saves`, `types`, `workloads` and `telemetry` measure beside this one
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
@@ -100,7 +100,7 @@ enum Part {
     Saves,
     /// Durable calls on Postgres, compared with Graphile Worker
     Jobs,
-    /// `weft deploy --copy` of a million rows and of a million keys, against the build of `--before`
+    /// `weft deploy --copy` of ten million rows and of a million keys, against a hundredth of that data. It runs only if it is named
     Copy,
     /// Static files against nginx, WebSockets against Pushpin, and Conduit against Node
     Web,
@@ -240,8 +240,9 @@ struct Row {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
-    let is_usual =
-        |part: &Part| !matches!(part, Part::Copy | Part::Saves | Part::Types) || args.before.is_some();
+    let is_usual = |part: &Part| {
+        *part != Part::Copy && (!matches!(part, Part::Saves | Part::Types) || args.before.is_some())
+    };
     let wanted = |part: &Part| args.only.is_empty() && is_usual(part) || args.only.contains(part);
     let parts: Vec<_> = Part::value_variants().iter().copied().filter(wanted).collect();
     let subjects = prepare(project, &parts, args)?;

@@ -1,10 +1,10 @@
-//! Copies a million rows from SQLite to Postgres, and a million keys from redb to Redis, while a client writes.
+//! Copies ten million rows to Postgres, and a million keys from redb to Redis, while a client writes 200 times per second.
 //!
-//! The baseline is the build of `--before`. The pause is the longest time that one of the client's writes has taken.
+//! The baseline is the same copy with a hundredth of the data. The pause is the time between two lines of the host's log, which
+//! begin and end it. A failed request or a wrong checksum fails the benchmark.
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,170 +22,215 @@ use crate::hosts::free_address;
 
 /// The number of rounds. A copy takes too long for more.
 const ROUNDS: usize = 3;
-/// The number of rows or keys that one request adds.
+/// The number of keys that one request adds.
 const BATCH_LEN: u32 = 500;
-const WRITE_INTERVAL: Duration = Duration::from_millis(10);
-const COPY_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// The number of rows that one statement adds.
+const FILL_LEN: u32 = 100_000;
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+/// The number of connections that share the writes, so that a slow write does not lower their rate.
+const WRITERS: u32 = 4;
+const COPY_LIMIT: Duration = Duration::from_secs(60 * 60);
+/// Sums a term in which every column of a row is multiplied by its key.
+const CHECKSUM: &str = "SELECT count(*) || ' ' || sum(id::numeric * (amount + substr(customer, 10)::bigint + (share * 4)::bigint)) FROM orders";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Data {
-    Rows,
-    Keys,
+enum Source {
+    Sqlite,
+    Postgres,
+    Redb,
 }
 
 /// The figures of one copy.
 struct Outcome {
     seconds: f64,
     pause_ms: f64,
-    /// The largest amount by which the host's own memory has grown.
-    growth_mib: f64,
-    is_complete: bool,
+    slowest_ms: f64,
+    /// The peak of the host's own memory.
+    memory_mib: f64,
+    writes_per_second: f64,
+}
+
+/// The observations of one writer.
+#[derive(Default)]
+struct Written {
+    keys: Vec<u32>,
+    slowest: Duration,
+    peak_kib: f64,
 }
 
 pub(super) fn measure(subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
-    let before = subjects
-        .before
-        .as_ref()
-        .context("the part `copy` needs --before")?;
-    let (count, rounds) = if subjects.quick {
-        (50_000, 1)
-    } else {
-        (1_000_000, ROUNDS)
-    };
+    let rounds = if subjects.quick { 1 } else { ROUNDS };
     let mut raw = serde_json::Map::new();
-    for (data, what) in [
-        (Data::Rows, "rows from SQLite to Postgres"),
-        (Data::Keys, "keys from redb to Redis"),
+    for (source, count, what) in [
+        (Source::Sqlite, 10_000_000, "rows from SQLite to Postgres"),
+        (Source::Postgres, 10_000_000, "rows from Postgres to Postgres"),
+        (Source::Redb, 1_000_000, "keys from redb to Redis"),
     ] {
+        let counts = [if subjects.quick { count / 20 } else { count }, count / 100];
         let mut outcomes = [Vec::new(), Vec::new()];
         for round in 1..=rounds {
-            eprintln!("Copying {count} {what}, round {round}");
-            for (outcomes, weft) in outcomes.iter_mut().zip([&subjects.weft, before]) {
-                outcomes.push(copy(subjects, weft, data, count)?);
+            for (outcomes, count) in outcomes.iter_mut().zip(counts) {
+                let outcome = copy(subjects, source, count)?;
+                let Outcome {
+                    seconds,
+                    pause_ms,
+                    memory_mib,
+                    ..
+                } = outcome;
+                eprintln!(
+                    "Round {round}: {count} {what} in {seconds:.1} s, with a pause of {pause_ms:.0} ms and {memory_mib:.0} MiB"
+                );
+                outcomes.push(outcome);
             }
         }
-        let tenth = copy(subjects, &subjects.weft, data, count / 10)?;
-        let [ours, theirs] = &outcomes;
-        anyhow::ensure!(
-            ours.iter().all(|outcome| outcome.is_complete),
-            "a copy of {what} was refused"
-        );
-        let name = if theirs.iter().all(|outcome| outcome.is_complete) {
-            "before"
-        } else {
-            "before, which gave up,"
-        };
-        let mut compare = |what: String, unit, figure: fn(&Outcome) -> f64, (reach, limit)| {
-            let [ours, theirs] =
-                [ours, theirs].map(|outcomes| outcomes.iter().map(figure).collect::<Vec<_>>());
-            raw.insert(what.clone(), json!([ours, theirs]));
-            let ratio = median(
-                ours.iter()
-                    .zip(&theirs)
-                    .map(|(ours, theirs)| ours / theirs)
-                    .collect(),
-            );
-            let (weft, baseline) = (
-                format!("{:.1} {unit}", median(ours)),
-                format!("{name} {:.1} {unit}", median(theirs)),
-            );
-            Row {
+
+        let mut compare = |name: &str, unit: &str, figure: fn(&Outcome) -> f64, has_target: bool| {
+            let what = format!("{name}, {} {what}", counts[0]);
+            let figures = outcomes
+                .each_ref()
+                .map(|all| all.iter().map(figure).collect::<Vec<_>>());
+            raw.insert(what.clone(), json!(figures));
+
+            let [large, small] = figures.map(median);
+            let has_target = has_target && source != Source::Redb;
+            rows.push(Row {
                 what,
-                weft,
-                baseline,
-                ratio: Some(ratio),
-                reach,
-                met: Some(ratio <= limit),
-            }
+                weft: format!("{large:.1} {unit}"),
+                baseline: format!("for {} {small:.1} {unit}", counts[1]),
+                ratio: Some(large / small),
+                reach: if has_target { "at most 2 times" } else { "" },
+                met: has_target.then_some(large <= 2.0 * small),
+            });
         };
-        rows.extend([
-            compare(
-                format!("copy of {count} {what}"),
-                "s",
-                |outcome| outcome.seconds,
-                ("at most 2 times", 2.0),
-            ),
-            compare(
-                format!("pause of writes, {what}"),
-                "ms",
-                |outcome| outcome.pause_ms,
-                ("at most 1 times", 1.0),
-            ),
-            Row {
-                what: format!("additional memory, {what}"),
-                weft: format!(
-                    "{:.0} MiB",
-                    median(ours.iter().map(|outcome| outcome.growth_mib).collect())
-                ),
-                baseline: format!("for a tenth {:.0} MiB", tenth.growth_mib),
-                ..Row::default()
-            },
-        ]);
+        compare("duration", "s", |outcome| outcome.seconds, false);
+        compare("pause", "ms", |outcome| outcome.pause_ms, true);
+        compare("slowest write", "ms", |outcome| outcome.slowest_ms, false);
+        compare("memory", "MiB", |outcome| outcome.memory_mib, true);
+        compare("writes", "/s", |outcome| outcome.writes_per_second, false);
     }
     Ok(raw.into())
 }
 
-fn copy(subjects: &Subjects, weft: &Path, data: Data, count: u32) -> anyhow::Result<Outcome> {
-    let (address, folder) = (free_address()?, subjects.scratch.join("copy-data"));
-    let (file, target) = (subjects.scratch.join("copy.yaml"), Target::start(data)?);
+fn copy(subjects: &Subjects, source: Source, count: u32) -> anyhow::Result<Outcome> {
+    let address = free_address()?;
+    let (file, folder) = (
+        subjects.scratch.join("copy.yaml"),
+        subjects.scratch.join("copy-data"),
+    );
+    let old = (source == Source::Postgres).then(crate::hosts::durable_postgres);
+    let target = Target::start(source)?;
     cache::remove(&folder)?;
-    fs::write(&file, manifest(subjects, data, None))?;
-    let mut up = measured(weft);
-    up.arg("up")
-        .arg(&file)
-        .args(["--http", &address.to_string(), "--data"])
-        .arg(&folder);
-    let server = Server::run(Kind::Other("weft with a store"), &mut up, address)?;
-    fill(address, data, count)?;
 
-    fs::write(&file, manifest(subjects, data, Some(&target.url())))?;
-    let memory = || memory_kib(server.id(), "status", "RssAnon:");
-    let (is_over, idle_kib) = (AtomicBool::new(false), memory()?);
-    let write = || {
-        let (mut pause, mut peak_kib, mut key) = (Duration::ZERO, idle_kib, 0);
-        while !is_over.load(Relaxed) {
-            // The step is a prime, so that the writes are spread over all data.
-            key = (key + 104_729) % count;
-            let started = Instant::now();
-            match data {
-                Data::Rows => execute(
-                    address,
-                    &format!("UPDATE orders SET amount = amount + 1 WHERE id = {key}"),
-                ),
-                Data::Keys => send(address, "PUT", &format!("/default/key{key:07}"), b"changed").map(drop),
-            }?;
-            (pause, peak_kib) = (pause.max(started.elapsed()), peak_kib.max(memory()?));
-            thread::sleep(WRITE_INTERVAL);
-        }
-        anyhow::Ok((pause, peak_kib))
-    };
-    thread::scope(|scope| {
-        let (writer, started) = (scope.spawn(write), Instant::now());
-        let copied = sh::read(
+    fs::write(&file, manifest(subjects, source, old.as_ref().map(Postgres::url)))?;
+    let server = Server::run(
+        Kind::Other("weft with a store"),
+        &mut subjects.up(&file, address, "copy-data"),
+        address,
+    )?;
+    fill(address, source, count)?;
+
+    fs::write(&file, manifest(subjects, source, Some(target.url())))?;
+    let weft = |args: &[&str]| {
+        sh::read(
             COPY_LIMIT,
-            measured(weft)
-                .arg("deploy")
-                .arg(&file)
-                .args(["--copy", "--data"])
-                .arg(&folder),
-        );
-        let seconds = started.elapsed().as_secs_f64();
+            measured(&subjects.weft).args(args).arg("--data").arg(&folder),
+        )
+    };
+    let is_over = AtomicBool::new(false);
+    let started = Instant::now();
+    let write = |first: u32| {
+        let mut written = Written::default();
+        for turn in (first..)
+            .step_by(WRITERS as usize)
+            .take_while(|_| !is_over.load(Relaxed))
+        {
+            thread::sleep((WRITE_INTERVAL * turn).saturating_sub(started.elapsed()));
+
+            // The step is a prime, so that the writes are spread over all data.
+            let key = (u64::from(turn) * 104_729 % u64::from(count)) as u32;
+            let sent = Instant::now();
+            change(address, source, key)?;
+
+            written.keys.push(key);
+            written.slowest = written.slowest.max(sent.elapsed());
+            written.peak_kib = written
+                .peak_kib
+                .max(memory_kib(server.id(), "status", "RssAnon:")?);
+        }
+        anyhow::Ok(written)
+    };
+
+    let written = thread::scope(|scope| {
+        let writers: Vec<_> = (0..WRITERS)
+            .map(|first| scope.spawn(move || write(first)))
+            .collect();
+        let copied = weft(&["deploy", &file.to_string_lossy(), "--copy"]);
         is_over.store(true, Relaxed);
-        let (pause, peak_kib) = writer.join().ok().context("the writer has panicked")??;
-        let is_complete = copied.inspect_err(|error| eprintln!("{error:#}")).is_ok();
-        Ok(Outcome {
-            seconds,
-            pause_ms: pause.as_secs_f64() * 1e3,
-            growth_mib: (peak_kib - idle_kib) / 1024.0,
-            is_complete,
-        })
+
+        let written = writers
+            .into_iter()
+            .map(|writer| writer.join().ok().context("a writer has panicked")?);
+        copied.and(written.collect::<anyhow::Result<Vec<_>>>())
+    })?;
+    let seconds = started.elapsed().as_secs_f64();
+
+    let keys: Vec<_> = written.iter().flat_map(|one| &one.keys).copied().collect();
+    if let Target::Postgres(server) = &target {
+        let (found, expected) = (server.run(CHECKSUM), checksum(count, &keys));
+        anyhow::ensure!(
+            found == expected,
+            "the copy has the checksum {found} instead of {expected}"
+        );
+    }
+    Ok(Outcome {
+        seconds,
+        pause_ms: pause_ms(&weft(&["logs", "--output", "json"])?)?,
+        slowest_ms: written
+            .iter()
+            .map(|one| one.slowest.as_secs_f64() * 1e3)
+            .fold(0.0, f64::max),
+        memory_mib: written
+            .iter()
+            .map(|one| one.peak_kib / 1024.0)
+            .fold(0.0, f64::max),
+        writes_per_second: keys.len() as f64 / seconds,
     })
 }
 
-fn manifest(subjects: &Subjects, data: Data, url: Option<&str>) -> String {
-    let (guest, interface, capability, backends) = match data {
-        Data::Rows => ("sql", "weft:sql", "sql", ["sqlite", "postgres"]),
-        Data::Keys => ("kv", "wasi:keyvalue", "key-value", ["redb", "redis"]),
+/// The result of [`CHECKSUM`] after the amount of each of `changed` has risen by 1.
+fn checksum(count: u32, changed: &[u32]) -> String {
+    let filled: u128 = (0..u128::from(count)).map(|id| id * (6 * id + 1)).sum();
+    format!(
+        "{count} {}",
+        filled + changed.iter().copied().map(u128::from).sum::<u128>()
+    )
+}
+
+/// The time from the beginning of the first pause to the end of the move.
+fn pause_ms(log: &str) -> anyhow::Result<f64> {
+    let time_of = |text: &str| {
+        let line = log
+            .lines()
+            .find(|line| line.contains(text))
+            .with_context(|| format!("the log lacks `{text}`"))?;
+        let line: Value = serde_json::from_str(line)?;
+        anyhow::Ok(
+            line["timestamp"]
+                .as_str()
+                .unwrap_or_default()
+                .parse::<jiff::Timestamp>()?,
+        )
+    };
+    Ok(time_of("data move finished")?
+        .duration_since(time_of("holding")?)
+        .as_secs_f64()
+        * 1e3)
+}
+
+fn manifest(subjects: &Subjects, source: Source, url: Option<String>) -> String {
+    let (guest, interface, capability, backends) = match source {
+        Source::Sqlite | Source::Postgres => ("sql", "weft:sql", "sql", ["sqlite", "postgres"]),
+        Source::Redb => ("kv", "wasi:keyvalue", "key-value", ["redb", "redis"]),
     };
     let mut provider = json!({ "capability": capability, "backend": backends[usize::from(url.is_some())] });
     if let Some(url) = url {
@@ -199,32 +244,33 @@ fn manifest(subjects: &Subjects, data: Data, url: Option<&str>) -> String {
     json!({ "apiVersion": "weft/v1", "name": "copy", "actors": actors, "providers": { "store": provider }, "routes": routes }).to_string()
 }
 
-fn execute(address: SocketAddr, statement: &str) -> anyhow::Result<()> {
+fn execute(address: SocketAddr, statement: &str, params: &[u32]) -> anyhow::Result<()> {
     send(
         address,
         "POST",
         "/execute",
-        json!({ "sql": statement }).to_string().as_bytes(),
+        json!({ "sql": statement, "params": params })
+            .to_string()
+            .as_bytes(),
     )
     .map(drop)
 }
 
-fn fill(address: SocketAddr, data: Data, count: u32) -> anyhow::Result<()> {
-    if data == Data::Rows {
-        execute(
-            address,
-            "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer TEXT NOT NULL, amount INTEGER, share REAL)",
-        )?;
+fn change(address: SocketAddr, source: Source, key: u32) -> anyhow::Result<()> {
+    if source == Source::Redb {
+        return send(address, "PUT", &format!("/default/key{key:07}"), b"changed").map(drop);
     }
-    for first in (0..count).step_by(BATCH_LEN as usize) {
-        let numbers = first..first + BATCH_LEN;
-        if data == Data::Rows {
-            let rows: Vec<_> = numbers
-                .map(|n| format!("({n}, 'customer {n}', {n}, {n}.25)"))
-                .collect();
-            execute(address, &format!("INSERT INTO orders VALUES {}", rows.join(", ")))?;
-        } else {
-            let keys: Vec<_> = numbers.map(|n| format!("key{n:07}")).collect();
+    execute(
+        address,
+        "UPDATE orders SET amount = amount + 1 WHERE id = $1",
+        &[key],
+    )
+}
+
+fn fill(address: SocketAddr, source: Source, count: u32) -> anyhow::Result<()> {
+    if source == Source::Redb {
+        for first in (0..count).step_by(BATCH_LEN as usize) {
+            let keys: Vec<_> = (first..first + BATCH_LEN).map(|n| format!("key{n:07}")).collect();
             send(
                 address,
                 "PUT",
@@ -232,6 +278,18 @@ fn fill(address: SocketAddr, data: Data, count: u32) -> anyhow::Result<()> {
                 &[b'v'; 64],
             )?;
         }
+        return Ok(());
+    }
+
+    let table = "CREATE TABLE orders (id INTEGER PRIMARY KEY, customer TEXT NOT NULL, amount BIGINT, share DOUBLE PRECISION)";
+    execute(address, table, &[])?;
+    for first in (0..count).step_by(FILL_LEN as usize) {
+        let insert = format!(
+            "INSERT INTO orders WITH RECURSIVE n (i) AS (SELECT {first} UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {}) \
+             SELECT i, 'customer ' || i, i, i + 0.25 FROM n",
+            first + FILL_LEN
+        );
+        execute(address, &insert, &[])?;
     }
     Ok(())
 }
@@ -243,8 +301,8 @@ enum Target {
 }
 
 impl Target {
-    fn start(data: Data) -> anyhow::Result<Self> {
-        if data == Data::Rows {
+    fn start(source: Source) -> anyhow::Result<Self> {
+        if source != Source::Redb {
             return Ok(Self::Postgres(crate::hosts::durable_postgres()));
         }
         let (address, mut redis) = (
