@@ -199,11 +199,7 @@ export async function app(reader, params) {
       "Providers",
       table("providers", own, [
         ["Provider", (row) => named("provider", row.name), "name"],
-        [
-          "Backend",
-          (row) => [row.backend, row.host && ` on ${row.host}`, row.move && move(row.move)],
-          "wide",
-        ],
+        ["Backend", (row) => [row.backend, row.host && ` on ${row.host}`, row.move && move(row.move)], "wide"],
         ["State", (row) => health(row, allProblems)],
         ["Backup", backup, "wide"],
         ...FIGURES,
