@@ -5,6 +5,7 @@
 //! Instead it returns a [`Change`], which lists the writes and the revisions that the keys must still have at commit.
 //! Every change also writes the app's own record, so only one of two concurrent changes can succeed.
 
+mod abandoned;
 mod desired;
 mod files;
 mod placement;
@@ -28,13 +29,16 @@ use crate::capability::OUTSIDE;
 use crate::diff::{Diff, Sign};
 use crate::encoding::{RecordError, VERSION, decode, encode};
 use crate::fault::{Collector, FaultKind, Faults, Suggestion};
+use crate::journal::AbandonedRecord;
 use crate::key::{self, Key};
 use crate::link::{LinkKey, LinkTarget, check_target};
 use crate::manifest::Manifest;
 use crate::migration::{BackendConfig, MigrationRecord};
 use crate::mount::key_of_files;
 use crate::name::{ActorName, AppName, HostName};
-use crate::record::{ActorRecord, AppRecord, LinkRecord, PlacementRecord, ProviderRecord, ReplacedRevision};
+use crate::record::{
+    AbandonedStore, ActorRecord, AppRecord, LinkRecord, PlacementRecord, ProviderRecord, ReplacedRevision,
+};
 use crate::rollout::RolloutRecord;
 use crate::trigger::{Trigger, TriggerKind};
 
@@ -77,6 +81,8 @@ pub struct CurrentApp {
     pub rollout: Option<Stored<RolloutRecord>>,
     /// The last move of each provider's data.
     pub migrations: Records<MigrationRecord>,
+    /// Its abandoned stores, if it has been deleted.
+    pub abandoned_before: Option<Stored<AbandonedRecord>>,
 }
 
 /// The writes of one transaction, and their preconditions.
@@ -126,6 +132,16 @@ impl CurrentApp {
             placements: BTreeMap::new(),
             rollout: None,
             migrations: BTreeMap::new(),
+            abandoned_before: None,
+        }
+    }
+
+    /// The stores that copies have left, also if the app has been deleted since.
+    pub fn abandoned(&self) -> &[AbandonedStore] {
+        match (&self.app, &self.abandoned_before) {
+            (Some(app), _) => &app.record.abandoned,
+            (None, Some(before)) => &before.record.stores,
+            (None, None) => &[],
         }
     }
 
@@ -140,7 +156,7 @@ impl CurrentApp {
         ];
         let own = own.into_iter().map(|kind| key::of(kind, app));
         let triggers = TriggerKind::ALL.iter().map(|kind| kind.keys_of(app));
-        [key::app(app), key::rollout(app)]
+        [key::app(app), key::rollout(app), AbandonedRecord::key(app)]
             .into_iter()
             .chain(own)
             .chain(triggers)
@@ -159,8 +175,13 @@ impl CurrentApp {
     ) -> Result<(Self, Claims), RecordError> {
         let mut current = Self::new(name);
         let mut foreign = Claims::new();
+        let abandoned_key = AbandonedRecord::key(&current.name);
         for (key, revision, value) in entries {
             match key::parse(key) {
+                None if key == abandoned_key => {
+                    let record = decode(key, value)?;
+                    current.abandoned_before = Some(Stored { revision, record });
+                }
                 Some(Key::App(app)) if app == current.name => {
                     current.app = Some(Stored {
                         revision,
@@ -382,13 +403,7 @@ fn plan_revision(
     }
     merge(&current.links, links, revision, &mut change);
 
-    // A return to an abandoned store has been checked before, and makes that store the current store again.
-    let mut abandoned = before.map_or_else(Vec::new, |app| app.record.abandoned.clone());
-    abandoned.retain(|left| {
-        let provider = manifest.providers.get(left.provider.name());
-        !provider.is_some_and(|provider| left.is_named_by(&provider.record()))
-    });
-
+    let abandoned = abandoned::after_deploy(manifest, current, &mut change);
     let app = AppRecord {
         v: VERSION,
         namespace: current.name.namespace().to_owned(),
@@ -574,6 +589,7 @@ pub fn delete_app(current: &CurrentApp) -> Change {
     merge(&current.providers, BTreeMap::new(), 0, &mut change);
     merge(&current.placements, BTreeMap::new(), 0, &mut change);
     rollout::delete(current, &mut change);
+    abandoned::keep_after_delete(current, &mut change);
     if let Some(app) = &current.app {
         change.delete(&key::app(&current.name), app.revision);
         change

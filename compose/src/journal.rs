@@ -12,7 +12,7 @@ use crate::credentials;
 use crate::encoding::known_version;
 use crate::migration::BackendConfig;
 use crate::name::AppName;
-use crate::record::ProviderRecord;
+use crate::record::{AbandonedStore, ProviderRecord};
 use crate::trigger::subscription::SubscriptionRecord;
 
 /// The prefix of the keys of events, which sort by time.
@@ -30,6 +30,23 @@ pub const CALLERS: &str = "~callers/";
 /// The prefix of the keys of [`CleanupRecord`]s.
 pub const CLEANUPS: &str = "~cleanup/";
 
+/// The abandoned stores of a deleted app. Its data outlives the app, so the app takes this list over when it is deployed again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbandonedRecord {
+    /// [`crate::encoding::VERSION`].
+    #[serde(deserialize_with = "known_version")]
+    pub v: u32,
+    /// The stores that copies have left.
+    pub stores: Vec<AbandonedStore>,
+}
+
+impl AbandonedRecord {
+    /// The key of the record of `app`.
+    pub fn key(app: &AppName) -> String {
+        format!("~abandoned/{app}")
+    }
+}
+
 /// The work that remains after the move of a database. The record is written before that work arises, and outlives the move
 /// until the work is done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +56,9 @@ pub struct CleanupRecord {
     pub v: u32,
     /// The provider with its old database.
     pub provider: ProviderRecord,
+    /// A digest of the old database's address with its secrets, which can be overwritten before the work is done.
+    #[serde(default)]
+    pub address: Option<String>,
     /// The new database.
     pub to: BackendConfig,
     /// The id of the log of changes that must be removed from the old database.

@@ -86,9 +86,22 @@ impl BackendConfig {
 }
 
 impl AbandonedStore {
-    /// Whether `provider` has the settings of this store.
+    /// Whether `provider` has the settings of this store, and has not returned to the store on request.
     pub fn is_named_by(&self, provider: &ProviderRecord) -> bool {
-        self.provider == provider.name && self.store == BackendConfig::of(provider).store_digest()
+        self.returned_from.is_none()
+            && self.provider == provider.name
+            && self.store == BackendConfig::of(provider).store_digest()
+    }
+
+    /// Follows a deploy that changes the provider from `before` to `after`. A return to this store has been checked before.
+    pub(crate) fn note_deploy(&mut self, before: Option<&ProviderRecord>, after: &ProviderRecord) {
+        let digest = |provider| BackendConfig::of(provider).store_digest();
+
+        if self.is_named_by(after) {
+            self.returned_from = Some(before.map(digest).unwrap_or_default());
+        } else if digest(after) != self.store {
+            self.returned_from.take_if(|left| *left == digest(after));
+        }
     }
 }
 
@@ -103,14 +116,17 @@ impl AppRecord {
         }
         self.copied.insert(provider.clone());
 
-        self.abandoned.push(AbandonedStore {
-            provider: provider.clone(),
-            store: from.store_digest(),
-            revision: self.revision,
-        });
-        let current = to.store_digest();
+        let (left, current) = (from.store_digest(), to.store_digest());
         self.abandoned
-            .retain(|left| left.provider != *provider || left.store != current);
+            .retain(|known| known.provider != *provider || known.store != left && known.store != current);
+        if left != current {
+            self.abandoned.push(AbandonedStore {
+                provider: provider.clone(),
+                store: left,
+                revision: self.revision,
+                returned_from: None,
+            });
+        }
         self.abandoned
             .drain(..self.abandoned.len().saturating_sub(ABANDONED_MAX));
     }

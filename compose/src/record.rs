@@ -89,6 +89,10 @@ pub struct AbandonedStore {
     pub store: String,
     /// The revision of the app at the switch. Earlier revisions may name the same store with other settings.
     pub revision: u64,
+    /// If the provider has returned to the store on request, the digest of the store that it left for that. The store counts as
+    /// abandoned again when that return is undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub returned_from: Option<String>,
 }
 
 /// Static files that a route served before a deploy.

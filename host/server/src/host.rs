@@ -243,8 +243,9 @@ impl Host {
             let is_withheld = progress.borrow().withheld.has_store_of(app);
             let deployed = match deployed {
                 // Exiting would turn a reboot into an outage.
-                Err(DeployError::Abandoned { provider, .. }) => {
-                    deployer.report_outdated_manifest(&provider).await?;
+                Err(DeployError::Abandoned { ref provider, .. })
+                    if deployer.report_outdated_manifest(provider).await? =>
+                {
                     continue;
                 }
                 Err(error) if is_withheld => {

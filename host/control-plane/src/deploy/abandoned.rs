@@ -4,6 +4,7 @@
 //! switch a store without a deploy, and gets a warning.
 
 use weft_compose::capability::is_single_host;
+use weft_compose::deploy::CurrentApp;
 use weft_compose::migration::BackendConfig;
 use weft_compose::{Manifest, ProviderName, ProviderRecord, SecretRecord, credentials};
 
@@ -22,12 +23,14 @@ impl Deployer {
         desired: &Desired,
         options: &DeployOptions,
     ) -> Result<(), DeployError> {
-        let Some(app) = desired.apps.get(&manifest.app.value).filter(|_| !options.no_copy) else {
+        if options.no_copy {
             return Ok(());
-        };
+        }
+        let listed = |current: &CurrentApp, _: &_| Ok(current.abandoned().to_vec());
+        let (abandoned, _) = self.planned(&manifest.app.value, listed).await?;
 
         for wanted in manifest.providers.values().map(|provider| provider.record()) {
-            let returns = app.abandoned.iter().any(|left| left.is_named_by(&wanted));
+            let returns = abandoned.iter().any(|left| left.is_named_by(&wanted));
             if returns
                 && !options.copied.contains(&wanted.name)
                 && self.reaches_current_store(&wanted, desired, desired).await != Some(true)
@@ -42,11 +45,11 @@ impl Deployer {
     }
 
     /// Reports that the manifest with which this host was started names an abandoned store of `provider`. The condition
-    /// lasts until the next deploy of the app.
-    pub async fn report_outdated_manifest(&self, provider: &ProviderName) -> Result<(), DeployError> {
+    /// lasts until the next deploy of the app. Returns `false` if the app has no revision that could keep serving.
+    pub async fn report_outdated_manifest(&self, provider: &ProviderName) -> Result<bool, DeployError> {
         let app = provider.app_name();
         let Some(revision) = self.desired().await?.apps.get(&app).map(|app| app.revision) else {
-            return Ok(());
+            return Ok(false);
         };
 
         let reason = format!(
@@ -63,7 +66,7 @@ impl Deployer {
             .lock()
             .outdated_manifests
             .insert(app, (revision, condition));
-        Ok(())
+        Ok(true)
     }
 
     /// Returns a warning for each provider that a new `secret` points at another store.
@@ -99,14 +102,14 @@ impl Deployer {
                 "the new value {effect} {} at another store, and no data is copied. If the app's data is in the store that it \
                  leaves, restore the previous value at once. Then put the new address into a second secret, name that secret in \
                  the manifest, and run `weft deploy --copy`",
-record.name
+                record.name
             ));
         }
         Ok(warnings)
     }
 
     /// A digest of the settings that select the store of `record`, with its secrets but without credentials.
-    async fn address_digest(&self, record: &ProviderRecord, desired: &Desired) -> Option<String> {
+    pub async fn address_digest(&self, record: &ProviderRecord, desired: &Desired) -> Option<String> {
         let used = self.secrets_of(record, desired).await.ok()?;
         let expanded = Expanded::new(record, &used).ok()?;
 

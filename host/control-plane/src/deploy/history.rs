@@ -119,7 +119,8 @@ impl Deployer {
         for (short, earlier) in &mut retained.manifest.providers {
             let wanted = earlier.record();
             let was_left = |left: &AbandonedStore| {
-                left.is_named_by(&wanted) || left.provider == wanted.name && retained.revision < left.revision
+                let is_earlier = left.provider == wanted.name && retained.revision < left.revision;
+                left.is_named_by(&wanted) || is_earlier && left.returned_from.is_none()
             };
             // A copy by Weft 0.4 or earlier is known only by `copied`.
             if (record.abandoned.iter().any(was_left) || record.copied.contains(&wanted.name))

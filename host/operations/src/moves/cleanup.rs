@@ -57,11 +57,14 @@ impl Mover {
         let provider = self
             .read::<ProviderRecord>(&key::provider(&record.provider))
             .await?;
+        let provider = provider
+            .ok_or(DriveError::NotYet("the provider has been deleted"))?
+            .record;
+        let desired = self.deployer.desired().await?;
         let cleanup = CleanupRecord {
             v: VERSION,
-            provider: provider
-                .ok_or(DriveError::NotYet("the provider has been deleted"))?
-                .record,
+            address: self.deployer.address_digest(&provider, &desired).await,
+            provider,
             to: record.to.clone(),
             log: leftovers.log,
             validations: leftovers.validations.clone(),
@@ -152,12 +155,19 @@ impl Mover {
 
         let mut left = record.clone();
         let mut failures = Vec::new();
+        let mut write = Transaction::by(BY_LATTICE).expect(&entry.key, Expected::Modified(entry.modified));
         if let Some(id) = record.log.filter(|id| Some(*id) != in_use).map(LogId) {
             match self
                 .perform(&record.provider, &desired, Task::RemoveLog(id))
                 .await
             {
-                Ok(()) => left.log = None,
+                Ok(()) => {
+                    left.log = None;
+                    if let Some(doubt) = self.doubt_removal(record, id, &desired).await {
+                        tracing::warn!(provider = name.as_str(), "{doubt}");
+                        write = with_event(write, "provider", Some(&name.app_name()), &doubt);
+                    }
+                }
                 Err(why) => failures.push(format!(
                     "the table {} and its triggers cannot be removed from the old database: {why}",
                     id.name()
@@ -185,7 +195,6 @@ impl Mover {
         }
 
         let mut failure = (!failures.is_empty()).then(|| failures.join("; "));
-        let write = Transaction::by(BY_LATTICE).expect(&entry.key, Expected::Modified(entry.modified));
         if let Some(why) = failure.take_if(|_| seconds_now() > record.at + AGE_MAX_S) {
             let message = format!("gave up the clean-up after the move of {}: {why}", name.name());
             self.control
@@ -202,6 +211,22 @@ impl Mover {
             self.control.commit(write.put(&entry.key, encode(&left))).await?;
         }
         Ok(failure)
+    }
+
+    /// Returns a message if the log `id` was removed at another address than the address at which it was created.
+    async fn doubt_removal(&self, record: &CleanupRecord, id: LogId, desired: &Desired) -> Option<String> {
+        let before = record.address.as_ref()?;
+        let now = self.deployer.address_digest(&record.provider, desired).await?;
+
+        (now != *before).then(|| {
+            format!(
+                "gave up the clean-up after the move of {}, because a secret now names another address than the old \
+                 database: if that database still has the table {} and its triggers, remove them as \
+                 docs/reference/runbooks.md#the-clean-up-after-a-move-fails describes",
+                record.provider.name.name(),
+                id.name()
+            )
+        })
     }
 
     /// Performs a task in the database of `provider`, which the provider may have left.

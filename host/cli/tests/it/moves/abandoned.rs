@@ -57,9 +57,25 @@ async fn old_settings_return_to_a_copied_store_only_on_request() {
 
     host.cli(&["deploy", &old.arg(), "--no-copy"]).await;
     assert_eq!(orders(&host).await, "orders\n0\n");
-    // No copy has left either store since then.
+    host.cli(&["deploy", &old.arg(), "--set", "actors.sql.env.RELEASE=three"])
+        .await;
+
+    // Undoing the return protects the later writes again.
     host.cli(&["deploy", &new.arg()]).await;
-    host.cli(&["deploy", &old.arg()]).await;
+    host.cli_fails(3, &["deploy", &old.arg()]).await;
+    host.cli(&["deploy", &old.arg(), "--no-copy"]).await;
+    host.cli(&["rollback", "tables"]).await;
+    host.cli_fails(3, &["deploy", &old.arg()]).await;
+    assert_eq!(orders(&host).await, "orders\n1\n");
+
+    // The data outlives the app, and so does its protection.
+    for _ in 0..2 {
+        host.cli(&["delete", "app", "tables"]).await;
+        host.cli_fails(3, &["deploy", &old.arg()]).await;
+        host.cli(&["deploy", &new.arg()]).await;
+        host.cli_fails(3, &["deploy", &old.arg()]).await;
+    }
+    assert_eq!(orders(&host).await, "orders\n1\n");
 }
 
 mod slow {

@@ -75,6 +75,44 @@ mod slow {
     }
 
     #[tokio::test]
+    async fn clean_up_reports_a_log_whose_address_was_overwritten() {
+        let server = Postgres::start();
+        let new = server.create_database("new");
+        server.run("CREATE TABLE a (id int PRIMARY KEY); INSERT INTO a VALUES (1)");
+        let data = Arc::new(tempfile::tempdir().unwrap());
+        let host = Weft::up(&[app(None).path()], &[], &LOG_ALL, data);
+        let old = app(Some("${secret:old}"));
+        let put = async |value: &str| {
+            let file = old.beside("value", value);
+            host.cli(&[
+                "secret",
+                "put",
+                "tables/old",
+                "--from-file",
+                file.to_str().unwrap(),
+            ])
+            .await;
+        };
+        put(&server.url()).await;
+        host.cli(&["deploy", &old.arg()]).await;
+
+        // A reader prevents the removal.
+        let database = PostgresSql::open(&PostgresOptions::new(server.url())).unwrap();
+        let mut reader = database.begin(None).await.unwrap();
+        reader.query("TABLE a", Vec::new()).await.unwrap();
+        let reported = async {
+            host.cli(&["deploy", &app(Some(&new)).arg(), "--copy"]).await;
+            put(&new).await;
+            host.cli_until(&["events"], "a secret now names another address")
+                .await;
+        };
+        tokio::select! {
+            () = reported => {}
+            slept = reader.query("SELECT pg_sleep(55)", Vec::new()) => panic!("{slept:?}"),
+        }
+    }
+
+    #[tokio::test]
     async fn leader_follows_the_log_of_a_file_on_another_host() {
         let server = Postgres::start();
         let lattice = Lattice::on(Nats::start(""), 2, &[], &LOG_ALL).await;
