@@ -57,11 +57,31 @@ impl Mesh {
                 || self.can_replan()
                     && self.awaits_replacement(&companions, &progress().desired, is_informed);
             let is_needed_by_all = !state.load().actors().is_empty() && self.are_others_starting();
-            if (companions.is_empty() || !may_be_replaced) && !is_needed_by_all {
+            if (companions.is_empty() || !may_be_replaced)
+                && !is_needed_by_all
+                && !self.runs_displaced_actor(&progress().desired, &state.load())
+            {
                 return;
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whether this host still runs an actor that an operator has placed on other running hosts. Its callers may not know
+    /// these hosts yet, or the hosts may still be compiling it.
+    fn runs_displaced_actor(&self, desired: &Desired, state: &Snapshot) -> bool {
+        let serving = self.serving_hosts().unwrap_or_default();
+        let stays = |host: &HostName| {
+            serving
+                .get(host)
+                .is_some_and(|member| !member.details.is_stopping)
+        };
+
+        desired.manual_placements.keys().any(|actor| {
+            let hosts = desired.placements.get(actor);
+            state.find(actor).is_some()
+                && hosts.is_some_and(|hosts| !hosts.contains(&self.name) && hosts.iter().any(stays))
+        })
     }
 
     /// Whether all other hosts are still compiling the actors with which they start.

@@ -337,10 +337,12 @@ impl SnapshotBuilder<'_> {
         };
         let group =
             |mesh: &Arc<dyn Participation>, among| mesh.group_in(name.namespace(), hosts.clone(), among);
-        // A snapshot from before the actor moved to this host reaches it over the lattice.
+        // A snapshot from before the actor moved to this host reaches it over the lattice. An ended revision stays loaded
+        // even if its actor was just leaving this host, so no later snapshot would update that address otherwise.
         if let Some(mesh) = mesh
             && here.is_some()
-            && hosts.as_ref().is_none_or(|hosts| hosts.contains(mesh.name()))
+            && (hosts.as_ref().is_none_or(|hosts| hosts.contains(mesh.name()))
+                || self.actors.rollouts().has_ended(&name.app_name(), app_revision))
         {
             self.addresses
                 .update(&destination(Among::All), || group(mesh, Among::All));

@@ -97,6 +97,12 @@ impl Rollouts {
             .collect()
     }
 
+    /// Whether a revision of `app` stays loaded only for requests that are still running.
+    pub(crate) fn has_ended(&self, app: &AppName, number: u64) -> bool {
+        let mut ended = self.ended.iter();
+        ended.any(|(_, revision)| revision.app == *app && revision.number == number)
+    }
+
     pub(crate) fn statuses(&self) -> BTreeMap<AppName, Arc<CanaryStatus>> {
         self.canaries
             .iter()
