@@ -315,7 +315,7 @@ const NATS_OBJECTS: &[BackendOption] = &[
 
 const NATS_MESSAGING: &[BackendOption] = &[NATS_URL, CREDS, NKEY, TOKEN, CA_FILE, TIMEOUT_MS];
 
-const JETSTREAM: &[BackendOption] = &[
+const STREAM_OPTIONS: &[BackendOption] = &[
     NATS_URL,
     DOMAIN,
     API_PREFIX,
@@ -499,6 +499,8 @@ pub const OUTSIDE: &str = "outside";
 
 /// Messaging between the hosts of the lattice over their NATS connections; on a single host, within its process.
 pub const LATTICE: &str = "lattice";
+/// The only backend for messaging that stores messages for groups.
+pub const JETSTREAM: &str = "jetstream";
 
 /// All backends.
 pub const BACKENDS: &[Backend] = &[
@@ -608,7 +610,7 @@ pub const BACKENDS: &[Backend] = &[
         capability: Capability::Messaging,
         name: "jetstream",
         is_single_host: false,
-        options: JETSTREAM,
+        options: STREAM_OPTIONS,
     },
     Backend {
         capability: Capability::Messaging,

@@ -12,6 +12,7 @@
 //! ```
 
 mod client;
+mod download;
 mod error;
 mod key;
 mod open;
@@ -164,12 +165,24 @@ impl Inner {
         let marker = key::marker(&self.layout.prefix, container)?;
         match self.cloud.head(&marker).await {
             Ok(found) => Ok(found.last_modified.into()),
-            Err(object_store::Error::NotFound { .. }) => {
-                self.check_bucket(&marker).await?;
-                Err(BlobError::NoSuchContainer)
-            }
+            Err(object_store::Error::NotFound { .. }) => self.restore_marker(container, &marker).await,
             Err(error) => Err(error::of(error)),
         }
+    }
+
+    /// Writes the marker of a container that has objects. An expiry rule of the bucket deletes the marker first, because it is the
+    /// oldest key.
+    async fn restore_marker(&self, container: &Container, marker: &Path) -> Result<SystemTime, BlobError> {
+        match self.page(container, "", None, 1).await {
+            Ok(page) if !page.names.is_empty() => {}
+            // The credentials need not allow listings.
+            Ok(_) | Err(BlobError::AccessDenied) => return Err(BlobError::NoSuchContainer),
+            Err(error) => return Err(error),
+        }
+
+        // If the credentials only allow reads, the objects keep standing in for the marker.
+        drop(self.cloud.put(marker, PutPayload::new()).await);
+        Ok(SystemTime::now())
     }
 
     /// Fails if `missing` was not found because the bucket does not exist. Only a listing tells the two cases apart.
@@ -317,15 +330,11 @@ impl Inner {
                 }
             }
         }
-        // An expiry rule of the bucket can delete a container's marker, and its objects can then still be read.
         stream::iter(containers)
             .map(|container| async move {
                 match self.container(&container).await {
                     Ok(_) => Ok(Some(container)),
-                    Err(BlobError::NoSuchContainer) => {
-                        let page = self.page(&container, "", None, 1).await?;
-                        Ok((!page.names.is_empty()).then_some(container))
-                    }
+                    Err(BlobError::NoSuchContainer) => Ok(None),
                     Err(error) => Err(error),
                 }
             })
@@ -406,7 +415,7 @@ impl Inner {
     }
 
     /// Starts to read. Returns the size of the range and a stream of its bytes.
-    async fn open(&self, object: &Object, range: Range<u64>) -> Result<BlobRead, BlobError> {
+    async fn open(self: &Arc<Self>, object: &Object, range: Range<u64>) -> Result<BlobRead, BlobError> {
         if range.start >= range.end {
             return self.nothing(object, &range).await;
         }
@@ -420,10 +429,11 @@ impl Inner {
             range: asked,
             ..GetOptions::default()
         };
-        match self.cloud.get_opts(&self.layout.key(object)?, options).await {
+        let key = self.layout.key(object)?;
+        match self.cloud.get_opts(&key, options).await {
             Ok(found) => Ok(BlobRead {
                 size: found.range.end - found.range.start,
-                chunks: found.into_stream().map_err(error::of).boxed(),
+                chunks: download::resuming(self.clone(), key, found),
             }),
             Err(error) => match self.about(object, error).await {
                 // Servers refuse a range that begins at the object's end or after it.

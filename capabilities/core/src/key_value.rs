@@ -371,6 +371,18 @@ pub trait KeyValue: Send + Sync + 'static {
         ))))
     }
 
+    /// Reads the value and the [time left](Self::time_left) of each of `keys`, for a copy. A single key may exceed the size of a batch.
+    ///
+    /// By default, these are two reads, so a key that is written between them can get the time of another value. A store that
+    /// is backed up while actors write must read both at once.
+    fn get_with_time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<expiry::TimedValue>, KeyValueError>> {
+        Box::pin(expiry::read_in_two_steps(self, bucket, keys))
+    }
+
     /// Lists the non-empty buckets of one app (given by namespace and name), or the shared buckets if the scope is
     /// `None`. The list is unordered and limited to [`BUCKETS_LEN_MAX`]. A bucket that gains its first key or loses its
     /// last key during the call may or may not be listed.

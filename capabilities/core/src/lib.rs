@@ -15,6 +15,7 @@ pub mod messaging;
 pub mod ordered;
 pub mod queue;
 mod reachability;
+pub mod refusal;
 pub mod sql;
 pub mod supervised;
 mod usage;

@@ -316,6 +316,11 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn full_store_refuses_only_writes() {
+        conformance::full_key_value(&MemoryKeyValue::new(1 << 20)).await;
+    }
+
+    #[tokio::test]
     async fn expires_values_after_their_ttl() {
         let open = |ttl| MemoryKeyValue::default().with_ttl(ttl);
         let (long, short) = (Duration::from_secs(3_600), Duration::from_secs(1));

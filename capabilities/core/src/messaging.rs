@@ -106,6 +106,8 @@ pub struct Listen {
     pub group: Option<String>,
     /// The length of the subscription's queue (at least one message).
     pub queue_len: usize,
+    /// Whether the group gets a message only when the previous message is settled. Only a backend with [`StoredGroups`] does that.
+    pub is_ordered: bool,
 }
 
 impl Listen {
@@ -115,6 +117,7 @@ impl Listen {
             pattern: pattern.into(),
             group: None,
             queue_len: QUEUE_LEN_DEFAULT,
+            is_ordered: false,
         }
     }
 

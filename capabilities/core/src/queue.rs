@@ -36,6 +36,9 @@ struct Counts {
     bytes: AtomicUsize,
     /// Notified when an item was taken.
     taken: Notify,
+    /// How many items the subscriber handles at once, or 0 until that is known.
+    at_once: AtomicUsize,
+    at_once_changed: Notify,
 }
 
 impl Counts {
@@ -86,9 +89,21 @@ impl<T: Queued> Receiver<T> {
 
     /// Returns the next item; `None` at the end of the stream. Cancel-safe.
     pub async fn next(&mut self) -> Option<T> {
+        if self.counts.at_once.load(Ordering::Relaxed) == 0 {
+            self.handle_at_once(usize::MAX);
+        }
+
         let piece = self.queue.recv().await?;
         self.counts.subtract(piece.weight());
         Some(piece)
+    }
+
+    /// Says how many items the subscriber handles at once. A backend that counts each delivery as an attempt fetches no more than
+    /// that, so that a waiting item uses no attempt, and is free for another subscriber. By default, there is no limit.
+    pub fn handle_at_once(&self, count: usize) {
+        if self.counts.at_once.swap(count, Ordering::Relaxed) != count {
+            self.counts.at_once_changed.notify_one();
+        }
     }
 
     /// Ends the subscription. [`Receiver::next`] still returns what has already arrived.
@@ -157,6 +172,16 @@ impl<T: Queued> Sender<T> {
                 () = self.queue.closed() => return false,
             }
         }
+    }
+
+    /// The count of [`Receiver::handle_at_once`]. It is 1 until the subscriber has begun to read.
+    pub fn handled_at_once(&self) -> usize {
+        self.counts.at_once.load(Ordering::Relaxed).max(1)
+    }
+
+    /// Waits until [`Self::handled_at_once`] may have changed. Only one task may wait.
+    pub async fn handled_at_once_changed(&self) {
+        self.counts.at_once_changed.notified().await;
     }
 
     /// Counts an item that was dropped because the queue was full.

@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod changes;
 pub mod consistency;
+pub mod denial;
 pub mod execution;
 pub mod jobs;
 pub mod last_row;

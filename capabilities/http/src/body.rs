@@ -32,7 +32,7 @@ pub struct ResponseBody {
 
 /// The state of an exchange that is still needed after the response's head has arrived.
 pub(crate) struct Exchange {
-    /// The connection, unless others share it.
+    /// The connection, or this exchange's stream of a shared connection.
     pub(crate) kept: Option<(Arc<Pool>, Key, Connection)>,
     /// Cancelled when the request's body has been sent.
     pub(crate) sent: CancellationToken,
@@ -61,12 +61,12 @@ impl ResponseBody {
             return;
         };
         if self.exchange.sent.is_cancelled() {
-            return pool.keep(key, connection);
+            return pool.give_back(key, connection);
         }
         let sent = self.exchange.sent.clone();
         self.spawn(async move {
             sent.cancelled().await;
-            pool.keep(key, connection);
+            pool.give_back(key, connection);
         });
     }
 
@@ -99,7 +99,7 @@ impl Drop for ResponseBody {
             };
             tokio::select! {
                 () = both_end => if let Some((pool, key, connection)) = kept {
-                    pool.keep(key, connection);
+                    pool.give_back(key, connection);
                 },
                 () = late => {}
             }
@@ -121,7 +121,7 @@ impl Body for ResponseBody {
         if let Poll::Ready(frame) = Pin::new(incoming).poll_frame(context) {
             self.pause = None;
             match &frame {
-                Some(Err(_)) => self.incoming = None,
+                Some(Err(_)) => (self.incoming, self.exchange.kept) = (None, None),
                 None => self.give_back(),
                 Some(Ok(_)) if self.is_end_stream() => self.give_back(),
                 Some(Ok(_)) => {}

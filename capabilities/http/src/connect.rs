@@ -1,6 +1,7 @@
 //! Opens connections: TCP, TLS, HTTP.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,15 +21,18 @@ use tokio_util::task::TaskTracker;
 use weft_capabilities::error_chain;
 use weft_tls::{Identity, Trust, Verify};
 
-use crate::RequestBody;
 use crate::error::{HttpError, of_connect, of_tls};
-use crate::pool::{Connection, Key, Reservation};
+use crate::pool::{Connection, Key, Reservation, STREAMS_MAX, Sharing};
 use crate::proxy::Proxy;
+use crate::upload::Upload;
 
 /// The maximum number of bytes of a response's headers.
 const HEADERS_LEN_MAX: u32 = 64 << 10;
 /// The maximum number of headers of a response.
 const HEADERS_MAX: usize = 128;
+
+/// The most bytes that the host buffers for an unread response over HTTP/2. It allows 10 MiB/s from a server that is 50 ms away.
+const STREAM_WINDOW: u32 = 512 << 10;
 
 /// How long a pooled connection may take to become ready: much less than a new connection takes.
 const REUSE_WAIT: Duration = Duration::from_millis(5);
@@ -46,8 +50,8 @@ pub(crate) struct Connector {
 
 /// hyper's handle of a connection.
 pub(crate) enum Sender {
-    Http1(http1::SendRequest<RequestBody>),
-    Http2(http2::SendRequest<RequestBody>),
+    Http1(http1::SendRequest<Upload>),
+    Http2(http2::SendRequest<Upload>),
 }
 
 impl Sender {
@@ -72,7 +76,7 @@ impl Sender {
     /// Sends a request. An error includes whether any part of it was sent.
     pub(crate) async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: Request<Upload>,
     ) -> Result<Response<Incoming>, (hyper::Error, bool)> {
         let sent = match self {
             Self::Http1(sender) => sender.try_send_request(request).await,
@@ -121,6 +125,7 @@ impl Connector {
         key: &Key,
         proxy: Option<&Proxy>,
         share: Reservation,
+        sharing: Arc<Sharing>,
     ) -> Result<Connection, HttpError> {
         let (address, mut stream) = first_to_connect(addresses)
             .await
@@ -132,17 +137,18 @@ impl Connector {
         }
         let mut share = Some(share);
         let sender = if key.tls {
-            self.secure(stream, key, &mut share).await?
+            self.secure(stream, key, &mut share, &sharing).await?
         } else if key.is_h2c {
-            self.http2(stream, share.take()).await?
+            self.http2(stream, share.take(), sharing.clone()).await?
         } else {
             self.http1(stream).await?
         };
         Ok(Connection {
+            sharing: matches!(sender, Sender::Http2(_)).then_some(sharing),
             sender,
             peer: address.ip(),
-            sharing: None,
             share,
+            stream: None,
         })
     }
 
@@ -151,6 +157,7 @@ impl Connector {
         stream: TcpStream,
         key: &Key,
         share: &mut Option<Reservation>,
+        sharing: &Arc<Sharing>,
     ) -> Result<Sender, HttpError> {
         let name = match key.address() {
             Some(address) => ServerName::from(address),
@@ -162,7 +169,7 @@ impl Connector {
             .await
             .map_err(|error| of_tls(&error))?;
         if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-            self.http2(stream, share.take()).await
+            self.http2(stream, share.take(), sharing.clone()).await
         } else {
             self.http1(stream).await
         }
@@ -189,14 +196,24 @@ impl Connector {
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         share: Option<Reservation>,
+        sharing: Arc<Sharing>,
     ) -> Result<Sender, HttpError> {
-        let (sender, connection) = http2::Builder::new(Tasks(self.tasks.clone()))
+        let (sender, mut connection) = http2::Builder::new(Tasks(self.tasks.clone()))
             .timer(TokioTimer::new())
             .max_header_list_size(HEADERS_LEN_MAX)
+            .initial_stream_window_size(STREAM_WINDOW)
+            // h2 announces freed space only when it is half of the open window, so the window has a reserve.
+            .initial_connection_window_size(2 * STREAMS_MAX * STREAM_WINDOW)
             .handshake(TokioIo::new(stream))
             .await?;
+
+        let run = std::future::poll_fn(move |context| {
+            let ended = Pin::new(&mut connection).poll(context);
+            sharing.allow_streams(connection.current_max_send_streams());
+            ended
+        });
         self.tasks.spawn(async move {
-            drop(connection.await);
+            drop(run.await);
             drop(share);
         });
         Ok(Sender::Http2(sender))

@@ -16,6 +16,7 @@ mod pool;
 mod proxy;
 mod replay;
 mod resolve;
+mod upload;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -29,7 +30,6 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use rustls::pki_types::CertificateDer;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_tls::Identity;
@@ -40,11 +40,12 @@ use crate::connect::{Connector, Sender, through};
 pub use crate::error::HttpError;
 use crate::error::is_refused;
 pub use crate::policy::{AllowAll, AllowList, Allowed, HostPattern, Policy, Verdict};
-use crate::pool::{Key, Pool};
+use crate::pool::{Key, Pool, Sharing};
 pub use crate::proxy::{Proxies, Proxy};
 pub use crate::replay::Replay;
 use crate::resolve::Cache;
 pub use crate::resolve::{Resolve, SystemResolver};
+use crate::upload::{Upload, frame_for_http1};
 
 /// An error of a request's body.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -75,7 +76,7 @@ const TARGET_LEN_MAX: usize = 16 << 10;
 pub struct Options {
     /// For the lookup, the connection and the TLS handshake.
     pub connect_timeout: Duration,
-    /// From the connection until the response's head.
+    /// From the last progress of the request until the response's head.
     pub first_byte_timeout: Duration,
     /// Between two pieces of the response's body.
     pub between_bytes_timeout: Duration,
@@ -200,12 +201,18 @@ impl HttpClient {
             let Some((request, sent)) = replay.request() else {
                 return Err(HttpError::ConnectionTerminated);
             };
-            let first_byte_by = Instant::now() + options.first_byte_timeout;
-            let (error, taken) =
-                match exchange(connection, request, &key, proxy.as_ref(), first_byte_by).await {
-                    Ok((sender, response)) => return Ok(self.respond(sender, response, key, options, sent)),
-                    Err(failed) => failed,
-                };
+            let (error, taken) = match exchange(
+                connection,
+                request,
+                &key,
+                proxy.as_ref(),
+                options.first_byte_timeout,
+            )
+            .await
+            {
+                Ok((sender, response)) => return Ok(self.respond(sender, response, key, options, sent)),
+                Err(failed) => failed,
+            };
             let again = match taken {
                 Processed::No => tries <= REUSE_TRIES_MAX,
                 // The connection closed without a response: it may have been processed (RFC 9110, section 9.2.2).
@@ -251,7 +258,8 @@ impl HttpClient {
     ) -> Result<pool::Connection, HttpError> {
         let connecting = tokio::time::timeout(timeout, self.connect(key, owner, proxy, allows));
         let mut connection = connecting.await.map_err(|_| HttpError::ConnectionTimeout)??;
-        if let Some(shared) = connection.share(owner) {
+        if let Some(shared) = connection.share() {
+            connection.begin_stream();
             self.0.pool.keep(key.clone(), shared);
         }
         Ok(connection)
@@ -307,8 +315,13 @@ impl HttpClient {
             .try_reserve(owner)
             .ok_or(HttpError::ConnectionLimitReached)?;
         let (connector, key, proxy) = (self.0.connector.clone(), key.clone(), proxy.cloned());
-        self.on_task(async move { connector.connect(&addresses, &key, proxy.as_ref(), share).await })
-            .await
+        let sharing = Sharing::new(owner);
+        self.on_task(async move {
+            connector
+                .connect(&addresses, &key, proxy.as_ref(), share, sharing)
+                .await
+        })
+        .await
     }
 
     async fn on_task<T: Send + 'static>(
@@ -333,13 +346,11 @@ impl HttpClient {
         options: Options,
         sent: CancellationToken,
     ) -> Response<ResponseBody> {
-        let kept = match sender.sender {
-            // It is shared, and already in the pool.
-            Sender::Http2(_) => None,
-            Sender::Http1(_) => Some((self.0.pool.clone(), key, sender)),
+        let exchange = Exchange {
+            kept: Some((self.0.pool.clone(), key, sender)),
+            sent,
+            tasks: self.0.tasks.clone(),
         };
-        let tasks = self.0.tasks.clone();
-        let exchange = Exchange { kept, sent, tasks };
         response.map(|incoming| ResponseBody::new(incoming, options.between_bytes_timeout, exchange))
     }
 }
@@ -444,20 +455,32 @@ async fn exchange(
     request: Request<RequestBody>,
     key: &Key,
     proxy: Option<&Proxy>,
-    first_byte_by: Instant,
+    first_byte_timeout: Duration,
 ) -> Result<Exchanged, (HttpError, Processed)> {
-    let request =
-        shape(request, &connection.sender, key, proxy).map_err(|error| (error, Processed::Maybe))?;
-    let waiting = connection.waiting();
-    let sent = connection.sender.send(request);
-    match tokio::time::timeout_at(first_byte_by, sent).await {
-        Ok(Ok(response)) => {
+    let invalid = |error| (error, Processed::Maybe);
+    let mut request = shape(request, &connection.sender, key, proxy)
+        .map_err(invalid)?
+        .map(Upload::new);
+    if matches!(connection.sender, Sender::Http1(_)) {
+        frame_for_http1(&mut request).await.map_err(invalid)?;
+    }
+
+    let (waiting, progress) = (connection.waiting(), request.body().progress());
+    let sent = tokio::select! {
+        biased;
+        sent = connection.sender.send(request) => sent,
+        () = progress.stalled_for(first_byte_timeout) => {
+            return Err((HttpError::ConnectionReadTimeout, Processed::Maybe));
+        }
+    };
+    match sent {
+        Ok(response) => {
             if let Some(waiting) = waiting {
                 waiting.answered();
             }
             Ok((connection, response))
         }
-        Ok(Err((error, was_sent))) => {
+        Err((error, was_sent)) => {
             let taken = if !was_sent || is_refused(&error) {
                 Processed::No
             } else {
@@ -465,7 +488,6 @@ async fn exchange(
             };
             Err((HttpError::from(error), taken))
         }
-        Err(_) => Err((HttpError::ConnectionReadTimeout, Processed::Maybe)),
     }
 }
 

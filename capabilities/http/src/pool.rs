@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
@@ -33,6 +33,9 @@ const HOSTS_MAX: usize = 128;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How long an abandoned request must have waited before its HTTP/2 connection is suspected to be dead.
 const SILENCE_MIN: Duration = Duration::from_millis(50);
+
+/// The most streams of one HTTP/2 connection, whose window covers the windows of that many unread responses. Most servers allow as many.
+pub(crate) const STREAMS_MAX: u32 = 100;
 
 /// The target of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -93,6 +96,17 @@ pub(crate) struct Connection {
     pub(crate) sharing: Option<Arc<Sharing>>,
     /// Set while a request uses a connection of HTTP/1.1.
     pub(crate) share: Option<Reservation>,
+    /// Set while a request uses a connection of HTTP/2.
+    pub(crate) stream: Option<Stream>,
+}
+
+/// Counts one open stream of an HTTP/2 connection.
+pub(crate) struct Stream(Arc<Sharing>);
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.0.streams.fetch_sub(1, Relaxed);
+    }
 }
 
 /// The state of an HTTP/2 connection that its requests share.
@@ -101,6 +115,25 @@ pub(crate) struct Sharing {
     responses: AtomicU64,
     /// Set if the connection may be dead. Its streams continue, but it gets no new ones.
     is_silent: AtomicBool,
+    streams: AtomicUsize,
+    /// The number of streams that the server allows.
+    streams_allowed: AtomicUsize,
+}
+
+impl Sharing {
+    pub(crate) fn new(owner: &str) -> Arc<Self> {
+        Arc::new(Self {
+            owner: owner.to_owned(),
+            responses: AtomicU64::new(0),
+            is_silent: AtomicBool::new(false),
+            streams: AtomicUsize::new(0),
+            streams_allowed: AtomicUsize::new(usize::MAX),
+        })
+    }
+
+    pub(crate) fn allow_streams(&self, count: usize) {
+        self.streams_allowed.store(count, Relaxed);
+    }
 }
 
 /// A request that waits for its response on an HTTP/2 connection.
@@ -128,23 +161,32 @@ impl Drop for Waiting {
 }
 
 impl Connection {
-    /// Returns a second handle of an HTTP/2 connection, which `owner` owns if it is new.
-    pub(crate) fn share(&mut self, owner: &str) -> Option<Self> {
+    /// Returns a second handle of an HTTP/2 connection.
+    pub(crate) fn share(&self) -> Option<Self> {
         let Sender::Http2(sender) = &self.sender else {
             return None;
         };
-        let sharing = self.sharing.get_or_insert_with(|| {
-            Arc::new(Sharing {
-                owner: owner.to_owned(),
-                responses: AtomicU64::new(0),
-                is_silent: AtomicBool::new(false),
-            })
-        });
         Some(Self {
             sender: Sender::Http2(sender.clone()),
             peer: self.peer,
-            sharing: Some(sharing.clone()),
+            sharing: self.sharing.clone(),
             share: None,
+            stream: None,
+        })
+    }
+
+    /// Counts a stream of an HTTP/2 connection for as long as this handle exists.
+    pub(crate) fn begin_stream(&mut self) {
+        self.stream = self.sharing.clone().map(|sharing| {
+            sharing.streams.fetch_add(1, Relaxed);
+            Stream(sharing)
+        });
+    }
+
+    /// Whether a further stream would have to wait for other streams.
+    fn is_full(&self) -> bool {
+        self.sharing.as_ref().is_some_and(|sharing| {
+            sharing.streams.load(Relaxed) >= sharing.streams_allowed.load(Relaxed).min(STREAMS_MAX as usize)
         })
     }
 
@@ -200,10 +242,10 @@ impl Pool {
         let now = Instant::now();
         idle.retain(|(until, connection)| *until > now && connection.is_usable());
         let fits = |(_, kept): &(Instant, Connection)| {
-            allows(kept.peer) && kept.owner().is_none_or(|own| own == owner)
+            allows(kept.peer) && kept.owner().is_none_or(|own| own == owner) && !kept.is_full()
         };
         let at = idle.iter().rposition(fits)?;
-        let Some(shared) = idle[at].1.share(owner) else {
+        let Some(mut shared) = idle[at].1.share() else {
             let (_share, descriptor) = (self.in_use.try_take(owner)?, None);
             let share = Some(Reservation { _share, descriptor });
             return Some(Connection {
@@ -213,6 +255,7 @@ impl Pool {
         };
         // An HTTP/2 connection is shared, so it stays in the pool and its idle time restarts.
         idle[at].0 = now + IDLE_MAX;
+        shared.begin_stream();
         Some(shared)
     }
 
@@ -236,6 +279,13 @@ impl Pool {
         Some(Reservation { _share, descriptor })
     }
 
+    /// Ends the use of a connection after a complete exchange. A shared connection is already in the pool.
+    pub(crate) fn give_back(self: &Arc<Self>, key: Key, connection: Connection) {
+        if connection.sharing.is_none() {
+            self.keep(key, connection);
+        }
+    }
+
     pub(crate) fn keep(self: &Arc<Self>, key: Key, mut connection: Connection) {
         let descriptor = connection
             .share
@@ -253,9 +303,11 @@ impl Pool {
             }
         }
         let idle = hosts.entry(key).or_default();
-        // Only the newest HTTP/2 connection of an owner gets further requests.
+        // A burst opens many HTTP/2 connections at once. Beside the newest one, only those that are needed stay.
         if connection.owner().is_some() {
-            idle.retain(|(_, kept)| (kept.owner(), kept.peer) != (connection.owner(), connection.peer));
+            idle.retain(|(_, kept)| {
+                (kept.owner(), kept.peer) != (connection.owner(), connection.peer) || kept.is_full()
+            });
         }
         if idle.len() >= *IDLE_PER_HOST_MAX {
             idle.remove(0);

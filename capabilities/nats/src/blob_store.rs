@@ -22,7 +22,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream as streams};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -42,6 +42,7 @@ use crate::error::{OpenError, Reason, RequestError};
 use crate::jetstream::{self, Failure, Storage, code};
 use crate::link::{Connection, Link};
 use crate::listing::Sections;
+use crate::settings::{StreamLimits, read_once};
 use crate::subjects::Subjects;
 
 /// The default prefix.
@@ -95,6 +96,32 @@ impl Default for ObjectOptions {
             grace: GRACE_DEFAULT,
         }
     }
+}
+
+/// Reads the limits of the containers of `app`, by their names. `prefix` is the prefix of their buckets.
+///
+/// # Errors
+/// The server is unavailable, or the options are invalid.
+pub async fn find_containers(
+    options: &NatsOptions,
+    prefix: &str,
+    app: (&str, &str),
+) -> Result<Vec<(String, StreamLimits)>, BlobError> {
+    let read = |connection: Connection| async move {
+        let (mut sections, mut found) = (Sections::default(), HashMap::new());
+        loop {
+            let (total, streams) = jetstream::streams(&connection, BUCKETS, sections.offset()).await?;
+            found.extend(streams.iter().filter_map(|stream| {
+                let container = Bucket::container(prefix, Some(app), &stream.name, &stream.description)?;
+                Some((container.name().to_owned(), StreamLimits::of(stream)))
+            }));
+
+            if sections.take(total, streams.iter().map(|stream| stream.name.clone())) {
+                return Ok(Vec::from_iter(found));
+            }
+        }
+    };
+    Ok(read_once(options, prefix, read).await?)
 }
 
 /// A blob store on NATS.
@@ -228,19 +255,36 @@ impl Inner {
         self.link.within(until, acted).await
     }
 
-    /// Like `with`, but limits the requests in flight. Waits for a permit for at most half of the timeout, which leaves
-    /// the other half for the response.
+    /// Limits the requests in flight. Waits for at most half of the time until `until`, which leaves the other half for the response.
+    async fn turn(&self, until: Instant) -> Result<SemaphorePermit<'_>, BlobError> {
+        let now = Instant::now();
+        timeout_at(
+            now + until.saturating_duration_since(now) / 2,
+            self.requests.acquire(),
+        )
+        .await
+        .map_err(|_| BlobError::Overloaded)?
+        .map_err(|_| BlobError::Closed)
+    }
+
+    /// Like `with`, in a turn.
     async fn ask<T, F>(&self, act: impl FnOnce(Connection) -> F) -> Result<T, BlobError>
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let (now, until) = (Instant::now(), self.link.deadline());
-        let turn = now + until.saturating_duration_since(now) / 2;
-        let _turn = timeout_at(turn, self.requests.acquire())
-            .await
-            .map_err(|_| BlobError::Overloaded)?
-            .map_err(|_| BlobError::Closed)?;
+        let until = self.link.deadline();
+        let _turn = self.turn(until).await?;
         Ok(self.with(until, act).await?)
+    }
+
+    /// Like `ask`, for a request that is repeated on a new connection.
+    async fn read<T, F>(&self, read: impl Fn(Connection) -> F) -> Result<T, BlobError>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let until = self.link.deadline();
+        let _turn = self.turn(until).await?;
+        Ok(self.link.read(until, |(connection, ())| read(connection)).await?)
     }
 
     /// Runs `work` to its end, even if the caller leaves, so that replaced chunks are purged.
@@ -254,7 +298,7 @@ impl Inner {
     }
 
     async fn last(&self, bucket: &Bucket, object: &str) -> Result<Last, BlobError> {
-        self.ask(async |connection: Connection| bucket.last(&connection, object).await)
+        self.read(|connection| async move { bucket.last(&connection, object).await })
             .await
     }
 
@@ -341,9 +385,10 @@ impl Inner {
         let mut names = crate::listing::Listing::new(listing.cursor, limit);
         let mut subjects = Subjects::new(&bucket.stream(), &format!("{}>", bucket.metas()));
         loop {
-            let subjects = &mut subjects;
-            let next = self.ask(async move |connection: Connection| subjects.next(&connection).await);
-            let Some(section) = next.await? else { break };
+            let _turn = self.turn(self.link.deadline()).await?;
+            let Some(section) = subjects.next_on(&self.link).await? else {
+                break;
+            };
             let objects = section.iter().filter_map(|subject| bucket.object(subject));
             names.extend(objects.filter(|name| name.starts_with(listing.prefix)));
         }
@@ -362,9 +407,7 @@ impl Inner {
         loop {
             let offset = sections.offset();
             let (total, streams) = self
-                .ask(async move |connection: Connection| {
-                    jetstream::streams(&connection, BUCKETS, offset).await
-                })
+                .read(|connection| async move { jetstream::streams(&connection, BUCKETS, offset).await })
                 .await?;
             containers.extend(
                 streams.iter().filter_map(|stream| {
@@ -460,7 +503,7 @@ impl BlobStore for NatsBlobStore {
             let bucket = &self.0.bucket(container);
             let info = self
                 .0
-                .ask(async move |connection: Connection| bucket.info(&connection).await)
+                .read(|connection| async move { bucket.info(&connection).await })
                 .await?;
             Ok(ContainerInfo {
                 created_at: bucket::created_at(&info)?,

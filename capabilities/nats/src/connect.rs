@@ -16,9 +16,9 @@ use crate::link::INBOX;
 
 /// The default timeout of an operation: a thousand times its usual duration.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
-/// The longest wait for a connection to one server.
+/// The longest wait for a connection to one server, unless operations may take longer.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// The interval of pings to the server. At the third one without an answer, the connection is closed.
+/// The shortest interval of pings to the server. At the third one without an answer, the connection is closed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of known servers, including those that other servers announced: no cluster is as large.
 const SERVERS_MAX: usize = 64;
@@ -207,6 +207,14 @@ impl Source {
         {
             return Err(OpenError::ApiPrefix(prefix.to_owned()));
         }
+        // A server that is only slow must not lose its connection before the timeout. By default, the lattice's stores leave such a
+        // server early, because they wait for another one.
+        let is_patient = options.lattice.is_none() || options.timeout > crate::lattice::TIMEOUT_DEFAULT;
+        let patience = if is_patient {
+            options.timeout
+        } else {
+            Duration::ZERO
+        };
         let mut settings = Settings {
             servers,
             announced: Vec::new(),
@@ -218,11 +226,11 @@ impl Source {
             },
             inbox: INBOX.to_owned(),
             may_publish_to_inbox: false,
-            options: Arc::new(|options: ConnectOptions, servers| {
+            options: Arc::new(move |options: ConnectOptions, servers| {
                 options
                     .name("weft provider")
-                    .connection_timeout(CONNECT_WAIT)
-                    .ping_interval(CHECK_INTERVAL)
+                    .connection_timeout(CONNECT_WAIT.max(patience))
+                    .ping_interval(CHECK_INTERVAL.max(patience / 2))
                     // One round over all servers for the first connection. Further rounds are left to the caller, who
                     // reports the reason, pauses between attempts and can be stopped.
                     .max_reconnects(servers)

@@ -66,6 +66,8 @@ struct Shared {
     acks: Mutex<Acks>,
     /// Notified when a delivery is to be returned.
     told: Notify,
+    /// Notified when a delivery is no longer held.
+    freed: Notify,
 }
 
 #[derive(Default)]
@@ -84,6 +86,17 @@ impl UnsettledDeliveries {
 
     pub(crate) fn remove(&self, acks: &str) {
         self.0.acks.lock().held.remove(acks);
+        self.0.freed.notify_one();
+    }
+
+    /// The number of deliveries that wait for a handler, or are being handled.
+    pub(crate) fn held(&self) -> usize {
+        self.0.acks.lock().held.len()
+    }
+
+    /// Waits until [`Self::held`] may have fallen. Only one task may wait.
+    pub(crate) async fn freed(&self) {
+        self.0.freed.notified().await;
     }
 
     /// A delivery was dropped, and is to be returned as soon as possible.
@@ -93,6 +106,7 @@ impl UnsettledDeliveries {
         all.due.push(acks.to_owned());
         drop(all);
         self.0.told.notify_one();
+        self.0.freed.notify_one();
     }
 
     /// A delivery was refused, and is to be returned after `delay`.
@@ -102,6 +116,7 @@ impl UnsettledDeliveries {
         all.refused.insert((Instant::now() + delay, acks.to_owned()));
         drop(all);
         self.0.told.notify_one();
+        self.0.freed.notify_one();
     }
 
     /// Waits until a refused or dropped delivery is to be returned. Only one task may wait.

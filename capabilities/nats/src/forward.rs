@@ -133,9 +133,13 @@ where
         other: impl Future<Output = Option<Message>>,
         stop: &CancellationToken,
     ) -> Event {
-        let mut other = pin!(other);
+        let (mut other, unsettled) = (pin!(other), self.upkeep.unsettled.clone());
         loop {
             self.send_first();
+            // The server counts each delivery as an attempt, so a message is pulled only when a handler is free for it.
+            let free_handlers = self.queue.handled_at_once().saturating_sub(unsettled.held());
+            let room = pull.room_beside(self.waiting.len()).min(free_handlers);
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Event::Stopped,
@@ -147,7 +151,9 @@ where
                 }
                 due = self.upkeep.due() => self.upkeep.handle(due).await,
                 message = &mut other => return message.map_or(Event::Lost, Event::Other),
-                message = pull.next(self.waiting.len()) => return message.map_or(Event::Lost, Event::Pulled),
+                message = pull.next(room) => return message.map_or(Event::Lost, Event::Pulled),
+                () = unsettled.freed() => {}
+                () = self.queue.handled_at_once_changed() => {}
             }
         }
     }

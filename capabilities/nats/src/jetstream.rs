@@ -136,6 +136,8 @@ pub(crate) enum Failure {
          $JS.API.CONSUMER.*.{0}.> and $JS.API.CONSUMER.MSG.NEXT.{0}.*"
     )]
     TooManySubjects(String),
+    #[error(transparent)]
+    Invalid(OpenError),
     #[error("JetStream sent an unexpected response")]
     Unreadable(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -145,6 +147,9 @@ impl From<Failure> for KeyValueError {
         match failure {
             Failure::RequestError(unanswered) => unanswered.into(),
             Failure::Full { bytes_max } => Self::Full { bytes_max },
+            Failure::Refused(refusal) if code::is_full(refusal.err_code) => {
+                Self::Unavailable(weft_capabilities::refusal::message(refusal))
+            }
             // These errors are temporary, as in HTTP.
             Failure::Refused(refusal) if refusal.code >= 500 => Self::Unavailable(refusal.to_string()),
             Failure::TooOld => Self::cannot_expire(&failure.to_string()),

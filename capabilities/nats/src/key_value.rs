@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use weft_capabilities::Backoff;
-use weft_capabilities::key_value::expiry::{Action, Expiry, add};
+use weft_capabilities::key_value::expiry::{Action, Expiry, TimedValue, add};
 use weft_capabilities::key_value::{BatchBytes, InFlight, Scan, WatchSlots, check_value};
 use weft_capabilities::{
     Bucket, Changes, KeyUpdate, KeyValue, KeyValueError, Page, Swap, Updated, Usage, Watch,
@@ -98,18 +98,8 @@ impl Default for BucketOptions {
 /// # Errors
 /// The server is unavailable, or the options are invalid.
 pub async fn find_bucket(options: &NatsOptions, name: &str) -> Result<Option<BucketOptions>, KeyValueError> {
-    let source = jetstream::check_name(name).and_then(|()| Source::new(options));
-    let source = source.map_err(|error| KeyValueError::Backend(Box::new(error)))?;
-    let link = Link::start(
-        source,
-        Box::new(|_| std::future::ready(Ok(())).boxed()),
-        Vec::new(),
-        options.timeout,
-    );
-    let asked = async { stream::settings(&link.connection().await?.0, name).await };
-    let found = link.within(link.deadline(), asked).await;
-    link.close();
-    Ok(found?)
+    let read = |connection: Connection| async move { stream::settings(&connection, name).await };
+    Ok(crate::settings::read_once(options, name, read).await?)
 }
 
 /// A key-value store on NATS.
@@ -184,11 +174,10 @@ impl NatsKeyValue {
     /// The last message of a subject.
     async fn last(&self, until: Instant, subject: &str) -> Result<Last, KeyValueError> {
         let _permit = self.in_flight.admit(subject.len(), until).await?;
-        let asked = async {
-            let (connection, stream) = self.link.connection().await?;
+        let read = |(connection, stream): (Connection, Arc<Stream>)| async move {
             stream.last(&connection, subject).await
         };
-        Ok(self.link.within(until, asked).await?)
+        Ok(self.link.read(until, read).await?)
     }
 
     /// Writes `value` to a subject, if its last message has the sequence `expected`. Returns whether it did.
@@ -454,6 +443,14 @@ impl KeyValue for NatsKeyValue {
         self.time_left(bucket, keys).boxed()
     }
 
+    fn get_with_time_left<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<TimedValue>, KeyValueError>> {
+        self.get_with_time_left(bucket, keys).boxed()
+    }
+
     fn buckets<'a>(
         &'a self,
         scope: Option<(&'a str, &'a str)>,
@@ -462,7 +459,7 @@ impl KeyValue for NatsKeyValue {
     }
 
     fn scan<'a>(&'a self, scope: Option<(&'a str, &'a str)>) -> Scan<'a> {
-        self.scan_subjects(scope)
+        self.scan_keys(scope)
     }
 
     fn watch<'a>(

@@ -2,10 +2,11 @@
 //!
 //! All such stores share one NATS account, so the host derives every name and subject from the provider, and a manifest chooses none.
 //! [`catalog`] records which stores exist, [`election`] repeats requests while a stream has no leader, [`room`] checks that streams fit,
-//! and [`survey`] watches the replicas.
+//! [`survey`] watches the replicas and the free space, and [`inventory`] lists and deletes stores.
 
 pub(crate) mod catalog;
 pub(crate) mod election;
+mod inventory;
 mod room;
 mod survey;
 
@@ -27,7 +28,7 @@ use crate::link::Connection;
 /// The file with a host's credentials for the account of the stores. It is beside the credentials for the lattice.
 pub const STORES_CREDENTIALS: &str = "stores.creds";
 /// The default wait for the reply to a write, which two servers must sync to their disks.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
 /// The settings with which a host has joined its lattice.
 pub struct LatticeLogin {

@@ -22,13 +22,15 @@ mod listing;
 mod messaging;
 mod pull;
 mod replies;
+mod settings;
 mod subjects;
 mod walk;
 
-pub use crate::blob_store::{NatsBlobStore, ObjectOptions};
+pub use crate::blob_store::{NatsBlobStore, ObjectOptions, find_containers};
 pub use crate::connect::{Auth, NatsOptions, OlderHosts};
 pub use crate::error::OpenError;
 pub use crate::jetstream::Storage;
 pub use crate::key_value::{BackupFile, BucketOptions, NOTES_NAMESPACE, NatsKeyValue, find_bucket};
 pub use crate::messaging::NatsMessaging;
 pub use crate::messaging::durable::{JetStreamMessaging, StreamOptions};
+pub use crate::settings::{StreamLimits, find_stream};

@@ -30,7 +30,7 @@ use crate::replies::{PendingReply, Replies};
 
 /// The default prefix of reply subjects.
 pub(crate) const INBOX: &str = "_INBOX";
-/// The maximum time that the setup of a connection takes.
+/// The maximum time that the setup of a connection takes, unless operations may take longer.
 const SET_UP_WAIT: Duration = Duration::from_secs(5);
 /// How often the entry of a store in the catalog is read, because a notice of its change can get lost.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -325,7 +325,7 @@ impl<T> Connector<T> {
         connection: &Connection,
         mut publish: impl FnMut(T),
     ) -> Result<Infallible, Reason> {
-        let (mut notices, wait) = (None, SET_UP_WAIT + self.outage.wait);
+        let (mut notices, wait) = (None, SET_UP_WAIT.max(connection.timeout()) + self.outage.wait);
         loop {
             let set_up = async {
                 if let Some(store) = connection.lattice() {
@@ -441,6 +441,31 @@ impl<T: Clone + Send + Sync + 'static> Link<T> {
             self.wake.notify_one();
         }
         acted
+    }
+
+    /// Like [`Self::within`], for an operation that changes nothing. It is repeated once if its connection is lost.
+    pub(crate) async fn read<R, F: Future<Output = Result<R, Failure>>>(
+        &self,
+        until: Instant,
+        read: impl Fn((Connection, T)) -> F,
+    ) -> Result<R, Failure> {
+        let attempt = || async { read(self.connection().await?).await };
+        match self.within(until, attempt()).await {
+            Err(failure) => self.reconnect_after(failure, until).await?,
+            done => return done,
+        }
+        // The box keeps the future of the usual read small.
+        Box::pin(self.within(until, attempt())).await
+    }
+
+    /// Waits for a new connection if `failure` is the loss of a connection. Otherwise, or after `until`, returns `failure`.
+    pub(crate) async fn reconnect_after(&self, failure: Failure, until: Instant) -> Result<(), Failure> {
+        let is_lost = matches!(failure, Failure::RequestError(RequestError::Lost));
+        if is_lost && matches!(timeout_at(until, self.up()).await, Ok(Some(_))) {
+            Ok(())
+        } else {
+            Err(failure)
+        }
     }
 
     pub(crate) fn refuse(&self) {

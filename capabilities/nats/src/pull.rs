@@ -130,13 +130,17 @@ impl Pull {
         })
     }
 
-    /// The next message. Requests more if there is room besides the `waiting` ones. `None` once the consumer or the
-    /// connection is gone.
+    /// How many messages fit into the buffer beside the `waiting` ones.
+    pub(crate) fn room_beside(&self, waiting: usize) -> usize {
+        self.ahead.saturating_sub(waiting)
+    }
+
+    /// The next message. Keeps up to `room` messages requested. `None` once the consumer or the connection is gone.
     ///
     /// Cancel-safe.
-    pub(crate) async fn next(&mut self, waiting: usize) -> Option<Message> {
+    pub(crate) async fn next(&mut self, room: usize) -> Option<Message> {
         loop {
-            self.request_more(waiting).await;
+            self.request_more(room).await;
             let message = tokio::select! {
                 biased;
                 message = self.received.next() => message?,
@@ -165,10 +169,10 @@ impl Pull {
     }
 
     /// Requests as many messages as there is room for.
-    async fn request_more(&mut self, waiting: usize) {
-        let room = self.ahead.saturating_sub(waiting + self.requested);
-        // Wait until half of the buffer is free, to avoid sending one request for each message.
-        if room * 2 < self.ahead {
+    async fn request_more(&mut self, room: usize) {
+        let room = room.saturating_sub(self.requested);
+        // Wait until half of the requested messages have arrived, to avoid sending one request for each message.
+        if room == 0 || room < self.requested {
             return;
         }
         let question = json!({ "batch": room, "expires": nanos(OPEN_WAIT) });

@@ -1,7 +1,7 @@
 //! Lists the subjects of a stream, section by section, without a reply that a leaf node's link cannot carry.
 
 use crate::jetstream::{self, Failure, StreamInfo};
-use crate::link::Connection;
+use crate::link::{Connection, Link};
 use crate::listing::Sections;
 use crate::walk::{Walk, is_unusable};
 
@@ -33,6 +33,23 @@ impl Subjects {
             filter: filter.to_owned(),
             state: State::New,
         }
+    }
+
+    /// Like [`Self::next`], on the connection of `link`. The request is repeated once if that connection is lost.
+    pub(crate) async fn next_on<T: Clone + Send + Sync + 'static>(
+        &mut self,
+        link: &Link<T>,
+    ) -> Result<Option<Vec<String>>, Failure> {
+        let until = link.deadline();
+        match link
+            .within(until, async { self.next(&link.connection().await?.0).await })
+            .await
+        {
+            Err(failure) => link.reconnect_after(failure, until).await?,
+            done => return done,
+        }
+        link.within(until, async { self.next(&link.connection().await?.0).await })
+            .await
     }
 
     /// The next subjects, or `None` after the last ones.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::deliveries::Delivered;
 use crate::error::RequestError;
 use crate::jetstream::{self, API, Failure, Stored, nanos};
-use crate::link::Connection;
+use crate::link::{Connection, Link};
 use crate::pull::{Pulled, create_consumer, pull_now};
 
 /// The number of messages that one request pulls. Together they are far smaller than the server's buffer for a client.
@@ -32,6 +32,9 @@ const BEHIND_PAUSE: Duration = Duration::from_millis(5);
 const CATCH_UPS_MIN: u32 = 3;
 /// How often a walk pulls without a result, or after it has passed the messages that existed at its start.
 const LATE_PULLS_MAX: u32 = 1_000;
+
+/// One step of a walk creates a consumer, pulls from it, and asks whether there is more.
+const REQUESTS_PER_STEP: u32 = 3;
 
 /// Reads the headers of all messages whose subjects match a filter, in the order of the stream.
 pub(crate) struct Walk {
@@ -62,6 +65,28 @@ impl Walk {
         }
     }
 
+    /// Whether the walk has passed the messages that existed at its start.
+    pub(crate) fn has_passed_start(&self) -> bool {
+        self.sequence >= self.end
+    }
+
+    /// Like [`Self::next`], on the connection of `link`. The step is repeated once if that connection is lost.
+    pub(crate) async fn next_on<T: Clone + Send + Sync + 'static>(
+        &mut self,
+        link: &Link<T>,
+    ) -> Result<Option<Vec<Message>>, Failure> {
+        let until = Instant::now() + link.deadline().duration_since(Instant::now()) * REQUESTS_PER_STEP;
+        match link
+            .within(until, async { self.next(&link.connection().await?.0).await })
+            .await
+        {
+            Err(failure) => link.reconnect_after(failure, until).await?,
+            done => return done,
+        }
+        link.within(until, async { self.next(&link.connection().await?.0).await })
+            .await
+    }
+
     /// The next messages, without their payloads. `None` after the last one.
     pub(crate) async fn next(&mut self, connection: &Connection) -> Result<Option<Vec<Message>>, Failure> {
         if self.is_done {
@@ -76,15 +101,16 @@ impl Walk {
         let last = messages
             .last()
             .and_then(|last| Delivered::read(last.reply.as_deref()?));
-        self.sequence = last.map_or(self.sequence, |last| last.sequence);
-        self.late_pulls += u32::from(self.sequence >= self.end || messages.is_empty());
+        // A step that fails later must not advance the walk, because its messages are not returned.
+        let sequence = last.map_or(self.sequence, |last| last.sequence);
+        self.late_pulls += u32::from(sequence >= self.end || messages.is_empty());
         if self.late_pulls > LATE_PULLS_MAX {
             return Err(Failure::Outpaced);
         }
         if messages.len() < PULL_LEN {
             // The consumer may be on a replica that is behind, and it may overlook a subject that is being overwritten.
-            self.catch_ups += u32::from(self.sequence >= self.end && !is_cut_off);
-            self.is_done = self.catch_ups == CATCH_UPS_MIN || !self.has_more(connection).await?;
+            self.catch_ups += u32::from(sequence >= self.end && !is_cut_off);
+            self.is_done = self.catch_ups == CATCH_UPS_MIN || !self.has_more(connection, sequence).await?;
             if self.is_done {
                 consumer.delete(connection).await;
                 return Ok(Some(messages));
@@ -97,19 +123,20 @@ impl Walk {
         } else {
             self.consumer = Some(consumer);
         }
+        self.sequence = sequence;
         Ok(Some(messages))
     }
 
-    /// Asks the leader of the stream's replicas whether a later message exists.
-    async fn has_more(&self, connection: &Connection) -> Result<bool, Failure> {
+    /// Asks the leader of the stream's replicas whether a message after `sequence` exists.
+    async fn has_more(&self, connection: &Connection, sequence: u64) -> Result<bool, Failure> {
         if connection.may_cross_leaf_link() {
             match jetstream::last_sequence(connection, &self.filter).await {
-                Ok(last) => return Ok(last.is_none_or(|last| last > self.sequence)),
+                Ok(last) => return Ok(last.is_none_or(|last| last > sequence)),
                 Err(failure) if !is_unusable(&failure) => return Err(failure),
                 Err(_) => {}
             }
         }
-        let question = json!({ "seq": self.sequence + 1, "next_by_subj": self.filter });
+        let question = json!({ "seq": sequence + 1, "next_by_subj": self.filter });
         Ok(jetstream::stored(connection, &self.stream, &question)
             .await?
             .is_some())

@@ -57,9 +57,9 @@ pub struct Reach {
 type Parameter<'a> = (&'a str, &'a str, String);
 
 impl Address {
-    /// Reads the address of a provider. Without `sslmode`, it has TLS only if the server demands it.
+    /// Reads the address of a provider. Without `sslmode`, it has TLS if the server offers it, as in libpq.
     pub(crate) fn of_provider(text: &str) -> Result<Self, OpenError> {
-        Self::read(text, SslMode::Allow)
+        Self::read(text)
     }
 
     /// Parses an address from a guest. The address must not refer to files or Unix sockets on this machine.
@@ -67,7 +67,7 @@ impl Address {
     /// # Errors
     /// [`OpenError`].
     pub fn of_guest(text: &str) -> Result<Self, OpenError> {
-        let address = Self::read(text, SslMode::Prefer)?;
+        let address = Self::read(text)?;
         let hosts = address.config.get_hosts().len();
         let forbidden = [
             ("sslrootcert", address.root_file.is_some()),
@@ -134,12 +134,12 @@ impl Address {
         })
     }
 
-    fn read(text: &str, ssl_mode: SslMode) -> Result<Self, OpenError> {
+    fn read(text: &str) -> Result<Self, OpenError> {
         let text = text.trim();
         let mut address = Self {
             config: Config::new(),
             target: Target::Any,
-            ssl_mode,
+            ssl_mode: SslMode::Prefer,
             root_file: None,
             certificate_file: None,
             key_file: None,

@@ -496,6 +496,16 @@ impl Connections {
         }
     }
 
+    pub(crate) fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// The longest time that the address allows for a login at one of its servers.
+    pub(crate) fn login_wait(&self) -> Duration {
+        let waits = self.connector.servers.iter().map(Server::connect_wait);
+        waits.max().unwrap_or_default()
+    }
+
     /// Fails with the reason of the last failure, until it is time to try again.
     pub(crate) fn check_pause(&self) -> Result<(), SqlError> {
         match self.server.lock().pause() {

@@ -1,8 +1,8 @@
 //! Converts Postgres errors to `SqlError`.
 
 use tokio_postgres::error::{DbError, SqlState};
-use weft_capabilities::error_chain;
 use weft_capabilities::sql::{ConstraintKind, RESULT_BYTES_MAX, SqlError};
+use weft_capabilities::{error_chain, refusal};
 use weft_tls::TlsError;
 
 /// Why a database can't be opened with this configuration. No message contains the password.
@@ -39,9 +39,24 @@ pub enum OpenError {
 /// The message for a procedure that commits although it runs within a transaction.
 pub(crate) const COMMITS_ITSELF: &str = "a procedure cannot end the transaction in which it is called";
 
+/// The start of the message for a login that the server has refused because of a limit on its connections.
+const OUT_OF_CONNECTIONS: &str = "the server accepts no further connection";
+
+pub(crate) fn is_out_of_connections(error: &SqlError) -> bool {
+    matches!(error, SqlError::Unavailable { message } if message.starts_with(OUT_OF_CONNECTIONS))
+}
+
 /// Converts a failure to connect, for callers that wait for a connection.
 pub(crate) fn of_connect(error: &tokio_postgres::Error) -> SqlError {
     let message = match error.as_db_error() {
+        // PgBouncer has no code for its limits.
+        Some(db)
+            if *db.code() == SqlState::TOO_MANY_CONNECTIONS
+                || db.message().starts_with("no more connections allowed")
+                || db.message().starts_with("client connections exceeded") =>
+        {
+            format!("{OUT_OF_CONNECTIONS}: {}", db.message())
+        }
         Some(db) => db.message().to_owned(),
         None => error_chain(error),
     };
@@ -70,7 +85,9 @@ fn of_server(error: &DbError) -> Option<SqlError> {
     let of_code = match *code {
         SqlState::UNIQUE_VIOLATION => constraint(ConstraintKind::Unique),
         SqlState::NOT_NULL_VIOLATION => constraint(ConstraintKind::NotNull),
-        SqlState::FOREIGN_KEY_VIOLATION => constraint(ConstraintKind::ForeignKey),
+        SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION => {
+            constraint(ConstraintKind::ForeignKey)
+        }
         SqlState::CHECK_VIOLATION
         | SqlState::STRING_DATA_RIGHT_TRUNCATION
         | SqlState::NUMERIC_VALUE_OUT_OF_RANGE
@@ -88,16 +105,17 @@ fn of_server(error: &DbError) -> Option<SqlError> {
         },
         SqlState::QUERY_CANCELED => SqlError::DeadlineExceeded,
         SqlState::INSUFFICIENT_PRIVILEGE => SqlError::Denied {
-            what: format!("this statement ({message})"),
+            what: format!("this statement ({message}; grant that privilege to the provider's user)"),
         },
         SqlState::IN_FAILED_SQL_TRANSACTION => SqlError::RolledBack {
             reason: "a statement failed",
         },
-        SqlState::ADMIN_SHUTDOWN
-        | SqlState::CRASH_SHUTDOWN
-        | SqlState::CANNOT_CONNECT_NOW
-        | SqlState::DISK_FULL
-        | SqlState::READ_ONLY_SQL_TRANSACTION => SqlError::Unavailable { message },
+        SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN | SqlState::CANNOT_CONNECT_NOW => {
+            SqlError::Unavailable { message }
+        }
+        SqlState::DISK_FULL | SqlState::READ_ONLY_SQL_TRANSACTION => SqlError::Unavailable {
+            message: refusal::message(message),
+        },
         _ => match code.code().get(..2)? {
             "23" => constraint(ConstraintKind::Other),
             "0A" | "20" | "21" | "22" | "25" | "26" | "2B" | "2D" | "34" | "3D" | "3F" | "42" | "44"

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
-use weft_capabilities::sql::execution::TIME_MAX;
+use weft_capabilities::sql::execution::TIME_DEFAULT;
 
 use crate::{pool_variables, reset};
 
@@ -19,7 +19,10 @@ const TYPES: &str = "SELECT t.oid FROM pg_catalog.pg_type t LEFT JOIN pg_catalog
 fn settings(time: Duration) -> [String; 6] {
     [
         format!("statement_timeout={}", time.as_millis().max(1)),
-        format!("idle_in_transaction_session_timeout={}", TIME_MAX.as_millis()),
+        format!(
+            "idle_in_transaction_session_timeout={}",
+            time.max(TIME_DEFAULT).as_millis()
+        ),
         "TimeZone=UTC".to_owned(),
         "DateStyle=ISO".to_owned(),
         "bytea_output=hex".to_owned(),
@@ -29,7 +32,7 @@ fn settings(time: Duration) -> [String; 6] {
 
 /// The settings as `options` of a login.
 pub(crate) fn options() -> String {
-    settings(TIME_MAX)
+    settings(TIME_DEFAULT)
         .map(|setting| format!(" -c {setting}"))
         .concat()
         + " -c weft.options=on"

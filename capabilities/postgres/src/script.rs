@@ -50,14 +50,23 @@ pub(crate) async fn run(
         .saturating_duration_since(Instant::now())
         .as_millis()
         .max(1);
+    let lock_timeout = if is_concurrent(script) { "0" } else { LOCK_TIMEOUT };
     let before =
-        format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{LOCK_TIMEOUT}'");
+        format!("{begin}; SET statement_timeout = {time_ms}; {before}; SET lock_timeout = '{lock_timeout}'");
     let after =
         format!("SET SESSION AUTHORIZATION DEFAULT; RESET ALL; {after}; {ANNOUNCE_SCHEMA_CHANGE}; {commit}");
     for text in [&before, body, &after] {
         run_all(client, text).await?;
     }
     Ok(())
+}
+
+/// Whether the script is one statement with `CONCURRENTLY`. Such a statement waits for older queries without blocking actors,
+/// and leaves an invalid index if it is interrupted.
+fn is_concurrent(script: &Script) -> bool {
+    !script.is_atomic
+        && statements(&script.body, Dialect::Postgres).len() == 1
+        && pieces(&script.body, Dialect::Postgres).any(|piece| piece.is("CONCURRENTLY"))
 }
 
 async fn run_behind_pooler(

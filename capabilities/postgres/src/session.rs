@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{timeout, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
-use weft_capabilities::sql::execution::{Effect, Output};
+use weft_capabilities::sql::execution::{Effect, Output, TIME_DEFAULT};
 use weft_capabilities::sql::schema::Script;
 use weft_capabilities::sql::{SqlError, SqlValue};
 
@@ -61,6 +61,8 @@ pub(crate) struct Session {
     pool_settings: PoolSettings,
     /// The runtime of its task.
     pub(crate) runtime: Id,
+    /// Counts the session among the open sessions of its pool.
+    pub(crate) counted_in: Option<Arc<()>>,
     /// The connection's task. It ends once the client is dropped and all responses have arrived.
     driver: AbortHandle,
     stream_state: StreamState,
@@ -77,6 +79,8 @@ pub(crate) struct Session {
     must_announce: bool,
     /// Whether `COMMIT` was sent with or after the last statement.
     has_sent_commit: bool,
+    /// The time after which the server itself ends a statement or an idle transaction.
+    time_limit: Duration,
     used: Instant,
 }
 
@@ -129,6 +133,7 @@ impl Session {
             is_pooled: pool_settings.is_some(),
             pool_settings: pool_settings.unwrap_or_default(),
             runtime: Handle::current().id(),
+            counted_in: None,
             driver,
             stream_state,
             canceller: Arc::new(canceller),
@@ -138,6 +143,7 @@ impl Session {
             has_own_schema: false,
             must_announce: false,
             has_sent_commit: false,
+            time_limit: TIME_DEFAULT,
             used: Instant::now(),
         }
     }
@@ -169,6 +175,21 @@ impl Session {
             .batch_execute(command)
             .await
             .map_err(|error| self.failure(error))
+    }
+
+    /// Raises the server's own timeouts if they would end work before `deadline`. Behind a pooler, each transaction sets them.
+    pub(crate) async fn allow_until(&mut self, deadline: Instant) {
+        let left = deadline.saturating_duration_since(Instant::now());
+        if self.is_pooled || left <= self.time_limit {
+            return;
+        }
+
+        // With whole minutes, the next call of the same actor needs no further command.
+        let limit = Duration::from_mins(left.as_secs() / 60 + 1);
+        // The caller's own statement reports a broken connection.
+        if self.own(&crate::pooler::lasting_settings(limit)).await.is_ok() {
+            self.time_limit = limit;
+        }
     }
 
     /// Runs `LISTEN` commands. A standby refuses them, which is no reason to leave that server.
@@ -223,6 +244,7 @@ impl Session {
             self.own("ROLLBACK").await?;
         }
         if self.needs_reset {
+            self.time_limit = TIME_DEFAULT;
             let answers = self.client.simple_query(&reset::commands()).await;
             let answers = answers.map_err(|error| self.failure(error))?;
             let last = answers.iter().rev().find_map(|answer| match answer {
@@ -512,6 +534,7 @@ impl Lease {
     pub(crate) async fn run_script(mut self, script: &Script, deadline: Instant) -> Result<(), SqlError> {
         let session = self.session.as_deref_mut().ok_or(SqlError::Closed)?;
         (self.left, session.needs_reset, session.must_announce) = (Cleanup::Statement, true, true);
+        session.time_limit = TIME_DEFAULT;
         let ran = timeout_at(
             deadline.into(),
             script::run(

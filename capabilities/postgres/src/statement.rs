@@ -4,9 +4,9 @@
 //! the caller immediately that it would not work. [`crate::plain`] and the session ensure that no state outlives a
 //! statement in other ways.
 
-use weft_capabilities::sql::SqlError;
 use weft_capabilities::sql::lexer::{Piece, PieceKind, pieces};
 use weft_capabilities::sql::tables::Dialect;
+use weft_capabilities::sql::{SqlError, denial};
 
 /// Commands that begin or end transactions, change a session that others use next, or need more than the protocol of
 /// one statement and its rows. `DO` can run any of these.
@@ -93,9 +93,7 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
         return Ok(Kind::SetsLocally);
     }
     if DENIED.iter().any(is) {
-        return Err(SqlError::Denied {
-            what: format!("`{}`", word.to_ascii_uppercase()),
-        });
+        return Err(denial::of_command(word));
     }
     // It has the effect of `SET`. If it is written in another way, it runs, and the connection is reset afterwards.
     if let Some(is_local) = set_config_is_local(statement) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redis::{ErrorKind, RedisError};
-use weft_capabilities::KeyValueError;
+use weft_capabilities::{KeyValueError, refusal};
 use weft_tls::TlsError;
 
 use crate::SendError;
@@ -78,20 +78,14 @@ pub(crate) fn of_command(error: RedisError) -> KeyValueError {
     {
         return KeyValueError::AccessDenied;
     }
+    if matches!(error.code(), Some("MISCONF" | "NOREPLICAS" | "OOM" | "READONLY")) {
+        return KeyValueError::Unavailable(refusal::message(error));
+    }
+
     // Temporary failures, reported in the server's words.
     let is_passing = matches!(
         error.code(),
-        Some(
-            "BUSY"
-                | "CLUSTERDOWN"
-                | "LOADING"
-                | "MASTERDOWN"
-                | "MISCONF"
-                | "NOREPLICAS"
-                | "OOM"
-                | "READONLY"
-                | "TRYAGAIN"
-        )
+        Some("BUSY" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN" | "TRYAGAIN")
     );
     if is_passing || error.is_io_error() || error.is_unrecoverable_error() || error.is_cluster_error() {
         return KeyValueError::Unavailable(error.to_string());

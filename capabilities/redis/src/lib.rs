@@ -13,6 +13,7 @@ mod expiry;
 mod key;
 mod link;
 mod pool;
+mod repeat;
 mod scan;
 mod script;
 mod sentinel;
@@ -211,6 +212,14 @@ impl RedisKeyValue {
         sent.map_err(|failure| error::of_sent(failure, self.timeout))
     }
 
+    /// Like [`Self::send`], for a command that can be repeated on a new connection.
+    async fn read(&self, command: &Cmd, key: &[u8]) -> Result<Value, KeyValueError> {
+        let until = Instant::now() + self.timeout;
+        let _permit = self.in_flight.admit(key.len(), until).await?;
+        let sent = repeat::after_loss(until, || self.servers.send(key, command, until)).await;
+        sent.map_err(|failure| error::of_sent(failure, self.timeout))
+    }
+
     /// Sends a command that is about a server, and not about a key.
     async fn ask(&self, server: &ConnectionPool, command: &Cmd) -> Result<Value, KeyValueError> {
         let sent = server.send(command, false, Instant::now() + self.timeout).await;
@@ -222,7 +231,12 @@ impl RedisKeyValue {
         let bytes =
             keys.iter().map(Vec::len).sum::<usize>() + args.iter().map(|arg| arg.len()).sum::<usize>();
         let _permit = self.in_flight.admit(bytes, until).await?;
-        let ran = self.servers.run(script, keys, args, until).await;
+        let run = || self.servers.run(script, keys, args, until);
+        let ran = if script.is_repeatable() {
+            repeat::after_loss(until, run).await
+        } else {
+            run().await
+        };
         ran.map_err(|failure| error::of_sent(failure, self.timeout))
     }
 
@@ -292,7 +306,7 @@ impl RedisKeyValue {
         let key = Names::of(bucket)?.value(bucket, key)?;
         let mut get = command("GET", key.len());
         get.arg(&key);
-        bytes_of(self.send(&get, &key, 0).await?, "GET")
+        bytes_of(self.read(&get, &key).await?, "GET")
     }
 
     async fn set(&self, bucket: &Bucket, key: &str, value: Bytes) -> Result<(), KeyValueError> {
@@ -332,7 +346,7 @@ impl RedisKeyValue {
         let key = Names::of(bucket)?.value(bucket, key)?;
         let mut exists = redis::cmd("EXISTS");
         exists.arg(&key);
-        match self.send(&exists, &key, 0).await? {
+        match self.read(&exists, &key).await? {
             Value::Int(count) => Ok(count > 0),
             _ => Err(unexpected("EXISTS")),
         }
@@ -351,7 +365,7 @@ impl RedisKeyValue {
         range.arg(&index).arg(after).arg("+");
         // One more than requested, to know whether there are more.
         range.arg("LIMIT").arg(0).arg(limit + 1);
-        let Value::Array(found) = self.send(&range, &index, 0).await? else {
+        let Value::Array(found) = self.read(&range, &index).await? else {
             return Err(unexpected("ZRANGEBYLEX"));
         };
         let mut page = Page::default();

@@ -22,12 +22,14 @@ use crate::error::{self, ConnectionImpact, OpenError};
 use crate::sentinel::{Address, Sentinels};
 use crate::{Deployment, RedisOptions};
 
-/// The longest wait for a connection.
+/// The longest wait for a connection, unless operations may take longer.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// How often an idle connection is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest wait for the answer to that check.
+/// The longest wait for the answer to that check, unless operations may take longer.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
+/// The pause before a connection that refuses writes is replaced. Its successor may lead to the same server.
+const REPLACE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A connection. Cheap to clone; all clones share one socket.
 #[derive(Clone)]
@@ -108,12 +110,25 @@ impl Connect for Connector {
     const SERVER: &'static str = "Redis";
 
     async fn run(&mut self, mut connected: Connected<'_, Connection, Reason>) -> Reason {
+        // A connection that only refuses writes serves reads until its successor exists.
+        loop {
+            match self.serve(&mut connected).await {
+                Some(reason) => return reason,
+                None => sleep(REPLACE_PAUSE).await,
+            }
+        }
+    }
+}
+
+impl Connector {
+    /// Connects, and returns why the connection has become unusable. Returns `None` if it only has to be replaced.
+    async fn serve(&self, connected: &mut Connected<'_, Connection, Reason>) -> Option<Reason> {
         let mut moves = self.settings.primary.subscribe();
         // The other links follow the first one, because a sentinel that is behind would send them to the former primary.
         let announced = moves.borrow_and_update().clone().filter(|_| !self.is_first);
         let (connection, address) = match self.settings.connect_to_primary(announced).await {
             Ok(connected) => connected,
-            Err(reason) => return reason,
+            Err(reason) => return Some(reason),
         };
         self.signal.replace.store(false, Ordering::Release);
         connected.publish(connection.clone());
@@ -127,8 +142,8 @@ impl Connect for Connector {
             }
         };
         tokio::select! {
-            reason = watch_over(connection, &self.signal) => reason,
-            () = moved => Reason::Away("the sentinels have named another primary".into()),
+            reason = watch_over(connection, &self.signal, self.settings.check_wait()) => reason,
+            () = moved => Some(Reason::Away("the sentinels have named another primary".into())),
         }
     }
 }
@@ -189,8 +204,8 @@ impl Link {
     }
 }
 
-/// Returns the reason when the connection is no longer usable.
-async fn watch_over(mut connection: Connection, signal: &CheckSignal) -> Reason {
+/// Returns the reason when the connection is no longer usable, or `None` when a caller asks for its replacement.
+async fn watch_over(mut connection: Connection, signal: &CheckSignal, wait: Duration) -> Option<Reason> {
     let ping = redis::cmd("PING");
     loop {
         tokio::select! {
@@ -198,12 +213,14 @@ async fn watch_over(mut connection: Connection, signal: &CheckSignal) -> Reason 
             () = sleep(CHECK_INTERVAL) => {}
         }
         if signal.replace.load(Ordering::Acquire) {
-            return Reason::Away("the server no longer accepts writes".into());
+            return None;
         }
-        match timeout(CHECK_WAIT, connection.send(&ping)).await {
-            Ok(Err(error)) if error::judge(&error) != ConnectionImpact::Fine => return Reason::of(error),
+        match timeout(wait, connection.send(&ping)).await {
+            Ok(Err(error)) if error::judge(&error) != ConnectionImpact::Fine => {
+                return Some(Reason::of(error));
+            }
             Ok(_) => {}
-            Err(_) => return late(CHECK_WAIT),
+            Err(_) => return Some(late(wait)),
         }
     }
 }
@@ -214,6 +231,8 @@ pub(crate) struct Settings {
     infos: Vec<ConnectionInfo>,
     first: ConnectionInfo,
     tls: bool,
+    /// The timeout of an operation.
+    timeout: Duration,
     certificates: TlsCertificates,
     sentinels: Option<Arc<Sentinels>>,
     /// The primary that the sentinels have named last.
@@ -258,6 +277,7 @@ impl Settings {
             infos,
             first,
             tls,
+            timeout: options.timeout,
             certificates: TlsCertificates {
                 client_tls: identity.map(|(client_cert, client_key)| ClientTlsConfig {
                     client_cert,
@@ -278,12 +298,18 @@ impl Settings {
             }
             let sentinel = |info: &ConnectionInfo| Self {
                 first: info.clone().set_redis_settings(login.clone()),
+                // Another sentinel can answer in place of a slow one.
+                timeout: Duration::ZERO,
                 ..settings.clone()
             };
             let (service, all) = (service.clone(), settings.infos.iter().map(sentinel).collect());
             settings.sentinels = Some(Arc::new(Sentinels::new(service, all)));
         }
         Ok(settings)
+    }
+
+    fn check_wait(&self) -> Duration {
+        CHECK_WAIT.max(self.timeout)
     }
 
     /// The hosts and ports of the addresses.
@@ -333,9 +359,9 @@ impl Settings {
             None => sentinels.primary().await?,
         };
         let mut connection = self.of_node(address.clone()).connect_to_first().await?;
-        let role = timeout(CHECK_WAIT, connection.send(&redis::cmd("ROLE"))).await;
+        let role = timeout(self.check_wait(), connection.send(&redis::cmd("ROLE"))).await;
         // The user may lack the permission for that command.
-        match role.map_err(|_| late(CHECK_WAIT))? {
+        match role.map_err(|_| late(self.check_wait()))? {
             Ok(Value::Array(role)) if role.first() != Some(&Value::BulkString("master".into())) => Err(
                 Reason::Away("the server that the sentinels name is not a primary".into()),
             ),
@@ -348,17 +374,14 @@ impl Settings {
         let client = self
             .client()
             .map_err(|error| Reason::Away(error_chain(&error).into()))?;
+        let wait = CONNECT_WAIT.max(self.timeout);
         // Callers have their own timeouts.
         let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(CONNECT_WAIT))
+            .set_connection_timeout(Some(wait))
             .set_response_timeout(None);
-        let connected = timeout(
-            CONNECT_WAIT,
-            client.get_multiplexed_async_connection_with_config(&config),
-        )
-        .await;
+        let connected = timeout(wait, client.get_multiplexed_async_connection_with_config(&config)).await;
         connected
-            .map_err(|_| late(CONNECT_WAIT))?
+            .map_err(|_| late(wait))?
             .map(Connection)
             .map_err(Reason::of)
     }

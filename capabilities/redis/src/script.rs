@@ -93,6 +93,13 @@ end
 }
 
 impl Script {
+    /// Whether the script answers a read, so that a second run does no harm.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        [&GET, &THERE, &TIME_LEFT]
+            .into_iter()
+            .any(|read| std::ptr::eq(read, self))
+    }
+
     /// Runs it on a server that has cached it.
     pub(crate) fn by_hash(&self, keys: &[Vec<u8>], args: &[&[u8]]) -> Cmd {
         call("EVALSHA", self.hash.as_bytes(), keys, args)
@@ -210,6 +217,10 @@ pub(crate) static INCREMENT: Script = script!(concat!(
 if is_added and ARGV[1] ~= '0' and not own_ttl(KEYS[3], ARGV[2]) then
   redis.call('PEXPIRE', KEYS[3], ARGV[1])
   list_as_expiring(ARGV[2], ARGV[1])
+elseif is_added and ARGV[1] == '0' and redis.call('ZSCORE', KEYS[2], ARGV[2]) and not own_ttl(KEYS[3], ARGV[2]) then
+  -- The key has a TTL that the store has had before.
+  redis.call('PERSIST', KEYS[3])
+  redis.call('ZREM', KEYS[2], ARGV[2])
 end
 return sum"
 ));

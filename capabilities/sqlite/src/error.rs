@@ -79,25 +79,24 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
     match &error {
         Error::SqliteFailure(code, _) | Error::SqlInputError { error: code, .. } => match code.code {
             ErrorCode::ConstraintViolation => SqlError::Constraint {
-                kind: constraint(code.extended_code),
+                kind: constraint(code.extended_code, &message),
                 message,
             },
             ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => SqlError::Busy,
             ErrorCode::DiskFull => SqlError::Unavailable {
                 message: DISK_FULL.to_owned(),
             },
-            // SQLite's own message does not say what it refused.
-            ErrorCode::AuthorizationForStatementDenied if message == "not authorized" => SqlError::Denied {
-                what: "a statement of this kind".to_owned(),
-            },
             ErrorCode::AuthorizationForStatementDenied => SqlError::Denied { what: message },
             ErrorCode::TooBig => SqlError::TooLarge {
                 what: "value in bytes",
                 len_max: RESULT_BYTES_MAX,
             },
-            ErrorCode::TypeMismatch | ErrorCode::ParameterOutOfRange | ErrorCode::Unknown => {
-                SqlError::Syntax { message }
+            // Postgres has the same kind for a value that does not fit its type.
+            ErrorCode::TypeMismatch => unfit_value(message),
+            ErrorCode::Unknown if matches!(&*message, "integer overflow" | "malformed JSON") => {
+                unfit_value(message)
             }
+            ErrorCode::ParameterOutOfRange | ErrorCode::Unknown => SqlError::Syntax { message },
             _ => SqlError::Backend {
                 source: Box::new(error),
             },
@@ -114,8 +113,19 @@ pub(crate) fn of_statement(error: Error) -> SqlError {
     }
 }
 
-fn constraint(extended_code: i32) -> ConstraintKind {
+fn unfit_value(message: String) -> SqlError {
+    SqlError::Constraint {
+        kind: ConstraintKind::Check,
+        message,
+    }
+}
+
+fn constraint(extended_code: i32, message: &str) -> ConstraintKind {
     match extended_code {
+        // SQLite enforces `RESTRICT` with an internal trigger.
+        ffi::SQLITE_CONSTRAINT_TRIGGER if message == "FOREIGN KEY constraint failed" => {
+            ConstraintKind::ForeignKey
+        }
         ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY | ffi::SQLITE_CONSTRAINT_ROWID => {
             ConstraintKind::Unique
         }

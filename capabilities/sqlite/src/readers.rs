@@ -303,6 +303,6 @@ impl Reader {
         if writes {
             return None;
         }
-        Some(done.map_err(|failed| failed.explain(stop)))
+        Some(done.map_err(|failed| failed.explain_for(&call.statement, stop)))
     }
 }

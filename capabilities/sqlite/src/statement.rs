@@ -6,7 +6,8 @@ use bytes::Bytes;
 use rusqlite::types::{ToSqlOutput, Value, ValueRef};
 use rusqlite::{Row, Statement};
 use weft_capabilities::sql::execution::{Effect, Output};
-use weft_capabilities::sql::{BoundedRows, Executed, Rows, SqlError, SqlValue};
+use weft_capabilities::sql::tables::verb;
+use weft_capabilities::sql::{BoundedRows, Executed, Rows, SqlError, SqlValue, denial};
 
 use crate::connection::{Connection, Stop, explain};
 use crate::job::{Call, JobState};
@@ -34,6 +35,14 @@ impl Failed {
         match self {
             Self::Sqlite(error) => explain(error, stop),
             Self::Refused(error) => error,
+        }
+    }
+
+    /// Like [`Self::explain`], for an actor's `statement`. SQLite's own message does not say what it has denied.
+    pub(crate) fn explain_for(self, statement: &str, stop: Option<Stop>) -> SqlError {
+        match self.explain(stop) {
+            SqlError::Denied { .. } => denial::of_command(&verb(statement)),
+            error => error,
         }
     }
 }
@@ -101,7 +110,7 @@ pub(crate) fn prepare_and_run(
     if let (Ok(_), Some(last_row)) = (&done, &call.last_row) {
         last_row.set(connection.sqlite.last_insert_rowid());
     }
-    done.map_err(|failed| failed.explain(stop))
+    done.map_err(|failed| failed.explain_for(&call.statement, stop))
 }
 
 /// Runs a statement to its end, for the output that `call` wants.

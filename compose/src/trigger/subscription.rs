@@ -12,7 +12,7 @@ use crate::capability::Capability;
 use crate::encoding::{VERSION, known_version};
 use crate::fault::FaultKind;
 use crate::name::{ActorName, AppName, ProviderName};
-use crate::release::Release::V0_1;
+use crate::release::Release::{V0_1, V0_5};
 use crate::text::excerpt;
 use crate::yaml::reader::Reader;
 use crate::yaml::shape::{Object, Shape, optional, required};
@@ -42,6 +42,9 @@ pub struct SubscriptionRecord {
     /// Whether subjects are shared with other apps on the provider, instead of being the app's own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// Whether the group handles one message at a time, over all hosts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ordered: bool,
 }
 
 /// The key of a subscription in the control store.
@@ -102,6 +105,12 @@ pub(crate) static KEYS: Object = Object {
             "Subscribe to the subjects that all apps on the provider share. Default: false, the app's own subjects.",
             Shape::Bool,
         ),
+        optional(
+            "ordered",
+            V0_5,
+            "Handle one message at a time over all hosts, in the order of the stream. Requires the backend `jetstream`. Default: false.",
+            Shape::Bool,
+        ),
     ],
 };
 
@@ -124,6 +133,7 @@ impl TriggerRecord for SubscriptionRecord {
         let subject = checked("subject", is_subject, |text| FaultKind::Subject { text });
         let group = checked("group", is_group, |text| FaultKind::Group { text });
         let shared = fields.get("shared").and_then(|e| reader.boolean(e));
+        let ordered = fields.get("ordered").and_then(|e| reader.boolean(e));
         // Without its faulty part, a subscription could be taken for a duplicate of another one.
         if reader.faults.count() > found {
             return None;
@@ -148,6 +158,7 @@ impl TriggerRecord for SubscriptionRecord {
                 provider: provider.value,
                 subject,
                 shared: shared.unwrap_or_default(),
+                ordered: ordered.unwrap_or_default(),
             }),
         })
     }
@@ -161,6 +172,7 @@ impl TriggerRecord for SubscriptionRecord {
             keys.text("group", &self.group);
         }
         keys.flag("shared", self.shared);
+        keys.flag("ordered", self.ordered);
         keys
     }
 
@@ -193,6 +205,7 @@ impl TriggerRecord for SubscriptionRecord {
         differing([
             ("group", self.group != before.group),
             ("shared", self.shared != before.shared),
+            ("ordered", self.ordered != before.ordered),
         ])
     }
 

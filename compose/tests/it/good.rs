@@ -264,6 +264,7 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
                         actor_name
                     },
                     shared: bits & 128 == 0,
+                    ordered: bits & 64 == 0,
                 };
                 let watch = WatchRecord {
                     v: VERSION,

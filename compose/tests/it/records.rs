@@ -397,6 +397,7 @@ fn stored_form_of_a_subscription_is_unchanged() {
             subject: "orders.*".into(),
             group: "mailer".into(),
             shared: false,
+            ordered: false,
         },
     );
 }

@@ -46,9 +46,13 @@ pub enum ConditionKind {
     Process,
     /// A store has reached its namespace's disk limit.
     DiskLimit,
+    /// A store, or the room for stores on the lattice's NATS servers, is nearly full.
+    Space,
+    /// A provider's backend answers, but is full or read-only.
+    WritesRefused,
     /// A former home has a file with writes that the provider lacks.
     AbandonedFile,
-    /// A provider's bucket is less durable than the provider asks for.
+    /// A provider's bucket or stream is less durable than the provider asks for.
     Bucket,
     /// A copy of a provider's data is missing or behind, or two of its servers accept writes.
     Replication,
@@ -122,6 +126,8 @@ impl ConditionKind {
             Self::Provider | Self::ProviderPending | Self::ProviderDown | Self::LostHome => "provider",
             Self::Process => "process of",
             Self::DiskLimit => "disk limit of",
+            Self::Space => "space of",
+            Self::WritesRefused => "writes to",
             Self::AbandonedFile => "abandoned file of",
             Self::Bucket => "bucket of",
             Self::Replication => "replication of",

@@ -209,6 +209,9 @@ pub struct Subscription {
     pub group: String,
     /// Whether the subject is shared by all apps on the provider, instead of being private to the app.
     pub shared: bool,
+    /// Whether the group handles one message at a time, in the order of the stream.
+    #[serde(default)]
+    pub ordered: bool,
     /// Whether this host receives the messages.
     pub served: bool,
     /// Why this host cannot receive the messages; null if there is no problem.

@@ -33,6 +33,7 @@ pub mod protocol;
 mod provider;
 mod quota;
 mod recording;
+mod replicated;
 mod request;
 mod revision;
 mod rollout;
@@ -85,6 +86,7 @@ pub use recording::{
     RecordedArtifactQuery, RecordedParts, RecordingFile, RecordingQuery, RecordingSummary, Recordings,
     RecordingsQuery, Rehearsal, RehearsalFinding, Rehearse, RehearseHere,
 };
+pub use replicated::{DeleteReplicatedStore, ReplicatedStore, ReplicatedStores};
 pub use request::{ApiRequest, Empty, JsonLines, Octets, Op, Wasm, with_query};
 pub use revision::{DeployedManifest, ManifestQuery, Revision, Revisions, RollBack};
 pub use rollout::{

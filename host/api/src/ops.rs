@@ -59,6 +59,12 @@ operations! {
     LIST_PROVIDERS: <ProviderQuery, Empty, Providers> = GET("/v1/providers", Namespace, AnyHost, Safe).reading_records()
         .summary("Lists the deployed providers and their state on this host")
         .answers("The providers.");
+    LIST_REPLICATED_STORES: <ByName, Empty, ReplicatedStores> = GET("/v1/replicated-stores", Admin, LeaderIfReachable, Safe)
+        .summary("Lists the stores on the NATS servers of the lattice, also those that no app uses")
+        .answers("The stores.");
+    DELETE_REPLICATED_STORE: <Empty, DeleteReplicatedStore, ReplicatedStore> = DELETE("/v1/replicated-stores", Admin, Leader, Never)
+        .summary("Deletes a store that no app uses from the NATS servers of the lattice, with all of its data")
+        .answers("The store as it was.");
     LIST_BACKUPS: <BackupQuery, Empty, StoredBackups> = GET("/v1/backups", Admin, AnyHost, Safe)
         .summary("Lists the scheduled backups of a provider")
         .answers("The backups.");

@@ -33,7 +33,7 @@ pub struct Deployment {
     pub by: &'static str,
 }
 
-/// The purpose of a host. It determines how compiled code is cached, but does not affect the code.
+/// The purpose of a host. It determines how compiled code is cached, and which stand-ins for servers a deploy accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// Components are compiled as a whole, and the code is shared with the user's other hosts.

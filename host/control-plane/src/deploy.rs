@@ -18,6 +18,7 @@ mod history;
 mod homes;
 mod lattice_stores;
 mod links;
+mod order;
 mod outcome;
 pub(crate) mod placements;
 mod policies;
@@ -37,13 +38,14 @@ mod static_files;
 mod stores;
 mod surroundings;
 mod tokens;
+mod unused_stores;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
+use tokio::sync::{RwLock, watch};
 use tokio::time::timeout;
 use weft_capabilities::error_chain;
 pub use weft_compose::deploy::revision::BY_COMPONENT;
@@ -64,6 +66,7 @@ pub use self::outcome::{DeployOptions, Deployed, Planned};
 use self::stages::Request;
 use crate::commit_trace;
 use crate::condition::{Condition, ConditionKind};
+use crate::config::Purpose;
 use crate::config::SchemaFiles;
 use crate::desired::{Desired, read_all};
 use crate::events;
@@ -97,8 +100,11 @@ pub struct Deployer {
     mesh: Option<Arc<dyn LatticeView>>,
     pub invoker: Invoker,
     clients: Clients,
+    purpose: Purpose,
     /// One lock per app. Deploys take it in shared mode, and the start of a move takes it exclusively.
     locks: Arc<Locks<AppName, RwLock<()>>>,
+    /// Deploys and the start of a move take this lock in shared mode, and the deletion of a store takes it exclusively.
+    store_users: Arc<RwLock<()>>,
 }
 
 /// Lets a deploy reach the stores and the servers that a manifest names.
@@ -130,7 +136,9 @@ impl Deployer {
             mesh,
             invoker,
             clients,
+            purpose: Purpose::Service,
             locks: Arc::default(),
+            store_users: Arc::default(),
         }
     }
 
@@ -138,13 +146,23 @@ impl Deployer {
     ///
     /// # Errors
     /// If they take too long.
-    pub async fn exclude_deploys(&self, app: &AppName) -> Result<OwnedRwLockWriteGuard<()>, DeployError> {
-        let locked = timeout(LOCK_WAIT, self.locks.get(app).write_owned()).await;
+    pub async fn exclude_deploys(&self, app: &AppName) -> Result<impl Send + use<>, DeployError> {
+        let both = futures::future::join(
+            self.locks.get(app).write_owned(),
+            self.store_users.clone().read_owned(),
+        );
+        let locked = timeout(LOCK_WAIT, both).await;
         locked.map_err(|_| {
             DeployError::refused(format!(
                 "{app} is being deployed: try again when that deploy has finished"
             ))
         })
+    }
+
+    /// Sets what the host is used for.
+    #[must_use]
+    pub fn for_purpose(self, purpose: Purpose) -> Self {
+        Self { purpose, ..self }
     }
 
     /// How far this host has applied the desired state.

@@ -27,7 +27,7 @@ use weft_compose::store::StoreRecord;
 use weft_compose::token::TokenRecord;
 use weft_compose::{
     ActorName, AppName, HostName, LinkTarget, ProviderName, RevisionRecord, ScheduleRecord, SecretName,
-    Trigger,
+    SubscriptionRecord, Trigger,
 };
 use weft_lattice::control::{ControlStore, Entry, Index, RANGE_LEN_MAX, ReadError, WatchError};
 
@@ -252,6 +252,14 @@ impl Desired {
     pub fn schedules(&self) -> impl Iterator<Item = &ScheduleRecord> + Clone {
         self.triggers.values().filter_map(|trigger| match &**trigger {
             Trigger::Schedule(schedule) => Some(schedule),
+            _ => None,
+        })
+    }
+
+    /// The subscriptions of all apps.
+    pub fn subscriptions(&self) -> impl Iterator<Item = &SubscriptionRecord> {
+        self.triggers.values().filter_map(|trigger| match &**trigger {
+            Trigger::Subscription(record) => Some(record),
             _ => None,
         })
     }

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use weft_compose::AppName;
 use weft_compose::diff::Diff;
 use weft_compose::encoding::{VERSION, decode, encode};
-use weft_compose::journal::{EVENTS, EventRecord};
+use weft_compose::journal::{EVENTS, EventRecord, GROUPS, GroupRecord};
 use weft_compose::text::one_line;
 use weft_lattice::control::{
     CommitError, ControlStore, Entry, Index, OPS_MAX, RANGE_LEN_MAX, ReadError, Transaction,
@@ -119,6 +119,16 @@ pub async fn read(control: &dyn ControlStore, prefix: &str) -> Result<(Vec<Entry
         entries.extend(page);
     }
     Ok((entries, index))
+}
+
+/// The journal's records of the groups for which servers store messages, by key.
+pub(crate) async fn recorded_groups(
+    control: &dyn ControlStore,
+) -> Result<BTreeMap<String, GroupRecord>, ReadError> {
+    let entries = read(control, GROUPS).await?.0.into_iter();
+    Ok(entries
+        .filter_map(|entry| Some((entry.key.clone(), decode(&entry.key, &entry.value).ok()?)))
+        .collect())
 }
 
 /// Deletes entries of the journal.

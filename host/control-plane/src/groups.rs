@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use weft_capabilities::messaging::{Listen, StoredGroups, matches};
 use weft_capabilities::{Message, Messaging, MessagingError, Scope};
-use weft_compose::encoding::{VERSION, decode};
-use weft_compose::journal::{GROUPS, GroupRecord};
+use weft_compose::capability::JETSTREAM;
+use weft_compose::encoding::VERSION;
+use weft_compose::journal::GroupRecord;
 use weft_compose::{AppName, SubscriptionRecord, Trigger};
 use weft_lattice::control::{ControlStore, ReadError};
 use weft_runtime::link::scope_of;
@@ -23,8 +24,6 @@ use crate::secret::opened::{Expanded, redacted};
 
 /// The reason in the dead letters of a former group.
 pub const NO_HEIR: &str = "its subscription was removed or changed";
-/// The only backend that stores groups.
-const BACKEND: &str = "jetstream";
 
 /// A subscription with its open provider.
 #[derive(Clone)]
@@ -43,7 +42,10 @@ impl OpenGroup {
     pub(crate) fn new(record: &SubscriptionRecord, broker: Arc<dyn Messaging>) -> Self {
         Self {
             scope: scope_of(&record.actor, record.shared),
-            listen: Listen::to(&record.subject).in_group(&record.group),
+            listen: Listen {
+                is_ordered: record.ordered,
+                ..Listen::to(&record.subject).in_group(&record.group)
+            },
             record: record.clone(),
             broker,
         }
@@ -83,7 +85,7 @@ impl OpenGroup {
     ) -> Result<Self, String> {
         let deployed = progress.desired.providers.get(&group.provider.name);
         let place = GroupRecord::place_of(&group.provider);
-        if deployed.is_some_and(|now| now.backend == BACKEND && GroupRecord::place_of(now) == place) {
+        if deployed.is_some_and(|now| now.backend == JETSTREAM && GroupRecord::place_of(now) == place) {
             return Self::deployed(&group.subscription, progress);
         }
         let secrets = deployer.secrets_of(&group.provider, &progress.desired).await?;
@@ -138,18 +140,12 @@ impl OpenGroup {
     }
 }
 
-/// The deployed subscriptions.
-pub fn subscriptions(desired: &Desired) -> impl Iterator<Item = &SubscriptionRecord> {
-    desired.triggers.values().filter_map(|trigger| match &**trigger {
-        Trigger::Subscription(record) => Some(record),
-        _ => None,
-    })
-}
-
 /// The records of the groups of deployed and [`upcoming`] subscriptions, by key.
 pub(crate) fn deployed(desired: &Desired) -> BTreeMap<String, GroupRecord> {
     let upcoming = desired.canaries.keys().flat_map(|app| upcoming(app, desired));
-    let records = subscriptions(desired).filter_map(|subscription| record_of(subscription, desired));
+    let records = desired
+        .subscriptions()
+        .filter_map(|subscription| record_of(subscription, desired));
     records
         .chain(upcoming)
         .map(|record| (record.key(), record))
@@ -159,7 +155,7 @@ pub(crate) fn deployed(desired: &Desired) -> BTreeMap<String, GroupRecord> {
 /// The record of a subscription, if its provider stores groups.
 fn record_of(subscription: &SubscriptionRecord, desired: &Desired) -> Option<GroupRecord> {
     let provider = desired.providers.get(&subscription.provider)?;
-    (provider.backend == BACKEND).then(|| GroupRecord {
+    (provider.backend == JETSTREAM).then(|| GroupRecord {
         v: VERSION,
         subscription: subscription.clone(),
         provider: (**provider).clone(),
@@ -172,7 +168,9 @@ pub(crate) fn upcoming(app: &AppName, desired: &Desired) -> Vec<GroupRecord> {
     let Some((canary, rollout)) = desired.canaries.get(app).zip(desired.rollouts.get(app)) else {
         return Vec::new();
     };
-    let current = subscriptions(desired).filter(|current| current.actor.app_name() == *app);
+    let current = desired
+        .subscriptions()
+        .filter(|current| current.actor.app_name() == *app);
     let places = Vec::from_iter(
         current
             .filter_map(|current| record_of(current, desired))
@@ -197,15 +195,7 @@ pub(crate) fn upcoming(app: &AppName, desired: &Desired) -> Vec<GroupRecord> {
 pub fn has_place(group: &GroupRecord, desired: &Desired) -> bool {
     let place = GroupRecord::place_of(&group.provider);
     let mut providers = desired.providers.values();
-    providers.any(|provider| provider.backend == BACKEND && GroupRecord::place_of(provider) == place)
-}
-
-/// The stored records, by key.
-pub(crate) async fn recorded(control: &dyn ControlStore) -> Result<BTreeMap<String, GroupRecord>, ReadError> {
-    let entries = events::read(control, GROUPS).await?.0.into_iter();
-    Ok(entries
-        .filter_map(|entry| Some((entry.key.clone(), decode(&entry.key, &entry.value).ok()?)))
-        .collect())
+    providers.any(|provider| provider.backend == JETSTREAM && GroupRecord::place_of(provider) == place)
 }
 
 /// The recorded groups that are not deployed.
@@ -213,7 +203,7 @@ pub(crate) async fn recorded(control: &dyn ControlStore) -> Result<BTreeMap<Stri
 /// # Errors
 /// The controllers do not answer.
 pub async fn former(control: &dyn ControlStore, desired: &Desired) -> Result<Vec<GroupRecord>, ReadError> {
-    let recorded = recorded(control).await?.into_values();
+    let recorded = events::recorded_groups(control).await?.into_values();
     Ok(recorded.filter(|group| !is_deployed(group, desired)).collect())
 }
 
@@ -251,7 +241,7 @@ pub fn heirs(former: &SubscriptionRecord, progress: &Progress) -> Result<Vec<Ope
             && record.shared == former.shared
             && differences(record) != (true, true)
     };
-    let mut heirs: Vec<_> = subscriptions(&progress.desired).filter(is_heir).collect();
+    let mut heirs: Vec<_> = progress.desired.subscriptions().filter(is_heir).collect();
     heirs.sort_by_key(|heir| (differences(heir), heir.provider != former.provider));
     heirs
         .into_iter()

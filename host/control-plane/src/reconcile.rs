@@ -17,6 +17,7 @@ mod conditions;
 mod routes;
 mod scope;
 mod snapshot;
+mod space;
 mod store_conditions;
 mod stores;
 mod triggers;

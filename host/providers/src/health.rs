@@ -5,6 +5,7 @@
 //! only the task keeps trying the backend, with backoff. This module must not know a backend's operations.
 
 mod errors;
+mod space;
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,10 +25,11 @@ use weft_os::clock::unix_seconds;
 
 pub(super) use self::errors::{BACKEND_FAILED, StoreError};
 pub use self::errors::{BackendError, BackendStatus};
+pub use self::space::{Refusal, Shortage, Space};
 use super::custody::{Access, Custody, Trouble};
 use super::usage::{Noted, is_for_another_host, note_error, note_peer};
 
-/// The time limit of a health check: a second more than a statement waits for a connection when all are busy.
+/// The shortest time limit of a health check: a second more than a statement waits for a connection when all are busy.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 /// The shortest interval between checks of a backend that answers, however many calls fail.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -83,6 +85,10 @@ pub struct Health {
     open: AtomicBool,
     /// Since when the namespace exceeds its disk limit on this host, in seconds since 1970, or 0.
     full_since: AtomicU64,
+    /// Whether the store is nearly full, or refuses writes.
+    pub space: Space,
+    /// The time limit of a health check.
+    check_timeout: Mutex<Duration>,
     /// Whether a call succeeded since the last periodic check was due.
     answered: AtomicBool,
     /// Notified when a call fails.
@@ -137,6 +143,8 @@ impl Health {
             state: Mutex::new(HealthState::Unknown),
             open: AtomicBool::new(false),
             full_since: AtomicU64::new(0),
+            space: Space::default(),
+            check_timeout: Mutex::new(CHECK_TIMEOUT),
             answered: AtomicBool::new(false),
             call_failed: Notify::new(),
             latency: Latency::default(),
@@ -147,6 +155,11 @@ impl Health {
             starts_until: OnceLock::new(),
             custody: ArcSwapOption::empty(),
         })
+    }
+
+    /// Gives a health check more time than the provider's `timeout` gives an operation.
+    pub(super) fn allow_operations_of(&self, timeout: Duration) {
+        *self.check_timeout.lock() = CHECK_TIMEOUT.max(timeout.saturating_add(Duration::from_secs(1)));
     }
 
     /// Sets since when the namespace exceeds its disk limit. During that time, writes that add data are rejected.
@@ -298,6 +311,10 @@ impl Health {
         self.check_store(access, false).await?;
         let result = self.measure(operation).await;
         self.note_if_full(&result);
+        if access == Access::Writes && result.is_ok() {
+            self.space.note_write();
+        }
+
         self.check_store(access, true).await.and(result)
     }
 
@@ -356,6 +373,13 @@ impl Health {
                 note_error(error.noted(|reason| format!("{}: {}", self.peer.load(), cut(reason))));
             }
         }
+
+        match result {
+            Err(error) if error.refuses_writes() => self.space.note_refusal(cut(error.reason())),
+            Err(error) if error.is_conflict() => self.log_failure(error),
+            _ => {}
+        }
+
         match result.as_ref().map_err(|error| (error.backend_status(), error)) {
             Ok(_) | Err((BackendStatus::Answers, _)) => {
                 // Storing for each call would make all threads contend for one cache line.
@@ -398,15 +422,15 @@ impl Health {
         }
         loop {
             if is_due {
-                let answer = match timeout(CHECK_TIMEOUT, probe()).await {
-                    Ok(Err(error)) if error.check_status() != BackendStatus::Answers => {
+                let limit = *self.check_timeout.lock();
+                let answer = match timeout(limit, probe()).await {
+                    Ok(Err(error))
+                        if error.check_status() != BackendStatus::Answers && !error.refuses_writes() =>
+                    {
                         Err((error.reason(), error.check_status() == BackendStatus::Denied))
                     }
                     Ok(_) => Ok(()),
-                    Err(_) => Err((
-                        format!("the provider did not answer within {CHECK_TIMEOUT:?}"),
-                        false,
-                    )),
+                    Err(_) => Err((format!("the provider did not answer within {limit:?}"), false)),
                 };
                 if answer.is_err() {
                     let failures = self.failed_checks.fetch_add(1, Relaxed) + 1;

@@ -426,6 +426,10 @@ impl Provider {
     fn guarded(record: &ProviderRecord, backend: Backend, check_interval: Option<Duration>) -> Self {
         let name = record.name.clone();
         let health = Health::new(name.clone());
+        if let Ok(Some(ms)) = options::number(record, "timeoutMs") {
+            health.allow_operations_of(Duration::from_millis(ms));
+        }
+
         let broker = match &backend {
             Backend::Messaging(broker) => Some(broker.clone()),
             _ => None,

@@ -48,7 +48,7 @@ use self::apps::uploads::Uploads;
 use self::apps::{
     artifacts, changes, faults, invoke, links, placements, revisions, rollouts, schedules, views,
 };
-use self::data::{backups, jobs, messages, migrations, stores};
+use self::data::{backups, jobs, messages, migrations, replicated, stores};
 use self::members::{archive, controller, controllers, hosts};
 use self::observe::{conditions, diagnostics, events, logs, profile, recordings, spy, stats, traces};
 use self::security::access::{Guard, authorize};
@@ -290,6 +290,8 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::BEGIN_MOVES, migrations::begin),
         route(ops::MOVE_TO_HOST, migrations::to_host),
         route(ops::CANCEL_MOVE, migrations::cancel),
+        route(ops::LIST_REPLICATED_STORES, replicated::list),
+        route(ops::DELETE_REPLICATED_STORE, replicated::delete),
         route(ops::LIST_BACKUPS, backups::list),
         route(ops::BEGIN_BACKUP, backups::back_up),
         route(ops::BEGIN_RESTORE, backups::restore),

@@ -4,13 +4,13 @@
 mod copies;
 mod disk_limits;
 mod readings;
+mod store_sizes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use weft_api::{HostFacts, NatsFacts, UsableQueue};
@@ -27,8 +27,7 @@ use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
 use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
 use weft_os::clock::{process_cpu_time, unix_seconds};
-use weft_providers::data_path;
-use weft_providers::lattice_store::{LatticeServers, LatticeStore};
+use weft_providers::lattice_store::LatticeServers;
 use weft_runtime::snapshot::Snapshot;
 
 pub(crate) use self::copies::Copied;
@@ -43,8 +42,6 @@ const TICKS_PER_ROUND: u64 = 12;
 const RECENT_ROUNDS: usize = 15;
 /// The interval at which a busy host sends its running sample to another host. A crash loses the counts of this time.
 const COPY_INTERVAL: Duration = Duration::from_secs(2);
-/// Stores that are asked at once.
-const STORES_AT_ONCE: usize = 16;
 
 /// The resident memory of this process, in bytes.
 fn resident_memory() -> Option<u64> {
@@ -232,15 +229,8 @@ impl Monitoring {
             let cpu_used = process_cpu_time().saturating_sub(cpu_before);
             measured.processors_used = Some(cpu_used.div_duration_f64(began.elapsed()));
             let is_round = tick % TICKS_PER_ROUND == 0;
-            let mut names: Vec<_> = self.deployer.progress().guards.keys().cloned().collect();
-            measured
-                .stores
-                .retain(|name, _| !is_round && names.binary_search(name).is_ok());
-            names.retain(|name| !measured.stores.contains_key(name));
-            let sizes = stream::iter(names).map(|name| async { (name.clone(), self.usage(name).await) });
-            measured
-                .stores
-                .extend(sizes.buffer_unordered(STORES_AT_ONCE).collect::<Vec<_>>().await);
+            self.measure_stores(&mut measured.stores, is_round).await;
+
             if let Some(mesh) = &self.status.mesh {
                 let facts = mesh.monitor().nats_facts(None);
                 // A missing server is checked at each tick, so that its finding ends soon after its return.
@@ -272,29 +262,6 @@ impl Monitoring {
 
     fn servers(&self) -> Option<&Arc<LatticeServers>> {
         self.status.mesh.as_ref().map(|mesh| &mesh.servers)
-    }
-
-    async fn usage(&self, name: ProviderName) -> Option<Usage> {
-        let desired = self.deployer.progress().desired;
-        if let Some(store) = LatticeStore::of(desired.providers.get(&name)?, self.servers())
-            && store.record.capability.is_store()
-        {
-            return store.bytes().map(|bytes| Usage {
-                bytes,
-                bytes_max: None,
-            });
-        }
-        let Some(path) = data_path(desired.providers.get(&name)?, &self.providers) else {
-            let guard = self.deployer.progress().guards.get(&name)?.clone();
-            return guard.usage().await;
-        };
-        let (file, disk) = (path.metadata().ok()?, Disk::of(&path)?);
-        // For a folder, report the usage of the whole disk, because adding up its files may take minutes.
-        let bytes = if file.is_dir() { disk.used } else { file.len() };
-        Some(Usage {
-            bytes,
-            bytes_max: Some(bytes.saturating_add(disk.available)),
-        })
     }
 
     fn nats_facts(&self) -> Option<NatsFacts> {

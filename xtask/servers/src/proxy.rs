@@ -128,6 +128,12 @@ impl Proxy {
             .for_each(|connection| connection.close());
         self.network.changed.notify_all();
     }
+
+    /// Closes all connections with the bytes that were held back, and resumes traffic.
+    pub fn reset_and_heal(&self) {
+        self.reset();
+        self.heal();
+    }
 }
 
 impl Drop for Proxy {

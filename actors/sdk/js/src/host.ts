@@ -33,7 +33,7 @@ type Payload =
   string | { tag: string; val?: string | { kind: string; message: string } } | { statement?: number; cause: Payload };
 
 const MESSAGES: Record<string, string> = {
-  busy: "the database is busy, or the transaction conflicts with another transaction",
+  busy: "the database is busy, or the transaction conflicts with another transaction (see the provider's `isolation`)",
   "deadline-exceeded": "the statement did not finish in time",
   "may-have-committed": "the connection was lost, so it is unknown whether the change was committed",
   "no-such-store": "the actor has no link to this store, or the name of the bucket is invalid",

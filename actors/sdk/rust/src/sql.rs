@@ -211,7 +211,7 @@ fn failed(error: types::Error) -> StoreError {
         }
         Error::Busy => StoreError::new(
             ErrorKind::Busy,
-            "the database is busy, or the transaction conflicts with another transaction",
+            "the database is busy, or the transaction conflicts with another transaction (see the provider's `isolation`)",
         ),
         Error::DeadlineExceeded => StoreError::new(
             ErrorKind::DeadlineExceeded,

@@ -37,6 +37,7 @@ async fn serve(listener: TcpListener, last: Arc<Mutex<String>>) {
             Some("/pod") => (200, POD_IDENTITY),
             Some("/tenant/oauth2/v2.0/token") => (200, ENTRA),
             // The store checks by a listing that the bucket exists.
+            _ if request.contains("comp=list") => (200, "<EnumerationResults><Blobs/></EnumerationResults>"),
             _ if is_listing => (200, "<ListBucketResult/>"),
             _ => (404, ""),
         };

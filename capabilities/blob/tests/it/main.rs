@@ -3,6 +3,7 @@
 
 mod azure;
 mod fs;
+mod health;
 mod identity;
 mod promises;
 mod s3;

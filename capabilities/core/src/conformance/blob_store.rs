@@ -80,7 +80,7 @@ fn container() -> Container {
     Container::scoped("default", "shop", "pictures").unwrap()
 }
 
-async fn created(store: &dyn BlobStore) -> Container {
+pub(super) async fn created(store: &dyn BlobStore) -> Container {
     let container = container();
     store.create_container(&container).await.unwrap();
     container
@@ -95,11 +95,15 @@ async fn put_in(store: &dyn BlobStore, to: Option<&Object>, object: &Object, byt
     writer.commit(object).await.unwrap();
 }
 
-async fn put(store: &dyn BlobStore, object: &Object, bytes: &[u8]) {
+pub(super) async fn put(store: &dyn BlobStore, object: &Object, bytes: &[u8]) {
     put_in(store, None, object, bytes, CHUNK_LEN_MAX).await;
 }
 
-async fn get(store: &dyn BlobStore, object: &Object, range: Range<u64>) -> Result<Vec<u8>, BlobError> {
+pub(super) async fn get(
+    store: &dyn BlobStore,
+    object: &Object,
+    range: Range<u64>,
+) -> Result<Vec<u8>, BlobError> {
     let read = store.read(object, range).await?;
     let chunks: Vec<Bytes> = read.chunks.try_collect().await?;
     assert!(chunks.iter().all(|chunk| chunk.len() <= CHUNK_LEN_MAX));

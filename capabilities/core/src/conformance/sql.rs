@@ -204,6 +204,26 @@ async fn broken_constraints_are_typed(database: &dyn Sql) {
         panic!("{error}")
     };
     assert_eq!(kind, ConstraintKind::ForeignKey);
+
+    run(
+        database,
+        "CREATE TABLE c (b INTEGER REFERENCES b (id) ON DELETE RESTRICT)",
+    )
+    .await;
+    run(database, "INSERT INTO c VALUES (1)").await;
+    for (statement, expected) in [
+        ("DELETE FROM b", ConstraintKind::ForeignKey),
+        ("INSERT INTO a VALUES ('text')", ConstraintKind::Check),
+        (
+            "INSERT INTO a VALUES (abs(-9223372036854775807 - 1))",
+            ConstraintKind::Check,
+        ),
+    ] {
+        match database.execute(statement, Vec::new(), None).await {
+            Err(SqlError::Constraint { kind, .. }) => assert_eq!(kind, expected, "{statement}"),
+            other => panic!("{statement}: {other:?}"),
+        }
+    }
 }
 
 async fn a_statement_that_fails_has_no_effect(database: &dyn Sql) {
@@ -458,6 +478,10 @@ async fn statements_can_not_begin_transactions_by_themselves(database: &dyn Sql)
             "{statement} was run"
         );
     }
+
+    let denial = database.execute("BEGIN", Vec::new(), None).await.unwrap_err();
+    assert!(denial.to_string().contains("use a transaction"), "{denial}");
+
     let mut transaction = database.begin(None).await.unwrap();
     assert!(transaction.execute("COMMIT", Vec::new()).await.is_err());
 }

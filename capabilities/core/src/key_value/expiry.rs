@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
-use super::{KeyValueError, at_most, check_value};
+use super::{Bucket, KeyValue, KeyValueError, at_most, check_value};
 
 /// The longest TTL of a key: ten years.
 pub const TTL_MAX: Duration = Duration::from_secs(315_360_000);
@@ -205,6 +206,51 @@ pub fn add(key: &str, value: Option<&[u8]>, delta: i64) -> Result<i64, KeyValueE
 /// variants of that type, so it can't get a variant for such errors.
 pub(super) fn is_refusal(message: &str) -> bool {
     message.starts_with(CANNOT_EXPIRE) || message == ZERO_TTL
+}
+
+/// The value of a key, and the time that the key had left when it was read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TimedValue {
+    /// `None` if the key does not exist.
+    pub value: Option<Bytes>,
+    /// When the key's own TTL ends.
+    pub expires: Option<Instant>,
+}
+
+impl TimedValue {
+    /// A value that has `time_left` now.
+    pub fn new(value: Option<Bytes>, time_left: Option<Duration>) -> Self {
+        Self {
+            value,
+            expires: time_left.and_then(|left| Instant::now().checked_add(left)),
+        }
+    }
+}
+
+pub(super) async fn read_in_two_steps<S: KeyValue + ?Sized>(
+    store: &S,
+    bucket: &Bucket,
+    keys: &[String],
+) -> Result<Vec<TimedValue>, KeyValueError> {
+    // The TTLs are read first. A key that expired between the two reads would otherwise be copied without its TTL.
+    let times = match store.time_left(bucket, keys).await {
+        Err(error) if error.is_cannot_expire() => vec![None; keys.len()],
+        left => left?,
+    };
+    let times = Vec::from_iter(times.into_iter().map(|left| TimedValue::new(None, left)));
+
+    let values = match (store.get_many(bucket, keys).await, keys) {
+        (Err(KeyValueError::TooLarge { .. }), [key]) => vec![store.get(bucket, key).await?],
+        (values, _) => values?,
+    };
+    if (times.len(), values.len()) != (keys.len(), keys.len()) {
+        return Err(KeyValueError::Backend(
+            "the store did not answer for every key of a batch".into(),
+        ));
+    }
+
+    let both = times.into_iter().zip(values);
+    Ok(both.map(|(time, value)| TimedValue { value, ..time }).collect())
 }
 
 impl KeyValueError {

@@ -70,6 +70,11 @@ pub trait Settle: Send + Sync {
     /// Whether the change is delivered again if this attempt fails.
     fn is_retried_on_failure(&self) -> bool;
 
+    /// Whether the key has changed again, if another member of the group can get that later change first.
+    fn is_outdated(&self) -> BoxFuture<'_, bool> {
+        future::ready(false).boxed()
+    }
+
     /// Acknowledges the change.
     fn ack(self: Box<Self>) -> BoxFuture<'static, Result<(), KeyValueError>>;
 
@@ -103,6 +108,14 @@ impl Change {
         self.settle
             .as_ref()
             .is_some_and(|settle| settle.is_retried_on_failure())
+    }
+
+    /// Whether the change must be skipped, because another host may have handled a later change of its key.
+    pub async fn is_outdated(&self) -> bool {
+        match &self.settle {
+            Some(settle) => settle.is_outdated().await,
+            None => false,
+        }
     }
 
     /// Acknowledges the change.

@@ -9,13 +9,12 @@ use futures::future::BoxFuture;
 
 use super::{Executed, Rows, SqlError, SqlTransaction, SqlValue};
 
-/// The maximum time that a statement or a transaction takes: both hold a connection.
-pub const TIME_MAX: Duration = Duration::from_secs(60);
+/// The time limit of a statement or a transaction whose caller has no deadline: both hold a connection.
+pub const TIME_DEFAULT: Duration = Duration::from_secs(60);
 
-/// The deadline of a statement or a transaction: the caller's, or [`TIME_MAX`] from now if that is earlier.
+/// The deadline of a statement or a transaction: the caller's, or else [`TIME_DEFAULT`] from now.
 pub fn deadline_of(deadline: Option<Instant>) -> Instant {
-    let latest = Instant::now() + TIME_MAX;
-    deadline.map_or(latest, |deadline| deadline.min(latest))
+    deadline.unwrap_or_else(|| Instant::now() + TIME_DEFAULT)
 }
 
 /// The output that the caller wants.

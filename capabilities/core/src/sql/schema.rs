@@ -20,6 +20,13 @@ pub const HISTORY_TABLE: &str = "weft_migrations";
 /// The placeholder that is stored as the digest of a file that has started but not finished.
 const INCOMPLETE: &str = "incomplete";
 
+/// The remedy if two apps migrate one schema of Postgres.
+const OWN_SCHEMA: &str = "give this app a schema of its own: run `CREATE SCHEMA NAME AUTHORIZATION USER`, and add \
+    `options=-csearch_path%3DNAME` to the parameters of its `url`";
+
+const CREATE_HISTORY: &str = "CREATE TABLE IF NOT EXISTS weft_migrations \
+    (name TEXT PRIMARY KEY, digest TEXT NOT NULL, applied_at TEXT NOT NULL);";
+
 /// The lines by which sqlx, goose, dbmate, sql-migrate and tern mark a file that can't run in a transaction.
 const NO_TRANSACTION: [&str; 5] = [
     "-- +migrate Up notransaction",
@@ -71,6 +78,18 @@ pub enum MigrationError {
          development, `weft dev --fresh` deletes all local data and runs every file again"
     )]
     Changed(String),
+    /// A database that the provider has not used before has run another file under the same name.
+    #[error(
+        "the database has already run another file with the name {0}. If another app keeps its tables there, {OWN_SCHEMA}. \
+         Otherwise, deploy the file as it was when it ran"
+    )]
+    OtherHistory(String),
+    /// The provider's user may not read the history.
+    #[error(
+        "the table weft_migrations belongs to another user of the database. If another app keeps its tables there, \
+         {OWN_SCHEMA}. Otherwise, make the provider's user the owner of that table"
+    )]
+    ForeignHistory,
     /// A file has run under another name.
     #[error("the migration {0} has already run as {1}: rename the file back to that name")]
     Renamed(String, String),
@@ -98,6 +117,7 @@ pub struct History {
     digests: HashMap<String, String>,
     /// Whether a version up to 0.2 may have deployed this database.
     is_of_earlier_version: bool,
+    has_table: bool,
 }
 
 /// The decision for each migration file of a deploy.
@@ -140,10 +160,14 @@ impl History {
         );
         let rows = match read.await {
             // The table does not exist yet.
-            Err(SqlError::Syntax { .. }) => Vec::new(),
+            Err(SqlError::Syntax { .. }) => return Ok(Self::default()),
             read => read?.rows,
         };
-        let mut history = Self::default();
+
+        let mut history = Self {
+            has_table: true,
+            ..Self::default()
+        };
         for row in rows {
             if let Ok([SqlValue::Text(name), SqlValue::Text(digest), at]) = <[SqlValue; 3]>::try_from(row) {
                 history.is_of_earlier_version |= !matches!(at, SqlValue::Text(at) if at.contains('T'));
@@ -251,10 +275,13 @@ impl Migration {
         {
             return Err(MigrationError::Name(name.clone()));
         }
+
+        // Postgres would create a second table if a file has added a schema to the start of the search path.
+        let has_table = History::read(database).await?.has_table;
+        let create = if has_table { "" } else { CREATE_HISTORY };
         let script = Script {
             before: format!(
-                "CREATE TABLE IF NOT EXISTS weft_migrations (name TEXT PRIMARY KEY, digest TEXT NOT NULL, applied_at TEXT NOT NULL); \
-                 INSERT INTO weft_migrations VALUES ('{name}', '{INCOMPLETE}', replace(CAST(CURRENT_TIMESTAMP AS TEXT), ' ', 'T'))"
+                "{create} INSERT INTO weft_migrations VALUES ('{name}', '{INCOMPLETE}', replace(CAST(CURRENT_TIMESTAMP AS TEXT), ' ', 'T'))"
             ),
             body: sql.clone(),
             after: format!("UPDATE weft_migrations SET digest = '{digest}' WHERE name = '{name}'"),

@@ -9,6 +9,11 @@ pub fn note(code: &str) {
     STATE.set(code.as_bytes().try_into().ok());
 }
 
+/// Whether the note says that Postgres could not serialize a transaction.
+pub fn is_conflict() -> bool {
+    STATE.get() == Some(*b"40001")
+}
+
 /// Takes the note of this thread.
 #[inline]
 pub fn take() -> Option<[u8; 5]> {

@@ -1,6 +1,7 @@
 //! The client, with servers on this machine.
 #![cfg(test)]
 
+mod framing;
 mod repeats;
 mod sharing;
 

@@ -89,3 +89,19 @@ async fn connection_is_left_if_nothing_arrives_while_a_request_waits_in_vain() {
     drop(send("/", Options::default()).await.unwrap());
     assert_eq!(server.connections(), 3);
 }
+
+#[tokio::test]
+async fn no_stream_waits_for_the_unread_responses_of_its_own_app() {
+    let (server, client) = (server().await, client());
+    let send = || client.send(&App("app"), request(&server, "/"), Options::default());
+
+    let mut unread = Vec::new();
+    for count in [30, 230] {
+        while unread.len() < count {
+            unread.push(send().await.unwrap());
+        }
+        let body = send().await.unwrap().into_body().collect().await.unwrap();
+        assert_eq!(body.to_bytes().len(), 8 << 20);
+    }
+    assert_eq!(server.connections(), 3);
+}

@@ -191,6 +191,12 @@ impl Bucket {
         jetstream::purge(connection, &self.stream(), &self.meta(object), before).await
     }
 
+    /// The number of chunks of one write that the stream has.
+    pub(super) async fn count_chunks(&self, connection: &Connection, nuid: &str) -> Result<u64, Failure> {
+        let info = jetstream::subjects(connection, &self.stream(), &self.chunks(nuid), 0).await?;
+        Ok(info.state.subjects.values().sum())
+    }
+
     /// Removes the chunks of one write.
     pub(super) async fn purge(&self, connection: &Connection, nuid: &str) -> Result<(), Failure> {
         jetstream::purge(connection, &self.stream(), &self.chunks(nuid), None).await

@@ -175,9 +175,8 @@ impl Reader {
     async fn chunk(&self, sequence: u64) -> Result<Chunk, BlobError> {
         let (bucket, nuid) = (&self.bucket, &self.nuid);
         let until = self.store.link.deadline();
-        let asked = self.store.with(until, async move |connection: Connection| {
-            bucket.chunk(&connection, nuid, sequence).await
-        });
+        let read = |(connection, ())| async move { bucket.chunk(&connection, nuid, sequence).await };
+        let asked = self.store.link.read(until, read);
         asked.await?.ok_or_else(|| {
             let text = "the object was replaced or deleted during the read: read it again";
             BlobError::Unavailable(text.to_owned())

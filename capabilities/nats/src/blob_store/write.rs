@@ -183,12 +183,19 @@ impl Upload {
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         for _ in 0..TRIES_MAX {
             let (bucket, object, meta) = (&self.bucket, &self.object, meta.clone());
-            let last = self
-                .store
-                .with(until, async move |connection: Connection| {
-                    bucket.last(&connection, object).await
-                })
-                .await?;
+            let nuid = &self.nuid;
+            let read = |(connection, ()): (Connection, ())| async move {
+                tokio::try_join!(
+                    bucket.last(&connection, object),
+                    bucket.count_chunks(&connection, nuid)
+                )
+            };
+            let (last, chunks) = self.store.link.read(until, read).await?;
+            if chunks < self.chunks {
+                // The container was deleted and created again, which has removed the earlier chunks.
+                return Err(BlobError::NoSuchContainer);
+            }
+
             // From here on the metadata may be stored, even if the answer is lost or the caller leaves. A sweep then
             // finds out whether the chunks are in use.
             self.is_garbage = false;

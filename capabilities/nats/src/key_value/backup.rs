@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::Instant;
-use weft_capabilities::key_value::expiry::{TTL_MAX, millis};
+use weft_capabilities::key_value::expiry::{TTL_MAX, TimedValue, millis};
 use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError};
 
+use super::NatsKeyValue;
 use super::expiry::Due;
-use super::{BATCH_AT_ONCE, NatsKeyValue};
-use crate::jetstream::{self, hash};
+use super::stream::{Stream, value_of};
+use crate::jetstream::{self, Stored, hash};
+use crate::link::Connection;
 
 /// The namespace of the notes in a backup. No app can have it.
 pub const NOTES_NAMESPACE: &str = "~notes";
@@ -33,7 +33,7 @@ pub enum BackupFile {
 
 /// The time that a key has left.
 #[derive(Clone, Copy)]
-enum TimeLeft {
+pub(super) enum TimeLeft {
     Unlimited,
     Own(Duration),
     /// The rest of the bucket's TTL, and that whole TTL.
@@ -43,7 +43,7 @@ enum TimeLeft {
 }
 
 impl TimeLeft {
-    fn limit(self) -> Option<Duration> {
+    pub(super) fn limit(self) -> Option<Duration> {
         match self {
             Self::Unlimited => None,
             Self::Own(left) | Self::OfBucket(left, _) | Self::Restored(left) => Some(left),
@@ -140,56 +140,68 @@ impl NatsKeyValue {
         }
     }
 
-    /// The times that a copy compares with those in the backup. `subjects` are the subjects of `keys`.
-    pub(super) async fn time_left_for(
+    /// Writes the notes of a backup. In a restore, gives `values` the times that are compared with those in the backup.
+    pub(super) async fn note_times(
         &self,
-        backup: &BackupFile,
         bucket: &Bucket,
         keys: &[String],
-        subjects: Vec<String>,
-    ) -> Result<Vec<Option<Duration>>, KeyValueError> {
-        // Each key has its own deadline, because a copy from another region takes many round trips.
-        let times: Vec<_> = stream::iter(subjects)
-            .map(|subject| async move { self.time_left_of(self.link.deadline(), &subject).await })
-            .buffered(BATCH_AT_ONCE)
-            .try_collect()
-            .await?;
-        match backup {
-            BackupFile::Written(file) => {
-                write_notes(&**file, bucket, keys, &times).await?;
-                Ok(times.into_iter().map(TimeLeft::limit).collect())
-            }
-            BackupFile::Restored(file) => {
-                let noted = times.into_iter().zip(read_notes(&**file, bucket, keys).await?);
-                Ok(noted.map(|(time, noted)| time.compared_with(noted)).collect())
+        times: &[TimeLeft],
+        values: &mut [TimedValue],
+    ) -> Result<(), KeyValueError> {
+        match &self.backup {
+            None => {}
+            Some(BackupFile::Written(file)) => write_notes(&**file, bucket, keys, times).await?,
+            Some(BackupFile::Restored(file)) => {
+                let noted = times.iter().zip(read_notes(&**file, bucket, keys).await?);
+                for (timed, (time, noted)) in values.iter_mut().zip(noted) {
+                    let compared = time.compared_with(noted);
+                    if compared != time.limit() {
+                        *timed = TimedValue::new(timed.value.take(), compared);
+                    }
+                }
             }
         }
+        Ok(())
     }
 
-    async fn time_left_of(&self, until: Instant, subject: &str) -> Result<TimeLeft, KeyValueError> {
-        let asked = async {
-            let (connection, stream) = self.link.connection().await?;
+    /// The value of a subject with its time. The TTL of the bucket counts only in a backup or a restore.
+    pub(super) async fn read_timed(&self, subject: &str) -> Result<(Option<Bytes>, TimeLeft), KeyValueError> {
+        // Each key has its own deadline, because a copy from another region takes many round trips.
+        let until = self.link.deadline();
+        if self.backup.is_none() {
+            let last = self.last(until, subject).await?;
+            let time = last
+                .due
+                .map_or(TimeLeft::Unlimited, |due| TimeLeft::Own(due.left()));
+            return Ok((last.value, time));
+        }
+
+        // Only this reply says when the message was stored.
+        let read = |(connection, stream): (Connection, Arc<Stream>)| async move {
             let question = serde_json::json!({ "last_by_subj": subject });
-            let Some(last) = jetstream::stored(&connection, stream.name(), &question).await? else {
-                return Ok(TimeLeft::Unlimited);
-            };
-            if let Some(own) = Due::find(&last.headers, Due::HEADER) {
-                return Ok(TimeLeft::Own(own.left()));
-            }
-            if let Some(restored) = Due::find(&last.headers, Due::RESTORED_HEADER) {
-                return Ok(TimeLeft::Restored(restored.left()));
-            }
-            let written = last.time.parse::<jiff::Timestamp>().ok();
-            Ok(stream
-                .ttl
-                .zip(written)
-                .map_or(TimeLeft::Unlimited, |(ttl, written)| {
-                    let due = Due::at(millis(ttl).saturating_add_signed(written.as_millisecond()));
-                    TimeLeft::OfBucket(due.left().min(ttl), ttl)
-                }))
+            let last = jetstream::stored(&connection, stream.name(), &question).await?;
+            let timed = last.map(|last| (value_of(&last), time_left_of(&last, stream.ttl)));
+            Ok(timed.unwrap_or((None, TimeLeft::Unlimited)))
         };
-        Ok(self.link.within(until, asked).await?)
+        Ok(self.link.read(until, read).await?)
     }
+}
+
+fn time_left_of(message: &Stored, bucket_ttl: Option<Duration>) -> TimeLeft {
+    if let Some(own) = Due::find(&message.headers, Due::HEADER) {
+        return TimeLeft::Own(own.left());
+    }
+    if let Some(restored) = Due::find(&message.headers, Due::RESTORED_HEADER) {
+        return TimeLeft::Restored(restored.left());
+    }
+
+    let written = message.time.parse::<jiff::Timestamp>().ok();
+    bucket_ttl
+        .zip(written)
+        .map_or(TimeLeft::Unlimited, |(ttl, written)| {
+            let due = Due::at(millis(ttl).saturating_add_signed(written.as_millisecond()));
+            TimeLeft::OfBucket(due.left().min(ttl), ttl)
+        })
 }
 
 #[cfg(test)]

@@ -7,9 +7,10 @@
 use std::time::{Duration, SystemTime};
 
 use async_nats::HeaderMap;
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use weft_capabilities::key_value::BatchBytes;
-use weft_capabilities::key_value::expiry::millis;
+use weft_capabilities::key_value::expiry::{TimedValue, millis};
 use weft_capabilities::{Bucket, KeyUpdate, KeyValueError, Updated};
 
 use super::name::Names;
@@ -116,13 +117,38 @@ impl NatsKeyValue {
             .iter()
             .map(|key| names.subject(bucket, key))
             .collect::<Result<_, _>>()?;
-        if let Some(backup) = &self.backup {
-            return self.time_left_for(backup, bucket, keys, subjects).await;
-        }
         stream::iter(subjects)
             .map(|subject| async move { Ok(self.last(until, &subject).await?.due.map(Due::left)) })
             .buffered(BATCH_AT_ONCE)
             .try_collect()
             .await
+    }
+
+    /// Takes each value and its time from one message.
+    pub(super) async fn get_with_time_left(
+        &self,
+        bucket: &Bucket,
+        keys: &[String],
+    ) -> Result<Vec<TimedValue>, KeyValueError> {
+        let (mut bytes, names) = (BatchBytes::of_keys(keys.len())?, Names::of(&self.prefix, bucket)?);
+        let subjects: Vec<_> = keys
+            .iter()
+            .map(|key| names.subject(bucket, key))
+            .collect::<Result<_, _>>()?;
+
+        let mut found = stream::iter(subjects)
+            .map(|subject| async move { self.read_timed(&subject).await })
+            .buffered(BATCH_AT_ONCE);
+        let (mut values, mut times) = (Vec::new(), Vec::new());
+        while let Some((value, time)) = found.try_next().await? {
+            if keys.len() > 1 {
+                bytes.add(value.as_ref().map_or(0, Bytes::len))?;
+            }
+            values.push(TimedValue::new(value, time.limit()));
+            times.push(time);
+        }
+
+        self.note_times(bucket, keys, &times, &mut values).await?;
+        Ok(values)
     }
 }

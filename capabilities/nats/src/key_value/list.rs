@@ -5,24 +5,23 @@
 //! find the markers. It does so if the user may not have such a consumer, and for many small values, where that is faster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::Instant;
 use weft_capabilities::key_value::PAGE_LEN_MAX;
 use weft_capabilities::{Bucket, KeyValueError, Page};
 
 use super::name::Names;
-use super::stream::has_value;
+use super::stream::{Stream, has_value};
 use super::{BATCH_AT_ONCE, NatsKeyValue};
 use crate::error::RequestError;
 use crate::jetstream::{self, Failure, StreamInfo};
+use crate::link::Connection;
 use crate::listing::Listing;
 use crate::subjects::Subjects;
 use crate::walk::{PULL_LEN, Walk, is_unusable};
 
-/// One step of a walk creates a consumer, pulls from it, and asks whether there is more.
-const REQUESTS_PER_STEP: u32 = 3;
 /// The average size up to which reading the values of one page is cheaper than a message for each key of a large stream.
 const SMALL_VALUE_BYTES: u64 = 4 << 10;
 
@@ -94,26 +93,31 @@ impl NatsKeyValue {
         self.list_subjects(bucket, &names, cursor, limit).await
     }
 
-    async fn within<T>(&self, request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        self.link.within(self.link.deadline(), request).await
+    /// The stream as it is now, and whether its replies may cross a leaf node's link.
+    pub(super) async fn stream_info(&self) -> Result<(StreamInfo, bool), Failure> {
+        let read = |(connection, stream): (Connection, Arc<Stream>)| async move {
+            let info = jetstream::info(&connection, stream.name()).await?;
+            Ok((info, connection.may_cross_leaf_link()))
+        };
+        self.link.read(self.link.deadline(), read).await
+    }
+
+    pub(super) async fn stream(&self) -> Result<Arc<Stream>, Failure> {
+        let connected = async { Ok(self.link.connection().await?.1) };
+        self.link.within(self.link.deadline(), connected).await
     }
 
     /// Finds the candidates with a consumer. Returns `false` instead if listing the subjects is faster.
     async fn consume_headers(&self, names: &Names, candidates: &mut Candidates<'_>) -> Result<bool, Failure> {
-        let (connection, stream) = self.within(async { Ok(self.link.connection().await?) }).await?;
-        let StreamInfo { state, .. } = self.within(jetstream::info(&connection, stream.name())).await?;
+        let (StreamInfo { config, state, .. }, may_cross_leaf_link) = self.stream_info().await?;
         let has_many_small_values =
             state.messages > PULL_LEN as u64 && state.bytes / state.messages <= SMALL_VALUE_BYTES;
-        if has_many_small_values && !connection.may_cross_leaf_link() {
+        if has_many_small_values && !may_cross_leaf_link {
             return Ok(false);
         }
-        let mut walk = Walk::new(stream.name(), &names.filter(), state.last_seq);
-        let step_time = self.link.deadline().duration_since(Instant::now()) * REQUESTS_PER_STEP;
-        while let Some(messages) = self
-            .link
-            .within(Instant::now() + step_time, walk.next(&connection))
-            .await?
-        {
+
+        let mut walk = Walk::new(&config.name, &names.filter(), state.last_seq);
+        while let Some(messages) = walk.next_on(&self.link).await? {
             for message in messages {
                 if let Some(key) = names.key(&message.subject) {
                     candidates.put(key, message.headers.as_ref().is_none_or(has_value));
@@ -133,9 +137,9 @@ impl NatsKeyValue {
         let (mut listing, until) = (Listing::new(cursor, limit), self.link.deadline());
         let filter = names.filter();
         let permit = self.in_flight.admit(filter.len(), until).await?;
-        let (connection, stream) = self.within(async { Ok(self.link.connection().await?) }).await?;
+        let stream = self.stream().await?;
         let mut subjects = Subjects::new(stream.name(), &filter);
-        while let Some(section) = self.within(subjects.next(&connection)).await? {
+        while let Some(section) = subjects.next_on(&self.link).await? {
             listing.extend(section.iter().filter_map(|subject| names.key(subject)));
         }
         drop(permit);

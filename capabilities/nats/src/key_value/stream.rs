@@ -25,9 +25,10 @@ use super::expiry::Due;
 use super::name::gone;
 use crate::connect::OlderHosts;
 use crate::error::{Reason, RequestError};
-use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Storage, StreamInfo, code, nanos};
+use crate::jetstream::{self, API, EXPECTED, Failure, Refusal, Stored, StreamInfo, code, nanos};
 use crate::lattice::catalog;
 use crate::link::Connection;
+use crate::settings::StreamLimits;
 use crate::walk::is_unusable;
 
 /// The headers by which other clients mark a message that is not a value.
@@ -121,17 +122,13 @@ pub(super) async fn settings(connection: &Connection, name: &str) -> Result<Opti
         Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => return Ok(None),
         info => info?,
     };
-    let is_in_memory = config.storage == Storage::Memory.name();
+    let limits = StreamLimits::of(&config);
     Ok(Some(BucketOptions {
         name: name.to_owned(),
-        replicas: config.num_replicas,
-        storage: if is_in_memory {
-            Storage::Memory
-        } else {
-            Storage::File
-        },
-        ttl: (config.max_age > 0).then(|| Duration::from_nanos(config.max_age)),
-        bytes_max: u64::try_from(config.max_bytes).ok().filter(|bytes| *bytes > 0),
+        replicas: limits.replicas,
+        storage: limits.storage,
+        ttl: limits.age_max,
+        bytes_max: limits.bytes_max,
         app: config.metadata.remove(TTL_OF),
     }))
 }
@@ -345,6 +342,11 @@ impl Stream {
         *self.known.lock()
     }
 
+    /// Whether each delete leaves a marker.
+    pub(super) fn has_markers(&self) -> bool {
+        self.known.lock().markers == Markers::On
+    }
+
     /// Whether the stream may contain markers that a host or the server has written.
     pub(super) fn may_have_markers(&self) -> bool {
         self.known.lock().can_expire
@@ -408,14 +410,10 @@ impl Stream {
         let Some(message) = jetstream::stored(connection, &self.name, &question).await? else {
             return Ok(Last::default());
         };
-        let is_marker = message.headers.lines().any(|line| {
-            let (name, value) = line.split_once(':').unwrap_or_default();
-            is_marker(name, value.trim())
-        });
         Ok(Last {
             due: Due::find(&message.headers, Due::HEADER),
             sequence: message.sequence,
-            value: (!is_marker).then_some(message.payload),
+            value: value_of(&message),
         })
     }
 
@@ -561,6 +559,15 @@ fn marker(ttl: Option<Duration>) -> HeaderMap {
 /// Whether a message is from the stream `name`, and not from a mirror.
 fn is_of(headers: &HeaderMap, name: &str) -> bool {
     headers.get(GIVEN_BY).is_some_and(|by| by.as_str() == name)
+}
+
+/// The payload of a message, unless the message is a marker.
+pub(super) fn value_of(message: &Stored) -> Option<Bytes> {
+    let is_marker = message.headers.lines().any(|line| {
+        let (name, value) = line.split_once(':').unwrap_or_default();
+        is_marker(name, value.trim())
+    });
+    (!is_marker).then(|| message.payload.clone())
 }
 
 /// Whether a message with these headers is a value.

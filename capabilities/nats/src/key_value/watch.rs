@@ -13,6 +13,7 @@ use async_nats::Message;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use weft_capabilities::key_value::watch::{Settle, Watcher, changes};
 use weft_capabilities::{Bucket, Change, Changes, KeyValueError, Watch};
@@ -38,6 +39,8 @@ const DELIVERIES_MAX: u32 = 8;
 const ACK_WAIT: Duration = Duration::from_secs(30);
 /// The pause before a tombstone's key is checked again, because the key's deletion may still be in progress.
 const GONE_PAUSE: Duration = Duration::from_millis(100);
+/// How long a change may have waited on this host without a check for a later change, which costs one read.
+const FRESH_FOR: Duration = Duration::from_millis(50);
 
 impl NatsKeyValue {
     pub(super) async fn watch(&self, bucket: &Bucket, watch: Watch) -> Result<Changes, KeyValueError> {
@@ -143,6 +146,9 @@ impl WatchMember {
             ack,
             unsettled: self.unsettled.clone(),
             is_settled: false,
+            link: self.link.clone(),
+            subject: message.subject.to_string(),
+            arrived: Instant::now(),
         };
         let named = self.names.read(&message.subject);
         let is_watched = |key: &str| key.starts_with(&self.watch.prefix);
@@ -159,6 +165,7 @@ impl WatchMember {
             Some(Named::Tombstone(key, subject)) if is_watched(&key) => {
                 let last = async { stream.last(connection, &subject).await };
                 let last = self.link.within(self.link.deadline(), last).await;
+                delivery.subject = subject;
                 match last {
                     Ok(last) if last.sequence == 0 => (key, None),
                     // The key was set again, and that write has its own notification.
@@ -201,6 +208,10 @@ struct PendingDelivery {
     unsettled: UnsettledDeliveries,
     /// Whether it was acknowledged or refused.
     is_settled: bool,
+    link: Arc<Link<Arc<Stream>>>,
+    /// The subject of the key.
+    subject: String,
+    arrived: Instant,
 }
 
 impl PendingDelivery {
@@ -236,6 +247,26 @@ impl Drop for PendingDelivery {
 impl Settle for PendingDelivery {
     fn is_retried_on_failure(&self) -> bool {
         self.ack.delivered.attempt < DELIVERIES_MAX
+    }
+
+    /// The server forgets a pending change when its key is written again, and gives the later change to any member.
+    fn is_outdated(&self) -> BoxFuture<'_, bool> {
+        async move {
+            let Delivered {
+                attempt, sequence, ..
+            } = self.ack.delivered;
+            if attempt == 1 && self.arrived.elapsed() < FRESH_FOR {
+                return false;
+            }
+
+            let read = |(connection, stream): (Connection, Arc<Stream>)| async move {
+                stream.last(&connection, &self.subject).await
+            };
+            // A change is delivered at least once, so it is not skipped in doubt.
+            let last = self.link.read(self.link.deadline(), read).await;
+            last.is_ok_and(|last| last.sequence > sequence)
+        }
+        .boxed()
     }
 
     fn ack(mut self: Box<Self>) -> BoxFuture<'static, Result<(), KeyValueError>> {

@@ -22,7 +22,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a read has no reply until it is sent again.
 const SILENCE: Duration = Duration::from_secs(1);
 /// The requests of the API that have the same effect if they arrive twice.
-const REPEATABLE: [&str; 6] = [
+const REPEATABLE: [&str; 7] = [
+    "INFO",
     "STREAM.INFO",
     "STREAM.LIST",
     "STREAM.NAMES",
@@ -56,7 +57,7 @@ async fn request_patiently(
     payload: Bytes,
 ) -> Reply {
     let (until, verb) = (
-        Instant::now() + ELECTION_WAIT,
+        Instant::now() + ELECTION_WAIT.max(connection.timeout()),
         subject.strip_prefix(API).and_then(|rest| rest.strip_prefix('.')),
     );
     let is_one_of =
@@ -64,18 +65,19 @@ async fn request_patiently(
     if is_one_of(&REPEATABLE) {
         return read(connection, subject, payload, until).await;
     }
+    let mut reply_wait = connection.timeout();
     if is_one_of(&OF_METADATA) {
+        // A new stream answers when it has elected its own leader, which takes that long while a server is down.
+        reply_wait += ELECTION_WAIT;
         // The same leader answers this question, so the change is sent when that leader exists.
         lacks_stream(connection, "weft-none", until).await?;
     }
     loop {
         let sent = timeout(
-            connection.timeout(),
+            reply_wait,
             connection.request(subject.clone(), headers.clone(), payload.clone()),
         );
-        let reply = sent
-            .await
-            .unwrap_or(Err(RequestError::Late(connection.timeout())));
+        let reply = sent.await.unwrap_or(Err(RequestError::Late(reply_wait)));
         if !has_not_started(&reply) {
             return reply;
         }

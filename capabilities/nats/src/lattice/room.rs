@@ -94,7 +94,7 @@ fn lacks_room(refusal: &Refusal) -> bool {
         || refusal.err_code == code::NO_PEERS && refusal.description.contains("insufficient storage")
 }
 
-async fn delete(connection: &Connection, name: &str) -> Result<(), Failure> {
+pub(super) async fn delete(connection: &Connection, name: &str) -> Result<(), Failure> {
     match jetstream::ask::<Done>(connection, &format!("STREAM.DELETE.{name}"), &json!({})).await {
         Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_NOT_FOUND => Ok(()),
         deleted => deleted.map(drop),

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
 use tokio::time::sleep;
+use weft_capabilities::Usage;
 
 use super::{LatticeServers, catalog};
 use crate::jetstream::{self, Failure, Replica, StreamInfo, nanos};
@@ -25,6 +26,8 @@ const LAG_MAX: u64 = 100;
 pub struct Survey {
     /// The NATS cluster that has the streams. A single server has none.
     pub cluster: Option<String>,
+    /// The bytes of all stores on one server, and the limit of their account.
+    pub usage: Option<Usage>,
     /// Whether the last attempt has succeeded. Otherwise, the other fields are older.
     is_current: bool,
     catalog: String,
@@ -84,6 +87,7 @@ impl Survey {
         };
         let mut next = Self {
             cluster: self.cluster.clone(),
+            usage: None,
             is_current: true,
             catalog,
             streams: BTreeMap::new(),
@@ -143,7 +147,7 @@ pub(super) fn belongs_to(stream: &str, prefix: &str) -> bool {
 pub(super) struct Listed {
     pub(super) streams: Vec<StreamInfo>,
     /// The names of the streams whose leader has not answered.
-    missing: Vec<String>,
+    pub(super) missing: Vec<String>,
 }
 
 pub(super) async fn list(connection: &Connection) -> Result<Listed, Failure> {
@@ -174,6 +178,27 @@ pub(super) async fn list(connection: &Connection) -> Result<Listed, Failure> {
     }
 }
 
+/// JetStream counts the bytes of all `replicas` towards the limit of an account.
+async fn usage_of_account(connection: &Connection, replicas: usize) -> Result<Usage, Failure> {
+    #[derive(Deserialize)]
+    struct Account {
+        storage: u64,
+        limits: Limits,
+    }
+    #[derive(Deserialize)]
+    struct Limits {
+        max_storage: i64,
+    }
+
+    let account: Account = jetstream::ask(connection, "INFO", &serde_json::json!({})).await?;
+    let limit = u64::try_from(account.limits.max_storage).ok();
+    let of_one_server = |bytes: u64| bytes / replicas.max(1) as u64;
+    Ok(Usage {
+        bytes: of_one_server(account.storage),
+        bytes_max: limit.filter(|bytes| *bytes > 0).map(of_one_server),
+    })
+}
+
 impl LatticeServers {
     /// Runs until it is dropped. The health checks of the providers report why a survey fails.
     pub(super) async fn run_surveys(self: Arc<Self>) {
@@ -184,11 +209,17 @@ impl LatticeServers {
                     let pause = INTERVAL_PER_STREAM
                         .saturating_mul(listed.streams.len().try_into().unwrap_or(u32::MAX));
                     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-                    let next = self.survey().unwrap_or_default().followed_by(
+                    let mut next = self.survey().unwrap_or_default().followed_by(
                         listed,
                         catalog::stream(&connection),
                         now,
                     );
+                    let replicas = next
+                        .streams
+                        .get(&next.catalog)
+                        .map_or(1, |catalog| catalog.replicas);
+                    next.usage = usage_of_account(&connection, replicas).await.ok();
+
                     *self.survey.lock() = Some(Arc::new(next));
                     sleep(pause.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
                 }

@@ -187,7 +187,11 @@ impl JetStreamMessaging {
                 "no JetStream stream stores `{}`: add it to the provider's subjects",
                 message.subject
             )),
-            Failure::Refused(refusal) if refusal.err_code == code::STORE_FAILED => MessagingError::Overloaded,
+            Failure::Refused(refusal)
+                if refusal.err_code == code::STORE_FAILED || code::is_full(refusal.err_code) =>
+            {
+                MessagingError::Overloaded
+            }
             failure => wire::error(failure, &message.subject),
         })
     }

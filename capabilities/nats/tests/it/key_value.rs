@@ -519,8 +519,12 @@ async fn backup_tells_the_ttl_of_a_bucket_from_the_ttl_of_a_key() {
         ttl,
     };
     let copy = async |from: &dyn KeyValue, to: &dyn KeyValue| {
-        for (key, left) in keys.iter().zip(from.time_left(&bucket, &keys).await.unwrap()) {
-            to.update(&bucket, key, set(left.unwrap())).await.unwrap();
+        for (key, timed) in keys
+            .iter()
+            .zip(from.get_with_time_left(&bucket, &keys).await.unwrap())
+        {
+            let left = timed.expires.unwrap() - tokio::time::Instant::now();
+            to.update(&bucket, key, set(left)).await.unwrap();
         }
     };
     let first = open("0");

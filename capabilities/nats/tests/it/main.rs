@@ -4,6 +4,7 @@
 mod accounts;
 mod blob_store;
 mod deletes;
+mod health;
 mod key_value;
 mod leaf;
 mod login;

@@ -60,6 +60,7 @@ async fn copies_tables_between_databases() {
 
 mod addresses;
 mod faults;
+mod health;
 mod pooler;
 mod replication;
 mod round_trips;

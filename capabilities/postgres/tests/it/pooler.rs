@@ -39,7 +39,8 @@ async fn connection_of_a_cancel_request_is_left_open_for_the_server_to_close() {
         Postgres::start(),
         tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(),
     );
-    let database = open(&server.url_at(listener.local_addr().unwrap().port()));
+    let url = server.url_at(listener.local_addr().unwrap().port());
+    let database = open(&format!("{url}?sslmode=disable"));
     let relay = async {
         let mut sessions = tokio::task::JoinSet::new();
         loop {

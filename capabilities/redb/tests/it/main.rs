@@ -211,3 +211,14 @@ async fn redb_store_on_a_full_disk_stays_readable_and_recovers() {
     let keys = store.list_keys(&bucket, None, 1_000).await.unwrap().keys;
     assert_eq!(keys, answered);
 }
+
+mod kernel {
+    use super::*;
+
+    #[tokio::test]
+    async fn full_disk_refuses_only_writes() {
+        if let Some(disk) = weft_servers::small_disk(16) {
+            conformance::full_key_value(&open(&disk.join("store")).unwrap()).await;
+        }
+    }
+}

@@ -3,6 +3,7 @@
 
 mod buckets;
 mod cluster;
+mod health;
 mod managed;
 mod sentinels;
 

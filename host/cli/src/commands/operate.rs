@@ -11,6 +11,7 @@ pub(crate) mod messages;
 pub(crate) mod policy;
 pub(crate) mod provider;
 pub(crate) mod quota;
+pub(crate) mod replicated;
 pub(crate) mod schedule;
 pub(crate) mod stores;
 pub(crate) mod token;

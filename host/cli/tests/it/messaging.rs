@@ -3,5 +3,6 @@
 mod former_subscriptions;
 mod messages;
 mod messages_across_hosts;
+mod order;
 mod watches;
 mod watches_across_hosts;

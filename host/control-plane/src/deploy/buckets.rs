@@ -1,8 +1,8 @@
-//! Checks before a deploy that the app's key-value providers on NATS get the buckets that they ask for.
+//! Checks before a deploy that the app's providers on NATS get the buckets and streams that they ask for.
 
 use futures::future::join_all;
 use weft_compose::{Manifest, ProviderRecord};
-use weft_providers::bucket::{Differences, compare, has_bucket};
+use weft_providers::bucket::{CHANGE_ON_SERVER, Differences, compare, has_bucket, has_streams};
 
 use super::schema::record;
 use super::{DeployError, Deployer};
@@ -24,11 +24,18 @@ impl Deployer {
                 provider.config.clone(),
             )
         });
-        let records: Vec<_> = records.filter(has_bucket).collect();
+        let records: Vec<_> = records.filter(has_streams).collect();
         let found = join_all(records.iter().map(|record| self.compare_bucket(record, desired))).await;
         let mut warnings = Vec::new();
         for (record, found) in records.iter().zip(found) {
-            let (name, Differences { dangerous, harmless }) = (&record.name, found.unwrap_or_default());
+            let (
+                name,
+                Differences {
+                    dangerous,
+                    weaker,
+                    harmless,
+                },
+            ) = (&record.name, found.unwrap_or_default());
             let deployed = desired.providers.get(name);
             let is_unchanged =
                 deployed.is_some_and(|deployed| has_bucket(deployed) && deployed.config == record.config);
@@ -47,7 +54,16 @@ impl Deployer {
                 }
                 warnings.push(message);
             }
-            warnings.extend(harmless.iter().map(|clause| format!("provider {name}: {clause}")));
+
+            let others = [weaker, harmless].concat();
+            if has_bucket(record) {
+                warnings.extend(others.iter().map(|clause| format!("provider {name}: {clause}")));
+            } else if !others.is_empty() {
+                warnings.push(format!(
+                    "provider {name}: {}. {CHANGE_ON_SERVER}",
+                    others.join(", and ")
+                ));
+            }
         }
         Ok(warnings)
     }

@@ -181,7 +181,24 @@ async fn prepare(
         _ => "is not replicated, because only one NATS server runs JetStream: it is lost with one disk",
     };
     let warning = |store: &LatticeStore<'_>| format!("the data of {} {weakness}", store.record.name);
-    Ok(unreplicated.map(warning).collect())
+    let mut warnings = Vec::from_iter(unreplicated.map(warning));
+
+    let shrinking = stores.iter().filter(|store| shrinks(store.record, desired));
+    for store in shrinking {
+        if catalog.bytes_of(&store.name).await > Some(reserved_bytes(store.record)) {
+            warnings.push(format!(
+                "provider {}: the stream has more than `maxMiB` of waiting messages, so its limit falls only to its present size, and \
+                 takes full effect when a host next opens the provider",
+                store.record.name
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Whether the provider reserves less than it does now.
+fn shrinks(record: &ProviderRecord, desired: &Desired) -> bool {
+    reserved_bytes(record) < deployed(record, desired).map_or(0, reserved_bytes)
 }
 
 /// Whether the provider reserves more than it does now.

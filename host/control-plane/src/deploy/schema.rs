@@ -198,7 +198,7 @@ impl Deployer {
         let backend = gate
             .ok_or("the provider is not open: see `weft get conditions`")?
             .backend();
-        Ok(migrate(&backend, request).await)
+        Ok(migrate(&backend, request, false).await)
     }
 
     /// Opens the database of `record` separately, runs the migrations, and closes it.
@@ -219,7 +219,7 @@ impl Deployer {
         let provider = self
             .open_in(record, desired, &self.clients.provider_folder)
             .await?;
-        let mut migrated = migrate(&provider.backend, request).await;
+        let mut migrated = migrate(&provider.backend, request, record.backend != SQLITE).await;
         provider.close().await;
         migrated.error = migrated.error.map(|error| redacted(error, &provider.secrets));
         Ok(migrated)
@@ -297,16 +297,32 @@ pub(super) fn record(name: ProviderName, backend: &str, config: BTreeMap<String,
     }
 }
 
-async fn migrate(backend: &Backend, request: &MigrateSchema) -> MigratedSchema {
+/// `may_be_shared` says whether other apps can use the database too.
+async fn migrate(backend: &Backend, request: &MigrateSchema, may_be_shared: bool) -> MigratedSchema {
     let mut done = MigratedSchema::default();
     done.error = match backend {
         Backend::Sql(database) => run_files(&**database, request, &mut done)
             .await
             .err()
-            .map(|error| error_chain(&error)),
+            .map(|error| {
+                error_chain(&if may_be_shared {
+                    allow_for_other_apps(error, request)
+                } else {
+                    error
+                })
+            }),
         _ => Some("the provider is not an SQL database".to_owned()),
     };
     done
+}
+
+/// Replaces an error that another app's history may have caused, on a server that several apps can share.
+fn allow_for_other_apps(error: MigrationError, request: &MigrateSchema) -> MigrationError {
+    match error {
+        MigrationError::Changed(name) if request.is_new => MigrationError::OtherHistory(name),
+        MigrationError::Read(SqlError::Denied { .. }) => MigrationError::ForeignHistory,
+        error => error,
+    }
 }
 
 async fn run_files(

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard};
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 use weft_capabilities::sql::replication::LAG_MAX;
 use weft_compose::deploy::revision::NewRevision;
@@ -86,9 +86,13 @@ impl Deployer {
         self.commit_deploy(prepared).await
     }
 
-    /// Holds back the start of a move in `app` until the result is dropped. Other deploys may run meanwhile.
-    async fn exclude_new_moves(&self, app: &AppName) -> Result<OwnedRwLockReadGuard<()>, DeployError> {
-        let locked = timeout(LOCK_WAIT, self.locks.get(app).read_owned()).await;
+    /// Holds back the start of a move in `app`, and the deletion of a store, until the result is dropped. Other deploys may run meanwhile.
+    async fn exclude_new_moves(&self, app: &AppName) -> Result<impl Send + use<>, DeployError> {
+        let both = futures::future::join(
+            self.locks.get(app).read_owned(),
+            self.store_users.clone().read_owned(),
+        );
+        let locked = timeout(LOCK_WAIT, both).await;
         locked.map_err(|_| {
             DeployError::refused(
                 "a move of this app's data is being prepared: try again when the move has started",

@@ -13,7 +13,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::check::{self, OtherActor};
 use super::regions::AppRegions;
-use super::{DeployError, DeployOptions, Deployer, routes, stores};
+use super::{DeployError, DeployOptions, Deployer, order, routes, stores};
 use crate::desired::Desired;
 
 impl Deployer {
@@ -27,6 +27,7 @@ impl Deployer {
     ) -> Result<(), DeployError> {
         let mut faults = Collector::new(manifest.file.clone());
         check_scope(manifest, desired, &mut faults);
+        order::check(manifest, desired, self.purpose, &mut faults);
 
         let mut elsewhere = HashMap::new();
         for link in manifest.actors.values().flat_map(|actor| actor.links.values()) {
@@ -137,6 +138,7 @@ impl Deployer {
         warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
         warnings.extend(stores::resized_caches(manifest, desired));
         if let Some(mesh) = &self.mesh {
+            warnings.extend(order::warnings(manifest));
             warnings.extend(
                 AppRegions {
                     homes: mesh.homes(),

@@ -125,7 +125,7 @@ impl Leader {
         let control = self.deployer.control();
         let mut recorded = logged(
             "read the groups of subscriptions",
-            groups::recorded(control).await,
+            events::recorded_groups(control).await,
         )?;
         for (key, group) in deployed {
             if recorded.remove(key).as_ref() != Some(group) {
@@ -337,7 +337,7 @@ impl Leader {
         let is_unchanged = || {
             let now = self.newest_records();
             now.is_some_and(|now| {
-                groups::subscriptions(&now).eq(groups::subscriptions(&progress.desired))
+                now.subscriptions().eq(progress.desired.subscriptions())
                     && groups::deployed(&now) == groups::deployed(&progress.desired)
             })
         };

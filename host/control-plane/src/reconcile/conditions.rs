@@ -156,6 +156,10 @@ impl LiveConditions {
                     .full_since()
                     .map(|since| disk_limit(name, desired).since(since)),
             );
+            if let Some(record) = desired.providers.get(name) {
+                conditions.extend(super::space::conditions(record, &guard.health));
+            }
+
             let faults = guard
                 .replication()
                 .into_iter()

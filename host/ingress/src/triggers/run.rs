@@ -47,7 +47,7 @@ const OPEN_MAX: Duration = Duration::from_secs(10);
 /// The pause before reopening a source that its backend closed. It prevents a busy loop if the backend closes every
 /// source immediately.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
-/// How long an event may wait for a slot, beyond the actor's own queue. Then it is returned to its backend, or lost.
+/// How long an event that its backend does not store may wait for a slot, beyond the actor's own queue. Then it is lost.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The first pause before another attempt to get a slot; it doubles.
 const SLOT_RETRY_MIN: Duration = Duration::from_millis(10);
@@ -96,6 +96,11 @@ pub(super) trait EventSource: Clone + Send + Sync + 'static {
         &self,
         context: &Arc<Context>,
     ) -> impl Future<Output = Result<Receiver<Self::Event>, String>> + Send;
+
+    /// Whether all events are handled one after the other.
+    fn is_ordered(&self) -> bool {
+        false
+    }
 
     /// Events with the same key are handled one after the other, in their order. Those with `None` are independent.
     fn order_key(event: &Self::Event) -> Option<&str>;
@@ -361,7 +366,15 @@ async fn run<S: EventSource>(
                 accepted.source.count_dropped(info, newly_dropped);
             }
         }
-        let has_room = accepted.has_room(context.handled_at_once(accepted.source.actor()));
+
+        let at_once = if accepted.source.is_ordered() {
+            1
+        } else {
+            context.handled_at_once(accepted.source.actor())
+        };
+        events.handle_at_once(at_once);
+        let has_room = accepted.has_room(at_once);
+
         let should_end = async {
             tokio::select! {
                 () = context.drain.cancelled() => {}
@@ -446,10 +459,18 @@ impl Context {
 }
 
 /// Repeats a call that got no slot, until it gets one or [`SLOT_WAIT_MAX`] is over.
+///
+/// An event that `is_stored` waits for as long as its trigger runs, because returning it to the backend would use an attempt.
 pub(super) async fn retry_until_admitted<T, F: Future<Output = Result<T, CallError>>>(
+    context: &Context,
+    removed: &watch::Receiver<Removed>,
+    is_stored: bool,
     call: impl Fn() -> F,
 ) -> Result<T, CallError> {
     let give_up = Instant::now() + SLOT_WAIT_MAX;
+    let is_running = || removed.borrow().is_none() && !context.drain.is_cancelled();
+    let may_wait = || Instant::now() < give_up || is_stored && is_running();
+
     let mut backoff = Backoff::new(SLOT_RETRY_MIN, SLOT_RETRY_MAX);
     loop {
         match call().await {
@@ -457,7 +478,7 @@ pub(super) async fn retry_until_admitted<T, F: Future<Output = Result<T, CallErr
                 kind: ErrorKind::Overloaded(_),
                 may_have_started: false,
                 ..
-            }) if Instant::now() < give_up => {
+            }) if may_wait() => {
                 tokio::time::sleep(backoff.next_pause()).await;
             }
             called => return called,

@@ -49,9 +49,16 @@ impl EventSource for SubscriptionSource {
     async fn open(&self, _: &Arc<Context>) -> Result<Subscription, String> {
         let Self { record, provider } = self;
         let scope = scope_of(&record.actor, record.shared);
-        let listen = Listen::to(&record.subject).in_group(&record.group);
+        let listen = Listen {
+            is_ordered: record.ordered,
+            ..Listen::to(&record.subject).in_group(&record.group)
+        };
         let subscribed = provider.subscribe(&scope, listen).await;
         subscribed.map_err(|error: MessagingError| weft_capabilities::error_chain(&error))
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.record.ordered
     }
 
     fn order_key(_: &Delivery) -> Option<&str> {

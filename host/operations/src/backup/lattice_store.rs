@@ -119,7 +119,7 @@ impl Backups {
             .open(admission, folder.path(), &file, true)
             .await
             .map_err(io::Error::other)?;
-        copy_and_close(source, file, apps).await?;
+        copy_and_close(source, file, apps, true).await?;
         let verified = spawn_blocking(move || {
             let data = folder.path().join(STAGED);
             files::verify(capability, &data)?;
@@ -144,7 +144,7 @@ impl Backups {
             .await
             .map_err(io::Error::other)?;
         apps.extend(apps_in_backup);
-        copy_and_close(file, target, apps).await
+        copy_and_close(file, target, apps, false).await
     }
 
     /// Replaces the data of the store. The work continues if the transfer is cancelled, because the store would stay closed.
@@ -287,13 +287,23 @@ async fn put(store: &LatticeStore<'_>, entry: CatalogEntry) -> io::Result<Catalo
 }
 
 /// Makes the data of `apps` and the shared data in `to` equal to the data in `from`.
-async fn copy_and_close(from: Backend, to: Backend, apps: BTreeSet<(String, String)>) -> io::Result<()> {
+async fn copy_and_close(
+    from: Backend,
+    to: Backend,
+    apps: BTreeSet<(String, String)>,
+    is_backup: bool,
+) -> io::Result<()> {
     let scopes: Vec<Scope> = apps.into_iter().map(Some).chain([None]).collect();
     let copied = match (&from, &to) {
         (Backend::KeyValue(from), Backend::KeyValue(to)) => {
             keys::copy_all(&**from, &**to, &scopes, &Copied::default())
                 .await
                 .map(drop)
+                .map_err(io::Error::other)
+        }
+        (Backend::BlobStore(from), Backend::BlobStore(to)) if is_backup => {
+            objects::back_up(&**from, &**to, &scopes)
+                .await
                 .map_err(io::Error::other)
         }
         (Backend::BlobStore(from), Backend::BlobStore(to)) => {

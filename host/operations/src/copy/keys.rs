@@ -12,8 +12,9 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, try_join};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
-use weft_capabilities::key_value::expiry::TTL_LIMIT;
+use weft_capabilities::key_value::expiry::{TTL_LIMIT, TimedValue};
 use weft_capabilities::key_value::{CANNOT_LIST_BUCKETS, Scan, Scanned, scan_buckets};
+use weft_capabilities::refusal::REFUSES_WRITES;
 use weft_capabilities::{Bucket, KeyUpdate, KeyValue, KeyValueError};
 use weft_providers::key_value::TrackedWrites;
 
@@ -371,27 +372,13 @@ async fn repair(
 
 /// Reads a batch of keys.
 async fn read(store: &dyn KeyValue, bucket: &Bucket, keys: &[String]) -> Result<Vec<Entry>, KeyValueError> {
-    // The TTLs are read first. A key that expired between the two reads would otherwise be copied without its TTL.
-    let ttls = match store.time_left(bucket, keys).await {
-        Err(error) if error.is_cannot_expire() => vec![None; keys.len()],
-        left => left?,
-    };
-    let now = Instant::now();
-    let values = match (store.get_many(bucket, keys).await, keys) {
-        (Err(KeyValueError::TooLarge { .. }), [key]) => vec![store.get(bucket, key).await?],
-        (values, _) => values?,
-    };
-    if (ttls.len(), values.len()) != (keys.len(), keys.len()) {
-        return Err(KeyValueError::Backend(
-            "the store did not answer for every key of a batch".into(),
-        ));
-    }
-    let entry = |((key, value), ttl): ((&String, _), Option<Duration>)| Entry {
+    let entry = |(key, TimedValue { value, expires }): (&String, _)| Entry {
         key: key.clone(),
         value,
-        expires: ttl.and_then(|ttl| now.checked_add(ttl)),
+        expires,
     };
-    Ok(keys.iter().zip(values).zip(ttls).map(entry).collect())
+    let values = store.get_with_time_left(bucket, keys).await?;
+    Ok(keys.iter().zip(values).map(entry).collect())
 }
 
 /// Writes or deletes a batch of keys, and returns them as the store should now have them.
@@ -490,10 +477,13 @@ fn of_write(bucket: &Bucket, key: &str, source: KeyValueError) -> CopyError {
     }
 }
 
-/// Whether the same write would fail again. Redis reports that it is full with the code `OOM`.
+/// Whether the same write would fail again. A server that is read-only may only be in a failover.
 fn is_permanent(error: &KeyValueError) -> bool {
     match error {
-        KeyValueError::Unavailable(why) => error.is_cannot_expire() || why.contains("OOM"),
+        KeyValueError::Unavailable(why) => {
+            error.is_cannot_expire()
+                || why.starts_with(REFUSES_WRITES) && !why.to_uppercase().contains("READONLY")
+        }
         KeyValueError::Overloaded | KeyValueError::Closed => false,
         _ => true,
     }

@@ -35,6 +35,9 @@ const STEADY_ROUND_MAX: Duration = Duration::from_secs(PAUSE_TIMEOUT.as_secs() /
 /// After this many such rounds, writes are paused if a round fits into a whole pause, in which no actor competes with it.
 const STEADY_ROUNDS_MAX: usize = 2;
 
+/// The most passes of a backup. It lacks an object only if that object was moved during each of them.
+const BACKUP_PASSES_MAX: usize = 5;
+
 /// Copying failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
@@ -58,12 +61,6 @@ pub enum CopyError {
     /// The new store has accepted an object, but does not return it as it was written.
     #[error("{0} is missing or has other content in the new backend after it was written")]
     Differs(String),
-    /// The old store has objects in a container that it does not know.
-    #[error(
-        "the container {0:?} has objects, but its marker has been deleted, perhaps by an expiry rule of the bucket: \
-         create the container again"
-    )]
-    Unmarked(String),
     /// The copy would have to delete an object that another program may have written.
     #[error(
         "the new backend has {0}, which the old store lacks, and with `layout: plain` it may belong to another program: \
@@ -167,13 +164,34 @@ pub async fn copy_all(
         if copy.sync_container(&container).await? {
             copy.delete_stale(&container).await?;
             copy.copy_objects(&container).await?;
-        } else if is_unmarked(from, &container).await? {
-            return Err(CopyError::Unmarked(container.to_string()));
-        } else if is_unmarked(to, &container).await? {
-            // Only a container with a marker can be deleted.
-            let marked = to.create_container(&container).await;
-            marked.map_err(|error| CopyError::of_container(&container, error))?;
-            copy.sync_container(&container).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Copies the containers of `scopes` into the empty store `to`, while actors use `from`.
+///
+/// An actor can move an object from a name that is not listed yet to a name that was listed before. Further passes therefore add
+/// the objects that `to` lacks, and no pass deletes anything.
+///
+/// # Errors
+/// [`CopyError`].
+pub async fn back_up(from: &dyn BlobStore, to: &dyn BlobStore, scopes: &[Scope]) -> Result<(), CopyError> {
+    let copy = Copy {
+        from,
+        to,
+        until: None,
+        copied: &Copied::default(),
+    };
+
+    for pass in 1..=BACKUP_PASSES_MAX {
+        let mut has_missed = false;
+        for container in containers(from, to, scopes).await? {
+            has_missed |= copy.add_objects(&container).await?;
+        }
+        // A move between two listings leaves no trace, so the first pass proves nothing.
+        if pass > 1 && !has_missed {
+            break;
         }
     }
     Ok(())
@@ -198,24 +216,6 @@ pub async fn delete_gone(
         copy.sync_container(container).await?;
     }
     Ok(())
-}
-
-/// Whether a store lists a container that it does not know.
-async fn is_unmarked(store: &dyn BlobStore, container: &Container) -> Result<bool, CopyError> {
-    let is_unknown = async || {
-        matches!(
-            store.container_info(container).await,
-            Err(BlobError::NoSuchContainer)
-        )
-    };
-    let is_listed = async || match store.containers(container.scope()).await {
-        Err(error) if cannot_list(&error) => Ok(false),
-        listed => Ok(listed
-            .map_err(|error| CopyError::of_container(container, error))?
-            .contains(container)),
-    };
-    // An actor may create the container between two of these calls.
-    Ok(is_unknown().await && is_listed().await? && is_unknown().await)
 }
 
 fn cannot_list(error: &BlobError) -> bool {
@@ -274,11 +274,6 @@ pub async fn first_in_use(
     to: &dyn BlobStore,
     scopes: &[Scope],
 ) -> Result<Option<Container>, CopyError> {
-    // A container that is listed, but not known, has objects without a marker.
-    let listed = match containers(to, to, scopes).await {
-        Err(CopyError::Store { source, .. }) if cannot_list(&source) => HashSet::new(),
-        listed => listed?,
-    };
     for container in containers(from, to, scopes).await? {
         let first = Listing {
             limit: 1,
@@ -287,7 +282,6 @@ pub async fn first_in_use(
         match to.list_objects(&container, first).await {
             Ok(page) if page.names.is_empty() => {}
             Ok(_) => return Ok(Some(container)),
-            Err(BlobError::NoSuchContainer) if listed.contains(&container) => return Ok(Some(container)),
             Err(BlobError::NoSuchContainer) => {}
             Err(error) => return Err(CopyError::of_container(&container, error)),
         }
@@ -328,6 +322,8 @@ enum ObjectAction {
     Copy,
     /// Copy it without comparing it first, because it has just been written.
     Overwrite,
+    /// Copy it if the new store lacks it.
+    Add,
     /// Only check whether the old store has it.
     CheckExists,
 }
@@ -396,6 +392,24 @@ impl Copy<'_> {
         }
     }
 
+    /// Writes the objects of a container that the new store lacks. Returns whether a listed object was gone before it was read.
+    async fn add_objects(&self, container: &Container) -> Result<bool, CopyError> {
+        match self.to.create_container(container).await {
+            Ok(()) | Err(BlobError::ContainerExists) => {}
+            Err(error) => return Err(CopyError::of_container(container, error)),
+        }
+
+        let (mut cursor, mut missed) = (None, 0);
+        loop {
+            let page = self.page(self.from, container, cursor).await?;
+            missed += self.process_objects(page.0, ObjectAction::Add).await?;
+            cursor = page.1;
+            if cursor.is_none() {
+                return Ok(missed > 0);
+            }
+        }
+    }
+
     /// Deletes the objects of a container that only the new store has.
     async fn delete_stale(&self, container: &Container) -> Result<(), CopyError> {
         let mut cursor = None;
@@ -431,9 +445,9 @@ impl Copy<'_> {
         }
     }
 
-    /// Copies or checks objects, and deletes from the new store any that the old store lacks. After a failure, it
-    /// starts no further objects and waits for the running operations.
-    async fn process_objects(&self, objects: Vec<Object>, action: ObjectAction) -> Result<(), CopyError> {
+    /// Copies or checks objects, and deletes from the new store any that the old store lacks. Returns the number of those objects.
+    /// After a failure, it starts no further objects and waits for the running operations.
+    async fn process_objects(&self, objects: Vec<Object>, action: ObjectAction) -> Result<usize, CopyError> {
         let (failure, stale) = (Mutex::new(None), Mutex::new(Vec::new()));
         let (failed, missing) = (&failure, &stale);
         let each = stream::iter(objects).for_each_concurrent(OBJECTS_AT_ONCE, |object| async move {
@@ -463,13 +477,17 @@ impl Copy<'_> {
             }
             self.copied.changed.fetch_add(some.len() as u64, Relaxed);
         }
-        Ok(())
+        Ok(stale.len())
     }
 
     /// Whether the old store has an object. Copies it if `action` says so.
     async fn sync_object(&self, object: &Object, action: ObjectAction) -> Result<bool, CopyError> {
         use BlobError as B;
         let failed = |error| CopyError::of_object(object, error);
+        if action == ObjectAction::Add && self.to.object_info(object).await.is_ok() {
+            return Ok(true);
+        }
+
         let old = match self.within(self.from.object_info(object)).await? {
             Ok(info) => info,
             Err(B::NoSuchObject | B::NoSuchContainer) => return Ok(false),

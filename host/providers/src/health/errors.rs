@@ -1,5 +1,7 @@
 //! Derives the health of a backend from its errors, and removes the details that guests must not see.
 
+use weft_capabilities::refusal::REFUSES_WRITES;
+use weft_capabilities::sql::state;
 use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError, error_chain};
 use weft_sqlite::DISK_FULL;
 
@@ -31,6 +33,16 @@ pub trait BackendError {
 
     /// Whether the error is an answer that actors expect, such as "no such object", and not a failure.
     fn is_expected(&self) -> bool {
+        false
+    }
+
+    /// Whether the database has rolled back a transaction because of its isolation level.
+    fn is_conflict(&self) -> bool {
+        false
+    }
+
+    /// Whether the backend answers, but is full or read-only.
+    fn refuses_writes(&self) -> bool {
         false
     }
 
@@ -91,8 +103,22 @@ impl StoreError for SqlError {
     }
 }
 
+/// The reason why Postgres has rolled back a transaction that could not be serialized.
+const CONFLICT: &str = "the transaction conflicts with another transaction, and was rolled back: repeat it, or set the provider's \
+    `isolation` to `read-committed`";
+
 /// The error text that guests get while a backend fails.
 pub(crate) const BACKEND_FAILED: &str = "the backend failed; the host's log has the reason";
+
+fn without_details(reason: &str) -> String {
+    let is_refusal = reason.starts_with(REFUSES_WRITES);
+    if is_refusal {
+        REFUSES_WRITES
+    } else {
+        BACKEND_FAILED
+    }
+    .to_owned()
+}
 
 impl BackendError for KeyValueError {
     fn backend_status(&self) -> BackendStatus {
@@ -101,6 +127,10 @@ impl BackendError for KeyValueError {
             Self::Unavailable(_) | Self::Backend(_) if !self.is_cannot_expire() => BackendStatus::Unavailable,
             _ => BackendStatus::Answers,
         }
+    }
+
+    fn refuses_writes(&self) -> bool {
+        self.is_full() || matches!(self, Self::Unavailable(reason) if reason.starts_with(REFUSES_WRITES))
     }
 
     fn reason(&self) -> String {
@@ -114,7 +144,9 @@ impl BackendError for KeyValueError {
 
     fn for_guest(self) -> Self {
         match self {
-            Self::Unavailable(_) if !self.is_cannot_expire() => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            Self::Unavailable(ref reason) if !self.is_cannot_expire() => {
+                Self::Unavailable(without_details(reason))
+            }
             other => other,
         }
     }
@@ -136,6 +168,10 @@ impl BackendError for BlobError {
         }
     }
 
+    fn refuses_writes(&self) -> bool {
+        self.is_full() || matches!(self, Self::Unavailable(reason) if reason.starts_with(REFUSES_WRITES))
+    }
+
     fn reason(&self) -> String {
         match self {
             Self::AccessDenied => "the server rejected the access key".to_owned(),
@@ -147,7 +183,7 @@ impl BackendError for BlobError {
 
     fn for_guest(self) -> Self {
         match self {
-            Self::Unavailable(_) => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            Self::Unavailable(reason) => Self::Unavailable(without_details(&reason)),
             other => other,
         }
     }
@@ -175,7 +211,7 @@ impl BackendError for MessagingError {
 
     fn for_guest(self) -> Self {
         match self {
-            Self::Unavailable(_) => Self::Unavailable(BACKEND_FAILED.to_owned()),
+            Self::Unavailable(reason) => Self::Unavailable(without_details(&reason)),
             other => other,
         }
     }
@@ -215,8 +251,17 @@ impl BackendError for SqlError {
         }
     }
 
+    fn is_conflict(&self) -> bool {
+        matches!(self, Self::Busy) && state::is_conflict()
+    }
+
+    fn refuses_writes(&self) -> bool {
+        matches!(self, Self::Unavailable { message } if message.starts_with(REFUSES_WRITES))
+    }
+
     fn reason(&self) -> String {
         match self {
+            _ if self.is_conflict() => CONFLICT.to_owned(),
             Self::Unavailable { message } => message.clone(),
             Self::Backend { source } => error_chain(&**source),
             other => other.to_string(),
@@ -226,7 +271,7 @@ impl BackendError for SqlError {
     fn for_guest(self) -> Self {
         match self {
             Self::Unavailable { message } if message != DISK_FULL => Self::Unavailable {
-                message: BACKEND_FAILED.to_owned(),
+                message: without_details(&message),
             },
             other => other,
         }

@@ -327,7 +327,13 @@ async fn send(
     let Some(link) = &route.allowed else {
         return Err(HttpError::HttpRequestDenied);
     };
-    let defaults = Options::default();
+    // The invocation's deadline and the link's `timeout` end the wait. A shorter default would cut these settings short.
+    let unlimited = std::time::Duration::from_secs(u32::MAX.into());
+    let defaults = Options {
+        first_byte_timeout: unlimited,
+        between_bytes_timeout: unlimited,
+        ..Options::default()
+    };
     let given = |of: fn(&RequestOptions) -> Option<std::time::Duration>| options.as_ref().and_then(of);
     let options = Options {
         connect_timeout: given(|o| o.connect_timeout).unwrap_or(defaults.connect_timeout),

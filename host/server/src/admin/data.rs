@@ -4,4 +4,5 @@ pub(super) mod backups;
 pub(super) mod jobs;
 pub(super) mod messages;
 pub(super) mod migrations;
+pub(super) mod replicated;
 pub(super) mod stores;

@@ -222,6 +222,7 @@ fn deployer(setup: &Setup<'_>, guests: &Guests, lattice: &LatticeIdentity, vault
             provider_folder: setup.data.providers(),
         },
     )
+    .for_purpose(setup.config.purpose)
 }
 
 /// The parts by which the reconciler decides which embedded stores it serves.

@@ -1,6 +1,6 @@
 //! One member of a group: its consumer, the messages that it pulls, and requests, which are not stored.
 //!
-//! A member pulls as many messages as it has room for. It forwards them one by one as its queue has room, and extends
+//! A member pulls as many messages as its subscriber can handle now. It forwards them one by one as its queue has room, and extends
 //! their timeouts meanwhile. So a group's messages go to members that have time for them.
 
 use std::sync::Arc;
@@ -44,6 +44,7 @@ pub(super) struct Group {
     pattern: String,
     pub(super) consumer: Arc<str>,
     is_alone: bool,
+    is_ordered: bool,
     /// The maximum number of messages that it has besides those in its queue.
     ahead: usize,
     unsettled: UnsettledDeliveries,
@@ -87,6 +88,7 @@ impl Group {
             pattern,
             consumer: consumer.into(),
             is_alone: listen.group.is_none(),
+            is_ordered: listen.is_ordered,
             ahead: listen.queue_len.clamp(1, AHEAD_MAX),
             unsettled: UnsettledDeliveries::default(),
         }
@@ -112,7 +114,8 @@ impl Group {
             "ack_wait": nanos(self.options.ack_wait),
             // The client counts the attempts, because the server does not support dead letters.
             "max_deliver": -1,
-            "max_ack_pending": UNSETTLED_MAX,
+            // The server applies this limit to all members together, and delivers a failed message again before the next one.
+            "max_ack_pending": if self.is_ordered { 1 } else { UNSETTLED_MAX },
             "inactive_threshold": nanos(if self.is_alone { ALONE_WAIT } else { self.options.age_max }),
         });
         if !self.is_alone {

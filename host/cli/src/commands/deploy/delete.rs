@@ -1,4 +1,4 @@
-//! `weft delete`: deletes an app, or forgets a host.
+//! `weft delete`: deletes an app or an unused store, or forgets a host.
 
 use std::path::Path;
 
@@ -47,6 +47,10 @@ enum What {
     ///
     /// Otherwise, `weft get hosts` lists the host for one day.
     Host(crate::commands::operate::cordon::HostNameArgs),
+    /// Delete a replicated store that no app uses, with all of its data.
+    ///
+    /// `weft get stores` lists the stores. An app that is deployed again, or rolled back to the store, starts without that data.
+    Store(crate::commands::operate::replicated::DeleteStore),
 }
 
 pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
@@ -57,6 +61,7 @@ pub(crate) fn run(delete: &Delete, output: Output) -> Result<(), Failure> {
             host,
         } => (name, *break_callers, host),
         What::Host(host) => return host.forget(output),
+        What::Store(store) => return store.run(output),
     };
     let name = files::app_of(name)?.map_or_else(|| name.clone(), |app| app.to_string());
     let client = host.client()?;

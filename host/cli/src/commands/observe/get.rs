@@ -20,7 +20,7 @@ use weft_compose::LinkTarget;
 use crate::args::show_bytes;
 use crate::client::admin::{Answer, HostArgs};
 use crate::commands::operate::provider::progress;
-use crate::commands::operate::{fault, jobs, policy};
+use crate::commands::operate::{fault, jobs, policy, replicated};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_json, print_stderr, print_verbatim};
 use crate::table::{
@@ -89,6 +89,9 @@ pub(crate) enum Kind {
     /// Providers (stores and message brokers), with their state and the actors that are linked to them.
     #[value(alias = "provider")]
     Providers,
+    /// Replicated stores on the NATS servers of the lattice, including those that no app uses any more.
+    #[value(alias = "store")]
+    Stores,
     /// Links: the target of each actor's imports, and whether it was changed at run time.
     #[value(alias = "link")]
     Links,
@@ -234,6 +237,9 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
             PROVIDERS,
             |list| list.providers,
         ),
+        Kind::Stores => lister.by_name(ops::LIST_REPLICATED_STORES, replicated::COLUMNS, |list| {
+            list.stores
+        }),
         Kind::Links => lister.by_name(ops::LIST_LINKS, LINKS, |list| list.links),
         Kind::Subscriptions => {
             lister.by_name(ops::LIST_SUBSCRIPTIONS, SUBSCRIPTIONS, |list| list.subscriptions)
@@ -531,6 +537,7 @@ const SUBSCRIPTIONS: &[Column<Subscription>] = &[
     ("GROUP", |one| text(&one.group)),
     ("SHARED", |one| one.shared.to_string()),
     ("SERVED", |one| one.served.to_string()),
+    ("ORDERED", |one| one.ordered.to_string()),
     ("REASON", |one| or_dash(one.reason.as_ref())),
 ];
 

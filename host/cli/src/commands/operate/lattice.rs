@@ -4,6 +4,7 @@
 //! team changes nothing on the servers. [`folder`] owns the layout, [`jwt`] the credentials, [`nats_conf`] the
 //! configuration of the servers, and [`running`] everything that concerns the running lattice.
 
+mod capacity;
 mod certificates;
 mod folder;
 mod jetstream;
@@ -16,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use self::capacity::Capacity;
 use self::folder::LatticeFolder;
 use self::nats_conf::Server;
 use self::running::RunningLattice;
@@ -62,6 +64,10 @@ pub(crate) enum Command {
         /// Region whose NATS servers run JetStream, for the providers on NATS without a `url`. By default, the region of the first server.
         #[arg(long, value_name = "REGION", value_parser = label)]
         jetstream: Option<String>,
+        /// Disk space that JetStream may use on each NATS server. The stores of apps may fill three quarters of it. Each disk must have
+        /// this much free space, because a full disk stops all stores.
+        #[arg(long, value_name = "SIZE", default_value = "20GiB")]
+        capacity: Capacity,
         /// Use the root key in this file instead of a new one, so that an existing lattice can still read its secrets.
         #[arg(long, value_name = "FILE")]
         root_key: Option<PathBuf>,
@@ -118,10 +124,12 @@ pub(crate) enum Command {
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
-    /// Turn JetStream on in a folder that does not have it, such as a folder of Weft 0.3.
-    #[command(after_help = "Example:\n  weft lattice jetstream prod --region eu\n\n\
+    /// Turn JetStream on in a folder that does not have it, or set the capacity of its servers.
+    #[command(
+        after_help = "Examples:\n  weft lattice jetstream prod --region eu\n  weft lattice jetstream prod --capacity 100GiB\n\n\
                       Providers on NATS without a `url` store their data there. The NATS servers must be restarted\n\
-                      afterwards, because they reject a reload of this change.")]
+                      afterwards, because they reject a reload of this change."
+    )]
     Jetstream {
         /// Folder of the lattice.
         #[arg(value_name = "DIR")]
@@ -129,6 +137,10 @@ pub(crate) enum Command {
         /// Region whose NATS servers run JetStream. By default, the region of the first server.
         #[arg(long, value_name = "NAME", value_parser = label)]
         region: Option<String>,
+        /// Disk space that JetStream may use on each NATS server. The stores of apps may fill three quarters of it. By default, the
+        /// capacity stays as it is.
+        #[arg(long, value_name = "SIZE")]
+        capacity: Option<Capacity>,
     },
     /// Issue new certificates for all NATS servers and hosts. Each certificate is valid for two years.
     Renew {
@@ -182,12 +194,14 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
             servers,
             hosts,
             jetstream,
+            capacity,
             root_key,
         } => LatticeFolder::create(
             &folder,
             name,
             servers,
             jetstream.as_deref(),
+            capacity,
             root_key.as_deref(),
             first_users(&hosts)?,
         )?,
@@ -229,8 +243,17 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
         Command::Remove { folder, name, .. } => {
             LatticeFolder::open(&folder)?.remove_server(&name, running_stores)?
         }
-        Command::Jetstream { folder, region } => {
-            LatticeFolder::open(&folder)?.enable_jetstream(region.as_deref())?
+        Command::Jetstream {
+            folder,
+            region,
+            capacity,
+        } => {
+            let mut folder = LatticeFolder::open(&folder)?;
+            if let Some(capacity) = capacity {
+                check_capacity(&folder, capacity)?;
+                folder.jetstream.capacity = Some(capacity);
+            }
+            folder.enable_jetstream(region.as_deref())?
         }
         Command::Renew { folder } => LatticeFolder::open(&folder)?.renew()?,
     };
@@ -292,6 +315,31 @@ fn revoke_tokens(folder: &LatticeFolder, output: Output) -> serde_json::Value {
         )),
     }
     json!(tokens.ok())
+}
+
+/// Refuses a capacity that is too small for the stores of the running lattice. More capacity is always safe.
+fn check_capacity(folder: &LatticeFolder, capacity: Capacity) -> Result<(), Failure> {
+    let grows = folder
+        .jetstream
+        .capacity
+        .is_some_and(|present| present <= capacity);
+    if grows || folder.jetstream.group.is_none() {
+        return Ok(());
+    }
+
+    match RunningLattice::new(folder).and_then(|lattice| lattice.replicated_stores()) {
+        Ok(stores) => capacity
+            .check_holds(&stores)
+            .map_err(|reason| Failure::text(Exit::Input, reason)),
+        Err(failure) => {
+            print_stderr(&format!(
+                "weft: warning: before you restart a server, check that its JetStream folder, and twice the `maxMiB` of all streams, \
+                 each fit into three quarters of the capacity. The lattice cannot be asked: {}",
+                failure.message
+            ));
+            Ok(())
+        }
+    }
 }
 
 fn running_stores(folder: &LatticeFolder, even_if_down: bool) -> Result<Vec<String>, Failure> {

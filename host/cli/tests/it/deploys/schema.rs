@@ -248,3 +248,33 @@ mod slow {
         }
     }
 }
+
+#[tokio::test]
+async fn history_in_postgres_survives_a_new_schema_and_a_second_app() {
+    let server = Postgres::start();
+    let backend = format!("postgres, config: {{ url: '{}' }}", server.url());
+    let app = AppFile::new(&manifest(&backend));
+    app.beside("1_init.sql", "CREATE TABLE t (n INTEGER)");
+    // The default search path begins with the schema that has the user's name.
+    app.beside("2_schema.sql", "CREATE SCHEMA AUTHORIZATION CURRENT_USER");
+    app.beside("3_row.sql", "INSERT INTO t VALUES (1)");
+    let host = Weft::app(&app, &[]);
+
+    host.cli(&["deploy", &app.arg()]).await;
+    assert_eq!(server.run("SELECT count(*) FROM public.t").trim(), "1");
+    assert_eq!(
+        server
+            .run("SELECT count(*) FROM pg_tables WHERE tablename = 'weft_migrations'")
+            .trim(),
+        "1"
+    );
+
+    let second = AppFile::new(&manifest(&backend).replace("name: books", "name: films"));
+    second.beside("1_init.sql", "CREATE TABLE films (n INTEGER)");
+    let refused = host.try_cli(&["deploy", &second.arg()]).await;
+    assert!(!refused.status.success());
+    assert_has(
+        &String::from_utf8_lossy(&refused.stderr),
+        "give this app a schema of its own",
+    );
+}

@@ -4,6 +4,7 @@ mod conduit;
 mod lattice_stores;
 mod machines;
 mod standbys;
+mod store_health;
 
 use std::io::Write as _;
 use std::time::Duration;

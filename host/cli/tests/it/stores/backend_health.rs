@@ -324,3 +324,27 @@ routes:
         }
     }
 }
+
+#[tokio::test]
+async fn server_that_refuses_writes_has_a_condition_and_stays_up() {
+    let server = Redis::start();
+    let weft = Weft::app(&redis_at(&server.url()), &[]);
+    assert_eq!(weft.send("PUT", "/default/k", "v").await.status, 200);
+
+    server.cli(&["config", "set", "maxmemory", "1"]);
+    for _ in 0..20 {
+        let refused = weft.send("PUT", "/default/other", "v").await;
+        assert!(refused.text().contains("refuses writes"), "{}", refused.text());
+        assert_eq!(weft.get("/default/k").await.text(), "v");
+    }
+    assert_eq!(weft.send("DELETE", "/default/k", "").await.status, 200);
+
+    let said = weft
+        .cli_until(&["get", "conditions"], &format!("writes to {VALUES}"))
+        .await;
+    assert!(
+        said.contains("OOM") && said.contains("raise the server's `maxmemory`"),
+        "{said}"
+    );
+    wait_for_state(&weft, "up").await;
+}

@@ -190,3 +190,37 @@ mod slow {
         }
     }
 }
+
+#[tokio::test]
+async fn changed_limits_of_an_existing_stream_or_container_are_reported() {
+    let server = Nats::start_with_jetstream("");
+    let app = |events: &str, files: &str| {
+        AppFile::new(&format!(
+            "{{ apiVersion: weft/v1, name: served, routes: [{{ actor: blob }}],
+               actors: {{ blob: {{ component: {blob}, links: {{ wasi:blobstore: {{ provider: files }} }} }} }},
+               providers: {{ events: {{ capability: messaging, backend: jetstream, config: {{ url: '{url}', {events} }} }},
+                             files: {{ capability: blob-store, backend: nats, config: {{ url: '{url}', {files} }} }} }} }}",
+            blob = component(BLOB),
+            url = server.url(),
+        ))
+    };
+    let first = app("maxMiB: 16", "");
+    let host = Weft::app(&first, &[]);
+    assert_eq!(host.send("POST", "/container?container=c", "").await.status, 200);
+    assert!(!warnings(&host, &first).await.contains("instead of"));
+
+    let changed = app("maxMiB: 64, maxAgeHours: 720, replicas: 3", "maxBytes: 1MiB");
+    for _ in 0..2 {
+        let said = warnings(&host, &changed).await;
+        for difference in [
+            "the stream weft has `replicas: 1` instead of `replicas: 3`",
+            "a limit of 16MiB instead of `maxMiB: 64`",
+            "an age limit of 168h instead of `maxAgeHours: 720`",
+            "the container c has no limit of its size instead of `maxBytes: 1MiB`",
+        ] {
+            assert_has(&said, difference);
+        }
+    }
+    host.cli_until(&["get", "conditions"], "instead of `replicas: 3`")
+        .await;
+}

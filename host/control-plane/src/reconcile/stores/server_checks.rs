@@ -1,6 +1,6 @@
 //! Checks in the background what a server grants to a provider that is open and healthy.
 //!
-//! A bucket on NATS may be weaker than its provider asks, and the subjects of an app that uses another app's stream may belong to a
+//! A bucket or a stream on NATS may be weaker than its provider asks, and the subjects of an app that uses another app's stream may belong to a
 //! different stream. Neither stops the provider, so its health does not show them.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::{Backoff, Messaging, error_chain};
 use weft_compose::{LinkRecord, LinkTarget, ProviderRecord};
 use weft_providers::Provider;
-use weft_providers::bucket::{compare, has_bucket};
+use weft_providers::bucket::{CHANGE_ON_SERVER, compare, has_bucket, has_streams};
 use weft_runtime::link::scope_of;
 
 use super::OpenStores;
@@ -98,7 +98,7 @@ impl OpenStores {
         for (name, (record, provider)) in self
             .providers
             .iter()
-            .filter(|(_, (record, _))| has_bucket(record))
+            .filter(|(_, (record, _))| has_streams(record))
         {
             let condition = Condition::in_app(ConditionKind::Bucket, name.app_name(), name, String::new());
             add(record, condition, &|| bucket_check(record, provider, desired));
@@ -141,6 +141,9 @@ fn bucket_check(record: &ProviderRecord, provider: &Provider, desired: &Desired)
             let (record, others) = &*known;
             match compare(record, &Vec::from_iter(others.iter().map(|other| &**other))).await {
                 None => Finding::Unknown,
+                Some(found) if !found.weaker.is_empty() => {
+                    Finding::Wrong(format!("{}. {CHANGE_ON_SERVER}", found.weaker.join(", and ")))
+                }
                 Some(found) if found.dangerous.is_empty() => Finding::Fine,
                 Some(found) => Finding::Wrong(format!(
                     "the provider cannot keep its data as it asks, because {}: set `bucket` to a name that no other app uses, \

@@ -28,11 +28,18 @@ pub(super) async fn handle(
     delivery: Delivery,
     removed: watch::Receiver<Removed>,
 ) {
-    let handled = match context.find(&record.actor, removed).await {
+    let handled = match context.find(&record.actor, removed.clone()).await {
         Some((state, at)) => {
             let info = state.actor(at).actor.info.clone();
             let began = std::time::Instant::now();
-            let handled = call(&context, &record, (&state, at), &delivery.message).await;
+
+            let call = || try_call(&context, &record, (&state, at), &delivery.message);
+            let is_stored = guarantee == Guarantee::AtLeastOnce;
+            let handled = match retry_until_admitted(&context, &removed, is_stored, call).await {
+                Ok(handled) => handled.map_err(|text| one_line(&text, REASON_LEN_MAX)),
+                Err(error) => Err(error.kind.as_str().to_owned()),
+            };
+
             let outcome = match (&handled, guarantee) {
                 (Ok(()), _) => MessageOutcome::Handled,
                 (Err(_), Guarantee::AtLeastOnce) => MessageOutcome::Returned,
@@ -66,19 +73,6 @@ pub(super) async fn handle(
             error,
             "failed to ack or nak a message"
         );
-    }
-}
-
-/// Calls the handler as soon as it gets a slot. The error says in a few words why the message was not handled.
-async fn call(
-    context: &Context,
-    record: &SubscriptionRecord,
-    at: (&Arc<Snapshot>, ActorIndex),
-    message: &Message,
-) -> Result<(), String> {
-    match retry_until_admitted(|| try_call(context, record, at, message)).await {
-        Ok(handled) => handled.map_err(|text| one_line(&text, REASON_LEN_MAX)),
-        Err(error) => Err(error.kind.as_str().to_owned()),
     }
 }
 

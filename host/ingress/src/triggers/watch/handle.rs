@@ -81,9 +81,16 @@ pub(super) async fn handle(
     change: Change,
     removed: watch::Receiver<Removed>,
 ) {
-    let is_handled = match context.find(&source.record.actor, removed).await {
+    let is_handled = match context.find(&source.record.actor, removed.clone()).await {
         Some((state, at)) => {
-            let called = retry_until_admitted(|| try_call(&context, &source, (&state, at), &change)).await;
+            let call = || async {
+                if change.is_outdated().await {
+                    return Ok(());
+                }
+                try_call(&context, &source, (&state, at), &change).await
+            };
+            let called = retry_until_admitted(&context, &removed, change.is_retried_on_failure(), call).await;
+
             let outcome = match called {
                 Ok(()) => MessageOutcome::Handled,
                 Err(_) if change.is_retried_on_failure() => MessageOutcome::Returned,

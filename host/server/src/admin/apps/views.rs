@@ -471,6 +471,7 @@ pub(crate) async fn subscriptions(
             subject: record.subject.clone(),
             group: record.group.clone(),
             shared: record.shared,
+            ordered: record.ordered,
             served,
             reason,
         }),

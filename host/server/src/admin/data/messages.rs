@@ -118,7 +118,7 @@ impl Subscriptions {
             source.map_err(|reason| Unopened { reason, is_former })
         };
         let mut sources = Vec::new();
-        for record in groups::subscriptions(&self.progress.desired) {
+        for record in self.progress.desired.subscriptions() {
             if scope.has(record.actor.namespace()) && is_wanted(record) {
                 sources.push(source(OpenGroup::deployed(record, &self.progress), false, 0));
             }

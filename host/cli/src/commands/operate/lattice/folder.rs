@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use weft_secrets::Keyring;
 
 use self::stores::RunningStores;
+use super::capacity::Capacity;
 use super::certificates::{self, Purpose};
 use super::jetstream::JetStream;
 use super::jwt::Validity;
@@ -132,6 +133,7 @@ impl LatticeFolder {
         lattice: String,
         servers: Vec<Server>,
         jetstream: Option<&str>,
+        capacity: Capacity,
         root_key: Option<&Path>,
         users: Vec<User>,
     ) -> Result<Vec<Written>, Failure> {
@@ -181,6 +183,7 @@ impl LatticeFolder {
         servers
             .into_iter()
             .try_for_each(|server| folder.note_server(server))?;
+        folder.jetstream.capacity = Some(capacity);
         match folder.turn_jetstream_on(jetstream) {
             Err(failure) if jetstream.is_none() => print_stderr(&format!(
                 "weft: JetStream is off, so providers on NATS need a `url`: {}",
@@ -416,8 +419,8 @@ impl LatticeFolder {
                  operator: {:?}\nsystem_account: {system_account:?}\nresolver: MEMORY\n\
                  resolver_preload {{\n  {system_account}: {:?}\n  {account}: {:?}\n{}}}\n",
                 self.state.operator_jwt,
-                jwt::account(&operator, system_account, "system", &BTreeMap::new(), false)?,
-                jwt::account(&operator, &account, lattice, &revoked, false)?,
+                jwt::account(&operator, system_account, "system", &BTreeMap::new(), None)?,
+                jwt::account(&operator, &account, lattice, &revoked, None)?,
                 self.account_of_stores(&operator)?,
             ))
         };

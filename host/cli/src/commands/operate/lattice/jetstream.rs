@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use weft_providers::lattice_store::REPLICAS;
 
+use super::capacity::Capacity;
 use super::nats_conf::Server;
 
 /// The state of JetStream. It has its own file, because Weft 0.3 drops unknown fields.
@@ -20,6 +21,9 @@ pub(super) struct JetStream {
     pub(super) users: BTreeMap<String, String>,
     /// The peers, while JetStream is on.
     pub(super) group: Option<PeerGroup>,
+    /// The disk space for JetStream on each server. A folder of Weft 0.4 has none, which leaves the limit to NATS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) capacity: Option<Capacity>,
     /// The number of clusters so far. Each has its own data folder, because a cluster deletes the streams that it does not know.
     clusters: u32,
 }
@@ -46,6 +50,7 @@ pub(super) struct Role<'a> {
     pub(super) name: String,
     /// The folder for the data, if the server runs JetStream.
     pub(super) folder: Option<&'a str>,
+    pub(super) capacity: Option<Capacity>,
 }
 
 fn count(region: &str, servers: &[Server]) -> usize {
@@ -111,12 +116,23 @@ impl JetStream {
             Some(group) => Role {
                 name: group.name_for(server),
                 folder: group.peer_of(server).map(|_| &*group.folder),
+                capacity: self.capacity,
             },
             None => Role {
                 name: server.name(),
                 folder: None,
+                capacity: None,
             },
         }
+    }
+
+    /// The limit of the stores' account as NATS takes it: the bytes of all replicas, or -1 for no limit.
+    pub(super) fn account_limit(&self) -> i64 {
+        let replicas = self.group.as_ref().map_or(1, |group| group.peers.len() as u64);
+        let bytes = self
+            .capacity
+            .map(|capacity| capacity.of_stores().saturating_mul(replicas));
+        bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1)
     }
 }
 

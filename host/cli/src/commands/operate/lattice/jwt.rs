@@ -60,23 +60,25 @@ pub(super) fn operator(key: &KeyPair, system_account: &str) -> Result<String, Er
     )
 }
 
-/// An account without limits. `revoked` has the time of revocation for each public key of a user.
+/// An account. `revoked` has the time of revocation for each public key of a user. Only an account with a `disk_limit` can use
+/// JetStream.
 pub(super) fn account(
     operator: &KeyPair,
     id: &str,
     name: &str,
     revoked: &BTreeMap<String, i64>,
-    has_jetstream: bool,
+    disk_limit: Option<i64>,
 ) -> Result<String, Error> {
     let mut limits = json!({
         "subs": -1, "data": -1, "payload": -1, "conn": -1, "leaf": -1, "imports": -1, "exports": -1, "wildcards": true,
     });
-    for limit in ["mem_storage", "disk_storage", "streams", "consumer"]
-        .into_iter()
-        .filter(|_| has_jetstream)
-    {
-        limits[limit] = (-1).into();
+    if let Some(bytes) = disk_limit {
+        limits["disk_storage"] = bytes.into();
+        for limit in ["mem_storage", "streams", "consumer"] {
+            limits[limit] = (-1).into();
+        }
     }
+
     signed(
         operator,
         id,

@@ -144,9 +144,13 @@ impl Server {
             self.address(0),
         );
         if let Some(folder) = role.folder {
+            let limit = role
+                .capacity
+                .map(|capacity| format!(", max_file_store: {}", capacity.of_server()));
+            let limit = limit.unwrap_or_default();
             text += &format!(
                 "\n# The stores of apps are in this folder. A write is on the disk before it is acknowledged.\n\
-                 jetstream {{ store_dir: {folder:?}, sync_interval: always }}\n"
+                 jetstream {{ store_dir: {folder:?}, sync_interval: always{limit} }}\n"
             );
         }
         let section = |kind: &str, offset, rest: String| {

@@ -10,7 +10,10 @@ use futures::future::join_all;
 use nkeys::KeyPairType;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use weft_api::{Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Providers, Token, Tokens, ops};
+use weft_api::{
+    ByName, Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Providers, ReplicatedStore,
+    ReplicatedStores, Token, Tokens, ops,
+};
 use weft_compose::capability::uses_lattice_servers;
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::digest::Digest;
@@ -127,6 +130,13 @@ impl<'a> RunningLattice<'a> {
                 && (even_if_down || provider.state.as_deref() != Some("down"))
         });
         Ok(providers.into_iter().map(|provider| provider.name).collect())
+    }
+
+    /// The stores on the lattice's NATS servers, including the unused ones.
+    pub(super) fn replicated_stores(&self) -> Result<Vec<ReplicatedStore>, Failure> {
+        let request = ops::LIST_REPLICATED_STORES.query(&ByName { name: None });
+        let listed: ReplicatedStores = self.client.send(&request)?;
+        Ok(listed.stores)
     }
 
     /// The current tokens with their members.

@@ -20,7 +20,7 @@ fn folder_of(lattice: &Secured, address: SocketAddrV4) -> std::path::PathBuf {
 }
 
 /// Deploys the app `a` once JetStream has its three servers.
-async fn deploy(lattice: &Secured) {
+pub(super) async fn deploy(lattice: &Secured) {
     let (app, host) = (app("a", ""), lattice.hosts.last().unwrap());
     eventually("the plan has replicas", async || {
         let planned = host.try_cli(&["plan", &app.arg()]).await;

@@ -18,6 +18,13 @@ impl LatticeFolder {
         region: Option<&str>,
     ) -> Result<Vec<Written>, Failure> {
         self.turn_jetstream_on(region)?;
+        if self.jetstream.capacity.is_none() {
+            print_stderr(
+                "weft: warning: the stores have no limit, so one app can fill the NATS servers and stop all stores: run this command \
+                 again with --capacity",
+            );
+        }
+
         let hosts = self.state.users.iter().filter(|(path, issued)| {
             matches!(path.split_once('/'), Some(("hosts" | "pools", _)))
                 && !self.jetstream.users.contains_key(&issued.public_key)
@@ -102,7 +109,13 @@ impl LatticeFolder {
             .filter_map(|(key, at)| Some((self.jetstream.users.get(key)?.clone(), *at)));
         Ok(format!(
             "  {account}: {:?}\n",
-            jwt::account(operator, &account, "stores", &revoked.collect(), true)?
+            jwt::account(
+                operator,
+                &account,
+                "stores",
+                &revoked.collect(),
+                Some(self.jetstream.account_limit())
+            )?
         ))
     }
 

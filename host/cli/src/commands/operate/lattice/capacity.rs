@@ -1,0 +1,60 @@
+//! The disk space that each NATS server gives to JetStream, and the limits that follow from it.
+//!
+//! A server that reaches its own limit elects no leader, so that reads fail too. An account that reaches its limit only gets its writes
+//! refused. The account of the stores is therefore limited well below the servers.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use weft_api::ReplicatedStore;
+use weft_compose::units::{parse_size, size_text};
+
+/// The logs of JetStream's leaders need room beside the stores.
+const BYTES_MIN: u64 = 64 << 20;
+/// NATS reads its limits as signed numbers, and the limit of the account counts three replicas.
+const BYTES_MAX: u64 = 1 << 60;
+
+/// The bytes of each server's disk that JetStream may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Capacity(u64);
+
+impl FromStr for Capacity {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match parse_size(text).map_err(|error| error.to_string())? {
+            bytes @ BYTES_MIN..=BYTES_MAX => Ok(Self(bytes)),
+            _ => Err(format!(
+                "expected a size with its unit, such as 100GiB, and at least {}",
+                size_text(BYTES_MIN)
+            )),
+        }
+    }
+}
+
+impl Capacity {
+    /// The limit of a server.
+    pub(super) fn of_server(self) -> u64 {
+        self.0 / 10 * 9
+    }
+
+    /// The limit of the stores on one server.
+    pub(super) fn of_stores(self) -> u64 {
+        self.0 / 4 * 3
+    }
+
+    /// Checks that servers with this capacity can still open the existing `stores`.
+    pub(super) fn check_holds(self, stores: &[ReplicatedStore]) -> Result<(), String> {
+        let used: u64 = stores.iter().map(|store| store.bytes).sum();
+        let reserved: u64 = stores.iter().map(|store| store.reserved_bytes).sum();
+        if used < self.of_server() && reserved <= self.of_stores() {
+            return Ok(());
+        }
+
+        let needed_mib = (used.max(reserved) / 3 * 4).div_ceil(1 << 20) + 1;
+        Err(format!(
+            "the stores that `weft get stores` lists do not fit, so the servers could not open them: give at least {needed_mib}MiB, or \
+             first delete data"
+        ))
+    }
+}
