@@ -1,16 +1,22 @@
 //! A supervised connection to a server: connects, reconnects after a pause, and tells callers the state at once.
 //!
 //! This module holds the state that callers see. [`Reachability`] computes the pauses and writes the log lines, and
-//! each backend implements [`Connect`] to open and check a connection. Callers never wait for an unresponsive server:
-//! they get the reason for the last failure.
+//! each backend implements [`Connect`] to open and check a connection. Callers wait only briefly after the loss of a
+//! connection. While a server is unresponsive, they get the reason for the last failure.
 
+use std::convert::Infallible;
 use std::fmt;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::reachability::Reachability;
+
+/// How long callers wait for the successor of a lost connection.
+const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 
 /// Makes the connections to one server.
 pub trait Connect: Send + 'static {
@@ -48,7 +54,7 @@ enum State<C, R> {
 }
 
 impl<C: Clone, R: Clone> State<C, R> {
-    /// `None` until the first attempt has ended.
+    /// `None` while callers wait for an attempt to connect.
     fn known(&self) -> Option<Result<C, NoConnection<R>>> {
         match self {
             Self::Connecting => None,
@@ -81,12 +87,12 @@ impl<C: Clone + Send + Sync + 'static, R: Clone + PartialEq + fmt::Display + Sen
         }
     }
 
-    /// The connection, or why there is none; `None` until the first attempt to connect has ended.
+    /// The connection, or why there is none; `None` while callers wait for an attempt to connect.
     pub fn known(&self) -> Option<Result<C, NoConnection<R>>> {
         self.state.borrow().known()
     }
 
-    /// The connection. Waits only for the first attempt to connect.
+    /// The connection. Waits only for the first attempt to connect, and briefly after the loss of a connection.
     pub async fn connection(&self) -> Result<C, NoConnection<R>> {
         if let Some(known) = self.known() {
             return known;
@@ -145,6 +151,18 @@ impl<C, R> CloseOnDrop<C, R> {
             is_open
         })
     }
+
+    /// Gives callers the reason of a `loss`, unless there is a new connection within [`RECONNECT_WAIT`].
+    async fn report_later(&self, loss: Option<R>) -> Infallible {
+        if let Some(reason) = loss {
+            sleep(RECONNECT_WAIT).await;
+            let is_connecting = matches!(*self.0.borrow(), State::Connecting);
+            if is_connecting {
+                self.set(State::Down(reason));
+            }
+        }
+        std::future::pending().await
+    }
 }
 
 /// Where [`Connect::run`] publishes its connection.
@@ -163,17 +181,34 @@ impl<C, R: PartialEq + fmt::Display> Connected<'_, C, R> {
 
 async fn supervise<T: Connect>(mut connect: T, state: CloseOnDrop<T::Connection, T::Reason>, logs: bool) {
     let mut server = Reachability::new(T::SERVER, logs);
+    let (mut until, mut loss) = (Instant::now(), None);
     loop {
-        let connected = Connected {
-            state: &state,
-            server: &mut server,
+        let attempt = async {
+            if until > Instant::now() {
+                sleep_until(until).await;
+            }
+            let connected = Connected {
+                state: &state,
+                server: &mut server,
+            };
+            connect.run(connected).await
         };
-        let reason = connect.run(connected).await;
-        let until = server.failed(reason.clone());
-        if !state.set(State::Down(reason)) {
+        let reason = tokio::select! {
+            reason = attempt => reason,
+            never = state.report_later(loss.take()) => match never {},
+        };
+        until = server.failed(reason.clone());
+
+        // The server may only have closed one connection.
+        let was_up = matches!(*state.0.borrow(), State::Up(_));
+        loss = was_up.then(|| reason.clone());
+        if !state.set(if was_up {
+            State::Connecting
+        } else {
+            State::Down(reason)
+        }) {
             return;
         }
-        tokio::time::sleep_until(until).await;
     }
 }
 
@@ -204,6 +239,19 @@ mod tests {
                 Some(reason) => reason,
                 None => std::future::pending().await,
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn caller_waits_briefly_for_the_successor_of_a_lost_connection() {
+        let (lose, lost) = mpsc::channel(1);
+        let supervised = Supervised::start(Scripted([Ok(1), Ok(2)].into(), lost), false);
+
+        for expected in [Ok(2), Err(NoConnection::Down("lost"))] {
+            supervised.up(|_| true).await;
+            lose.send("lost").await.unwrap();
+            sleep(Duration::from_millis(1)).await;
+            assert_eq!(supervised.connection().await, expected);
         }
     }
 

@@ -320,6 +320,14 @@ impl Inner {
 
     /// Finds out why a bucket's stream did not accept a message: it may have been deleted, or be full.
     async fn why(&self, bucket: &Bucket, failure: Failure) -> BlobError {
+        let error = self.explain(bucket, failure).await;
+        if matches!(error, BlobError::Full) {
+            self.waste.needs_room();
+        }
+        error
+    }
+
+    async fn explain(&self, bucket: &Bucket, failure: Failure) -> BlobError {
         let is_store =
             matches!(&failure, Failure::Refused(refusal) if refusal.err_code == code::STORE_FAILED);
         let is_silence = matches!(

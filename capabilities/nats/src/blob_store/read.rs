@@ -175,6 +175,9 @@ impl Reader {
     async fn chunk(&self, sequence: u64) -> Result<Chunk, BlobError> {
         let (bucket, nuid) = (&self.bucket, &self.nuid);
         let until = self.store.link.deadline();
+        // A download outlasts an outage that is shorter than the timeout.
+        drop(tokio::time::timeout_at(until, self.store.link.up()).await);
+
         let read = |(connection, ())| async move { bucket.chunk(&connection, nuid, sequence).await };
         let asked = self.store.link.read(until, read);
         asked.await?.ok_or_else(|| {

@@ -44,6 +44,8 @@ const BUCKETS_MAX: usize = 1_024;
 const SWEEP_EVERY: Duration = Duration::from_secs(6 * 60 * 60);
 /// How often a bucket is swept while it refuses writes.
 const SWEEP_FULL_EVERY: Duration = Duration::from_secs(30);
+/// How long after a write without room a delete frees its room at once.
+const FULL_FOR: Duration = Duration::from_secs(60);
 /// How often the notes of each bucket are checked, as a part of the grace period.
 const NOTE_CHECKS_PER_GRACE: u32 = 4;
 /// The shortest pause between two checks of notes.
@@ -76,6 +78,8 @@ type UsedBuckets = Arc<Mutex<HashSet<Bucket>>>;
 enum Report {
     Purge(Chunks, Duration),
     Doubt(Doubt),
+    /// A write has found no room.
+    Full,
     /// Asks for a sweep, unless the bucket's last sweep is more recent than the duration.
     Sweep(Bucket, Duration),
 }
@@ -164,6 +168,11 @@ impl GarbageQueue {
         self.send(Report::Sweep(bucket.clone(), SWEEP_FULL_EVERY));
     }
 
+    /// Reports that a write has found no room. Writers then need that room more than reads need the chunks of former objects.
+    pub(super) fn needs_room(&self) {
+        self.send(Report::Full);
+    }
+
     fn send(&self, report: Report) {
         if self.reports.try_send(report).is_err() {
             tracing::debug!(target: "weft", "the cleanup queue for unused blob chunks is full: a later cleanup will \
@@ -194,6 +203,8 @@ pub(super) struct GarbageCollector {
     count: u64,
     /// The time of each bucket's last sweep.
     buckets: HashMap<Bucket, Instant>,
+    /// Until when the chunks of former objects get no grace, because a write has found no room.
+    full_until: Instant,
     used: UsedBuckets,
 }
 
@@ -215,6 +226,7 @@ impl GarbageCollector {
             jobs: BTreeMap::new(),
             count: 0,
             buckets: HashMap::new(),
+            full_until: Instant::now(),
             used: UsedBuckets::default(),
         };
         let queue = GarbageQueue {
@@ -273,6 +285,15 @@ impl GarbageCollector {
     fn take(&mut self, report: Report) {
         let now = Instant::now();
         match report {
+            Report::Full => {
+                self.full_until = now + FULL_FOR;
+                let is_in_grace = |_: &_, job: &mut Job| matches!(job, Job::Purge(chunks) if chunks.is_read && chunks.tries == 0);
+                let waiting = Vec::from_iter(self.jobs.extract_if(.., is_in_grace));
+                waiting.into_iter().for_each(|(_, job)| self.put(now, job));
+            }
+            Report::Purge(chunks, _) if chunks.is_read && now < self.full_until => {
+                self.put(now, Job::Purge(chunks))
+            }
             Report::Purge(chunks, after) if chunks.is_read => self.put(now, Job::Note(chunks, now + after)),
             Report::Purge(chunks, after) => self.put(now + after, Job::Purge(chunks)),
             Report::Doubt(doubt) => self.put(now + PAUSE.min(self.grace), Job::Check(doubt)),

@@ -29,7 +29,8 @@ fn behind(proxy: &Proxy) -> NatsOptions {
 fn objects(options: &NatsOptions, bytes_max: Option<u64>) -> NatsBlobStore {
     let objects = ObjectOptions {
         bytes_max,
-        grace: Duration::ZERO,
+        // A full store must not wait for this.
+        grace: 10 * LONG,
         ..ObjectOptions::default()
     };
     NatsBlobStore::open(options, objects, &std::env::temp_dir()).unwrap()

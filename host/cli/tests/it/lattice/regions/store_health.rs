@@ -102,12 +102,8 @@ mod slow {
         let lattice = Secured::start(&["eu"], "eu=h1");
         let host = &lattice.hosts[0];
         for name in ["a", "b"] {
-            let deploy = [
-                "deploy",
-                &app(name, "").arg(),
-                "--set",
-                "providers.events.config.maxMiB=20",
-            ];
+            let app = app(name, "");
+            let deploy = ["deploy", &app.arg(), "--set", "providers.events.config.maxMiB=20"];
             host.cli(&deploy).await;
             ok(host, "PUT", &format!("/{name}/default/k"), name).await;
         }
@@ -122,7 +118,7 @@ mod slow {
         ];
         assert_has(
             &result_of(command().args(lower)).unwrap_err(),
-            "give at least 107MiB",
+            "give at least 108MiB",
         );
 
         host.cli(&["delete", "app", "a"]).await;
@@ -208,7 +204,7 @@ mod slow {
         );
         assert!((1..1_000).contains(&count), "{count} requests");
 
-        let handled = "weft_change_count_total{weft_actor=\"default/old/reader\",weft_outcome=\"handled\"}";
+        let handled = "weft_change_count_total{weft_outcome=\"handled\",weft_actor=\"default/old/reader\"}";
         let wait_for_calls = async |calls: f64| {
             eventually("the watcher is called", async || {
                 when(host.metric(handled).await, |found| *found == Some(calls))
