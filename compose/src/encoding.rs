@@ -3,7 +3,7 @@
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer, Serialize};
 
-/// The version of all records, except for routes with certain options.
+/// The version of all records, except for routes and subscriptions with certain options.
 pub const VERSION: u32 = 1;
 
 /// A stored value can't be decoded as a record.

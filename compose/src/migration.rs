@@ -100,7 +100,9 @@ impl AbandonedStore {
         if self.is_named_by(after) {
             self.returned_from = Some(before.map(digest).unwrap_or_default());
         } else if digest(after) != self.store {
-            self.returned_from.take_if(|left| *left == digest(after));
+            // An app that was deleted has returned from no store.
+            self.returned_from
+                .take_if(|left| left.is_empty() || *left == digest(after));
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use weft_nats_client::{Auth, Tls};
 
-pub use self::catalog::{Catalog, CatalogEntry, REPLICAS};
+pub use self::catalog::{Catalog, CatalogEntry, IS_FULL, REPLICAS};
 pub use self::survey::Survey;
 use crate::connect::{NatsOptions, Source};
 use crate::error::Reason;

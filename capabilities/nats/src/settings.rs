@@ -54,7 +54,7 @@ pub async fn find_stream(options: &NatsOptions, name: &str) -> Result<Option<Str
         .map_err(|failure| error_chain(&failure))
 }
 
-/// Runs `read` on a connection of its own, if `name` is valid for a stream.
+/// Runs `read` on a separate connection, if `name` is valid for a stream.
 pub(crate) async fn read_once<T, F: Future<Output = Result<T, Failure>>>(
     options: &NatsOptions,
     name: &str,

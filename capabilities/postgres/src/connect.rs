@@ -81,6 +81,8 @@ pub(crate) struct Connector {
     pub(crate) surveyed: CancellationToken,
     /// Whether a host has turned out to be a pooler.
     is_pooler: AtomicBool,
+    /// Whether a failed TLS handshake was logged.
+    has_warned: AtomicBool,
     /// Whether callers begin and end transactions themselves.
     is_direct: bool,
     pub(crate) target: Target,
@@ -110,6 +112,7 @@ impl Connector {
             surveyed,
             is_direct,
             is_pooler: address.is_pooler.into(),
+            has_warned: AtomicBool::new(false),
             target: address.target,
             first: AtomicUsize::new(0),
             generation: AtomicUsize::new(0),
@@ -206,6 +209,9 @@ impl Connector {
                             .code()
                             .map_or(is_tls, |code| WRONG_ENCRYPTION.contains(code)) =>
                 {
+                    if is_tls && error.code().is_none() {
+                        self.warn_of_failed_handshake(&error);
+                    }
                     (is_tls, may_switch, refusal) = (!is_tls, false, Some(error));
                 }
                 // If the second attempt got no error from the server, report the first refusal, which is more
@@ -235,6 +241,21 @@ impl Connector {
             is_tls,
             is_pooler,
         })
+    }
+
+    /// Says once that a server offers TLS which this client cannot use.
+    fn warn_of_failed_handshake(&self, error: &tokio_postgres::Error) {
+        let error = error_chain(error);
+        if error.contains("TLS handshake")
+            && !error.contains("does not support TLS")
+            && !self.has_warned.swap(true, Relaxed)
+        {
+            tracing::warn!(
+                error,
+                "the TLS handshake with Postgres has failed, so `sslmode=prefer` connects without encryption: give the server an X.509 \
+                 version 3 certificate with an RSA, P-256, P-384 or Ed25519 key"
+            );
+        }
     }
 
     async fn open(

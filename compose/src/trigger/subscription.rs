@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeclaredTrigger, Trigger, TriggerRecord, differing, parse_key};
 use crate::capability::Capability;
-use crate::encoding::{VERSION, known_version};
+use crate::encoding::{VERSION, version_up_to};
 use crate::fault::FaultKind;
 use crate::name::{ActorName, AppName, ProviderName};
 use crate::release::Release::{V0_1, V0_5};
@@ -25,11 +25,14 @@ pub const SUBJECT_LEN_MAX: usize = 100;
 /// The longest name of a group, in bytes.
 pub const GROUP_LEN_MAX: usize = 63;
 
+/// An older host must reject the record of an ordered subscription, because its member would lift the order of the whole group.
+const ORDERED_VERSION: u32 = 2;
+
 /// A subscription of an actor to messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionRecord {
-    /// [`VERSION`].
-    #[serde(deserialize_with = "known_version")]
+    /// [`VERSION`], or 2 with `ordered`.
+    #[serde(deserialize_with = "version_up_to::<ORDERED_VERSION, _>")]
     pub v: u32,
     /// The actor that handles the messages.
     pub actor: ActorName,
@@ -152,7 +155,11 @@ impl TriggerRecord for SubscriptionRecord {
             actor: actor.span,
             provider: provider.span,
             trigger: Trigger::Subscription(Self {
-                v: VERSION,
+                v: if ordered == Some(true) {
+                    ORDERED_VERSION
+                } else {
+                    VERSION
+                },
                 group: group.unwrap_or_else(|| actor.value.name().to_owned()),
                 actor: actor.value,
                 provider: provider.value,

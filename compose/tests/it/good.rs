@@ -254,7 +254,7 @@ pub(crate) fn manifests() -> impl Strategy<Value = Manifest> {
             if bits & 32 == 0 {
                 let events = weft_compose::ProviderName::new("other", &app, "events").unwrap();
                 let subscription = SubscriptionRecord {
-                    v: VERSION,
+                    v: if bits & 64 == 0 { 2 } else { VERSION },
                     provider: events.clone(),
                     subject: "a.*.b.>".to_owned(),
                     actor: to_actor.clone(),

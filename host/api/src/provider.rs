@@ -117,12 +117,12 @@ impl Process {
 pub struct ProviderQuery {
     /// Only the provider with this name. A short name works if it is unique.
     pub name: Option<String>,
-    /// Ask the other hosts of the lattice for their processes, and list them in `served_on`.
+    /// Ask the other hosts of the lattice for their processes, and list them in `served_on`. Also ask them for the progress of moves.
     #[serde(default)]
     pub hosts: bool,
 }
 
-/// The move of a provider's data to another backend. Only the controller that runs it reports progress.
+/// The move of a provider's data to another backend. Without `hosts`, only the controller that runs it reports progress.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Move {
     /// The current step.

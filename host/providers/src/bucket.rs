@@ -1,4 +1,4 @@
-//! Compares the JetStream bucket or stream that a provider asks for with the one that exists.
+//! Compares the JetStream bucket or stream that a provider asks for with the existing bucket or stream.
 //!
 //! All apps use the same bucket and stream by default, and the first app decides their settings. Weft never changes those settings on
 //! a server with a `url`.

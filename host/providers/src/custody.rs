@@ -20,6 +20,7 @@ use weft_os::clock::seconds_now;
 use weft_os::files::write_whole;
 
 use super::confirmation::Confirmation;
+use super::reserve::{self, Loan};
 
 /// How long an operation waits for the home to be confirmed. With a reachable leader, that takes milliseconds.
 const CONFIRM_WAIT: Duration = Duration::from_secs(3);
@@ -110,6 +111,10 @@ impl OpenFile {
                 Some(File::open(path.join("objects"))?),
             ),
         };
+        if objects.is_none() {
+            path.parent().into_iter().for_each(reserve::keep);
+        }
+
         let parts = parts.into_iter().map(|part| Ok((part.clone(), inode(&part)?)));
         Ok(Self {
             path: path.to_owned(),
@@ -180,11 +185,15 @@ impl OpenFile {
         if self.is_deleted.load(Relaxed) {
             return Some(Trouble::Deleted);
         }
-        let free = self.free_bytes.load(Relaxed);
+        self.is_full(now, self.free_bytes.load(Relaxed))
+            .then_some(Trouble::DiskFull)
+    }
+
+    fn is_full(&self, now: u64, free: u64) -> bool {
         let has_failed = self.failed_write.lock().is_some_and(|(at, free_then)| {
             now.abs_diff(at) < FULL_FOR_S && free <= free_then.saturating_add(FREE_BYTES_MIN)
         });
-        (free < FREE_BYTES_MIN || has_failed).then_some(Trouble::DiskFull)
+        free < FREE_BYTES_MIN || has_failed
     }
 }
 
@@ -258,6 +267,14 @@ impl Custody {
                 .unwrap_or((trouble, now))
         });
         *reported
+    }
+
+    /// Borrows the reserve of the store's disk for a delete, if that disk is full.
+    pub(super) fn room_for_delete(&self) -> Option<Loan> {
+        let file = self.file.as_ref()?;
+        let is_full = file.is_full(seconds_now(), file.read_free_bytes())
+            || reserve::has_loans() && reserve::is_lent(&file.path);
+        is_full.then(|| reserve::borrow(&file.path))?
     }
 
     /// Notes that a write has found the disk full.

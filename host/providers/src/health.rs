@@ -22,11 +22,13 @@ use weft_compose::ProviderName;
 use weft_observability::metrics::Latency;
 use weft_observability::trace::{Location, Peer};
 use weft_os::clock::unix_seconds;
+use weft_sqlite::DISK_FULL;
 
 pub(super) use self::errors::{BACKEND_FAILED, StoreError};
 pub use self::errors::{BackendError, BackendStatus};
 pub use self::space::{Refusal, Shortage, Space};
 use super::custody::{Access, Custody, Trouble};
+use super::reserve::{self, Loan};
 use super::usage::{Noted, is_for_another_host, note_error, note_peer};
 
 /// The shortest time limit of a health check: a second more than a statement waits for a connection when all are busy.
@@ -178,8 +180,21 @@ impl Health {
             Some(_) => Err(
                 "the stores of this namespace have reached their disk limit; nothing was written".to_owned(),
             ),
+            None if reserve::has_loans() && self.is_beside_loan() => Err(DISK_FULL.to_owned()),
             None => Ok(()),
         }
+    }
+
+    #[cold]
+    fn is_beside_loan(&self) -> bool {
+        let custody = self.custody();
+        let file = custody.as_ref().and_then(|custody| custody.file());
+        file.is_some_and(|file| reserve::is_lent(&file.path))
+    }
+
+    /// Frees room for a delete while the result exists, if the store is on a full disk of this host.
+    pub(super) fn room_for_delete(&self) -> Option<Loan> {
+        self.custody()?.room_for_delete()
     }
 
     /// The provider's name, backend and location.

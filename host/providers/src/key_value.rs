@@ -73,6 +73,7 @@ impl KeyValue for Guarded {
     fn delete<'a>(&'a self, bucket: &'a Bucket, key: &'a str) -> Answer<'a, ()> {
         async move {
             let (_running, store) = self.0.store_for_write(bucket, [key].into_iter()).await?;
+            let _room = self.0.health.room_for_delete();
             self.0.health.serve(Writes, store.delete(bucket, key)).await
         }
         .boxed()
@@ -154,6 +155,7 @@ impl KeyValue for Guarded {
         async move {
             let written = keys.iter().map(String::as_str);
             let (_running, store) = self.0.store_for_write(bucket, written).await?;
+            let _room = self.0.health.room_for_delete();
             self.0.health.serve(Writes, store.delete_many(bucket, keys)).await
         }
         .boxed()

@@ -11,7 +11,7 @@ use weft_blob::{FsBlobStore, FsOptions};
 use weft_capabilities::error_chain;
 use weft_compose::{Capability, ProviderRecord};
 pub use weft_nats::lattice::{
-    Admission, Catalog, CatalogEntry, LatticeLogin, LatticeServers, REPLICAS, STORES_CREDENTIALS,
+    Admission, Catalog, CatalogEntry, IS_FULL, LatticeLogin, LatticeServers, REPLICAS, STORES_CREDENTIALS,
 };
 use weft_nats::{BackupFile, NOTES_NAMESPACE, NatsBlobStore, NatsKeyValue, NatsOptions, find_bucket};
 use weft_redb::{RedbKeyValue, RedbOptions};
@@ -157,7 +157,13 @@ impl<'a> LatticeStore<'a> {
         }
         // The objects may be older than the limit.
         record.config.remove("objectMiB");
-        let store = Arc::new(NatsBlobStore::open(&options, nats::objects(&record)?, folder)?);
+        let mut objects = nats::objects(&record)?;
+        if !is_backup {
+            // Nobody reads the closed store, and the backup may need the room of the present objects.
+            objects.grace = Duration::ZERO;
+        }
+
+        let store = Arc::new(NatsBlobStore::open(&options, objects, folder)?);
         let backend = Backend::BlobStore(store.clone());
         match store.apps().await {
             Ok(apps) => Ok((backend, apps)),

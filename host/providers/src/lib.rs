@@ -18,6 +18,7 @@ pub mod key_value;
 pub mod lattice_store;
 pub mod quota;
 pub mod reach;
+pub mod reserve;
 pub mod room;
 pub mod sql;
 pub mod statements;

@@ -18,6 +18,7 @@ use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue}
 use super::custody::Access::{self, Reads, Writes};
 use super::gate::{self, PausedTooLong, WRITES_PAUSED};
 use super::health::BACKEND_FAILED;
+use super::reserve::Loan;
 
 /// Wraps a database.
 pub type Gate = gate::Gate<dyn Sql, ()>;
@@ -26,16 +27,15 @@ pub type Gate = gate::Gate<dyn Sql, ()>;
 pub(super) struct Guarded(pub(super) Arc<Gate>);
 
 impl Guarded {
-    /// Rejects a statement that may add data while the namespace exceeds its disk limit.
-    fn check_room(gate: &Gate, statement: &str) -> Result<(), SqlError> {
-        let Err(message) = gate.health.check_room() else {
-            return Ok(());
-        };
-        let frees = matches!(&*verb(statement), "DELETE" | "DROP");
-        if frees || gate.store().only_reads(statement) {
-            Ok(())
-        } else {
-            Err(SqlError::Unavailable { message })
+    /// Rejects a statement that may add data while there is no room. A delete on a full disk gets a loan, which must last until its commit.
+    fn check_room(gate: &Gate, statement: &str) -> Result<Option<Loan>, SqlError> {
+        if matches!(&*verb(statement), "DELETE" | "DROP") {
+            return Ok(gate.health.room_for_delete());
+        }
+
+        match gate.health.check_room() {
+            Err(message) if !gate.store().only_reads(statement) => Err(SqlError::Unavailable { message }),
+            _ => Ok(None),
         }
     }
 
@@ -50,8 +50,8 @@ impl Guarded {
         let (mut database, mut running) = (self.0.store(), None);
         if !database.only_reads(statement) {
             drop(database);
-            Self::check_room(&self.0, statement)?;
-            running = Some(self.0.begin_write().await.map_err(paused_too_long)?);
+            let room = Self::check_room(&self.0, statement)?;
+            running = Some((room, self.0.begin_write().await.map_err(paused_too_long)?));
             // Get the database after the wait, because a migration may have replaced it.
             database = self.0.store();
         }
@@ -108,7 +108,7 @@ impl Sql for Guarded {
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
             self.check_circuit()?;
-            Self::check_room(&self.0, statement)?;
+            let _room = Self::check_room(&self.0, statement)?;
             let _running = self.0.begin_write().await.map_err(paused_too_long)?;
             let database = self.0.store();
             self.0
@@ -130,6 +130,7 @@ impl Sql for Guarded {
                 gate: self.0.clone(),
                 _database: database,
                 _running: running,
+                room: None,
             };
             Ok(Box::new(transaction) as Box<dyn SqlTransaction>)
         }
@@ -142,10 +143,12 @@ impl Sql for Guarded {
             let (mut database, mut running) = (self.0.store(), None);
             if !batch::only_reads(&*database, &statements) {
                 drop(database);
+                let mut room = None;
                 for (index, statement) in statements.iter().enumerate() {
-                    Self::check_room(&self.0, &statement.text).map_err(BatchError::at(index))?;
+                    let loan = Self::check_room(&self.0, &statement.text).map_err(BatchError::at(index))?;
+                    room = room.or(loan);
                 }
-                running = Some(self.0.begin_write().await.map_err(paused_too_long)?);
+                running = Some((room, self.0.begin_write().await.map_err(paused_too_long)?));
                 database = self.0.store();
             }
             let (access, mut statement) = (if running.is_some() { Writes } else { Reads }, None);
@@ -196,6 +199,7 @@ struct Transaction {
     /// Keeps the database open until the transaction has ended.
     _database: Arc<dyn Sql>,
     _running: OwnedRwLockReadGuard<()>,
+    room: Option<Loan>,
 }
 
 impl SqlTransaction for Transaction {
@@ -205,7 +209,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Rows, SqlError>> {
         async move {
-            Guarded::check_room(&self.gate, statement)?;
+            self.check_room(statement)?;
             self.gate
                 .health
                 .serve(Reads, self.inner.query(statement, params))
@@ -220,7 +224,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
-            Guarded::check_room(&self.gate, statement)?;
+            self.check_room(statement)?;
             self.gate
                 .health
                 .serve(Reads, self.inner.execute(statement, params))
@@ -235,7 +239,7 @@ impl SqlTransaction for Transaction {
         params: Vec<SqlValue>,
     ) -> BoxFuture<'a, Result<Executed, SqlError>> {
         async move {
-            Guarded::check_room(&self.gate, statement)?;
+            self.check_room(statement)?;
             let executed = self.inner.execute_as_login(statement, params);
             self.gate.health.serve(Reads, executed).await
         }
@@ -252,6 +256,12 @@ impl SqlTransaction for Transaction {
 }
 
 impl Transaction {
+    fn check_room(&mut self, statement: &str) -> Result<(), SqlError> {
+        let loan = Guarded::check_room(&self.gate, statement)?;
+        self.room = self.room.take().or(loan);
+        Ok(())
+    }
+
     /// Commits or rolls back, and holds the gate until that is done.
     fn end(
         self,
@@ -263,10 +273,11 @@ impl Transaction {
             gate,
             _database,
             _running,
+            room,
         } = self;
         async move {
             let done = gate.health.serve(access, async move { end(inner).await }).await;
-            drop((_database, _running));
+            drop((_database, _running, room));
             done
         }
         .boxed()

@@ -172,16 +172,16 @@ impl Postgres {
 
     /// The schema of the database at `url` as `pg_dump` prints it, without owners, privileges and comments.
     pub fn dump_schema(url: &str) -> String {
-        let dump = client(
-            "pg_dump",
-            &[
-                "--schema-only",
-                "--no-owner",
-                "--no-privileges",
-                "--no-comments",
-                url,
-            ],
-        );
+        let args = [
+            "--schema-only",
+            "--no-owner",
+            "--no-privileges",
+            "--no-comments",
+            url,
+        ];
+        // `pg_dump` fails if a table is dropped while it starts.
+        let dump = try_client("pg_dump", &args).unwrap_or_else(|_| client("pg_dump", &args));
+
         // The commands for `psql` contain a random key.
         dump.split_inclusive('\n')
             .filter(|line| !line.starts_with('\\'))
@@ -254,13 +254,15 @@ impl Drop for Postgres {
 
 /// Runs a client program, and returns its output.
 fn client(name: &str, args: &[&str]) -> String {
+    try_client(name, args).unwrap_or_else(|errors| panic!("{errors}"))
+}
+
+fn try_client(name: &str, args: &[&str]) -> Result<String, String> {
     let output = Command::new(program(name)).args(args).output().unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8(output.stdout).unwrap()
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+    }
+    Ok(String::from_utf8(output.stdout).unwrap())
 }
 
 fn is_root() -> bool {

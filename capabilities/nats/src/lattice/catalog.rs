@@ -18,6 +18,9 @@ use crate::link::Connection;
 /// The number of replicas, if there are enough servers.
 pub const REPLICAS: usize = 3;
 
+/// The reason why an entry was certainly not stored.
+pub const IS_FULL: &str = "the lattice's NATS servers are full: delete keys, objects or a store that `weft get stores` shows as unused, or \
+    raise the servers' capacity with `weft lattice jetstream DIR --capacity SIZE` if their disks have the room";
 const IS_OFF: &str = "JetStream is off on the lattice's NATS servers, or its region cannot be reached: `weft lattice jetstream` turns it on";
 const IS_LOST: &str = "the lattice's JetStream does not have this store, so its data is lost, or a server lacks its disk: run `weft provider \
     restore`, or delete the app and deploy it again to start empty";
@@ -240,5 +243,8 @@ pub(crate) fn reason(failure: Failure) -> Reason {
 }
 
 pub(super) fn described(failure: Failure) -> String {
-    reason(failure).to_string()
+    match failure {
+        Failure::Refused(refusal) if code::is_full(refusal.err_code) => IS_FULL.to_owned(),
+        failure => reason(failure).to_string(),
+    }
 }

@@ -36,8 +36,8 @@ impl Catalog {
         Some(jetstream::usage(&self.connection, name).await.ok()?.bytes)
     }
 
-    /// The stores of this lattice, by name. Another lattice may use the same account, and streams of messages
-    /// have no entry in the catalog. Such a stream therefore counts only if its name begins with one of `prefixes`, or like an entry.
+    /// The stores of this lattice, by name. Another lattice may use the same account, and the streams of messages
+    /// that Weft 0.4 has created have no entry in the catalog. Such a stream therefore counts only if its name begins with one of `prefixes`, or like an entry.
     ///
     /// # Errors
     /// JetStream is unavailable.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use weft_compose::migration::Step;
 use weft_compose::rollout::Phase;
 
 use super::{Evidence, LatticeProblem, ProblemKind, seconds, short};
@@ -87,7 +88,12 @@ fn of_rollout(evidence: &Evidence, rollout: &Rollout) -> Option<LatticeProblem> 
 }
 
 fn of_move(provider: &Provider) -> Option<LatticeProblem> {
-    let (moving, name) = (provider.moving.as_ref()?, short(&provider.name));
+    // After a failure or a cancellation, the app keeps its old store, and `weft get providers` has the reason.
+    let moving = provider
+        .moving
+        .as_ref()
+        .filter(|moving| moving.step != Step::Failed)?;
+    let name = short(&provider.name);
     Some(LatticeProblem {
         title: format!("Move of {name} is waiting"),
         reason: moving.reason.as_ref().or(moving.waiting.as_ref())?.clone(),

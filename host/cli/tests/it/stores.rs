@@ -6,6 +6,7 @@ pub(crate) mod backups;
 mod blob_store;
 mod crash;
 mod expiry;
+mod full_disk;
 mod identity;
 mod key_value;
 mod model;

@@ -68,7 +68,8 @@ impl Deployer {
             Ok(true) => Ok(Some(turn)),
             Ok(false) => Err(refused(
                 "the lattice's NATS servers lack room for the app's streams, which reserve twice their `maxMiB` on each server: set a \
-                 lower `maxMiB`, or give the servers more disk space",
+                 lower `maxMiB`, delete a store that `weft get stores` shows as unused, or raise the servers' capacity with \
+                 `weft lattice jetstream DIR --capacity SIZE` if their disks have the room",
             )),
             Err(reason) => Err(refused(&format!(
                 "failed to check that its streams fit: {reason}"
@@ -148,10 +149,10 @@ async fn prepare(
             .map_err(|reason| format!("the provider {}: {reason}", store.record.name))?;
     }
     if !is_dry_run {
-        // A deployed store without an entry is lost, and must not start empty.
+        // A deployed store without an entry is lost, and must not start empty. The entry of a stream only lets it be listed.
         for store in stores
             .iter()
-            .filter(|store| store.record.capability.is_store() && deployed(store.record, desired).is_none())
+            .filter(|store| store.stores_data() && deployed(store.record, desired).is_none())
         {
             // An existing entry stays.
             catalog

@@ -154,7 +154,8 @@ pub enum DeployError {
     #[error(
         "{provider} would return to the {backend} store from which its data was copied, and that store lacks all later \
          writes: put the current store into the manifest, or add the overlay that names it. To return with the current \
-         data, deploy with --copy --replace. To return without that data, deploy with --no-copy"
+         data, deploy with --copy --replace while the app uses the current store. To return without that data, deploy with \
+         --no-copy"
     )]
     Abandoned {
         /// The provider.

@@ -123,7 +123,11 @@ impl Deployer {
             users.extend(records.map(|record| (record, format!("the rollout of {app}"))));
         }
 
-        for (name, migration) in &desired.migrations {
+        for (name, migration) in desired
+            .migrations
+            .iter()
+            .filter(|(_, migration)| migration.is_active())
+        {
             let Some(provider) = desired.providers.get(name) else {
                 continue;
             };
@@ -137,8 +141,9 @@ impl Deployer {
             }
         }
 
-        // The record of a group ends when the group has no messages left.
-        for group in events::recorded_groups(&*self.control).await?.into_values() {
+        // An app takes over the waiting messages and the dead letters of its former subscriptions.
+        let groups = events::recorded_groups(&*self.control).await?.into_values();
+        for group in groups.filter(|group| desired.apps.contains_key(&group.subscription.actor.app_name())) {
             let user = format!("a former subscription of {}", group.subscription.actor);
             users.push((group.provider, user));
         }

@@ -22,7 +22,7 @@ use weft_compose::store::StoreIdentity;
 use weft_observability::step;
 use weft_observability::trace::step::traced;
 use weft_providers::lattice_store::{
-    Admission, CatalogEntry, LatticeStore, NO_LATTICE, file_backend, open_file,
+    Admission, CatalogEntry, IS_FULL, LatticeStore, NO_LATTICE, file_backend, open_file,
 };
 use weft_providers::{Backend, data_path, files, room};
 
@@ -279,6 +279,9 @@ async fn entry(store: &LatticeStore<'_>) -> io::Result<Option<CatalogEntry>> {
 async fn put(store: &LatticeStore<'_>, entry: CatalogEntry) -> io::Result<CatalogEntry> {
     let stored = async { store.servers.catalog().await?.put(&store.name, entry).await };
     let stored = stored.await.map_err(|reason| {
+        if reason == IS_FULL && entry.restore.is_some() {
+            return refused(format!("nothing was changed, because {reason}"));
+        }
         refused(format!(
             "{reason}; the store may stay closed until a restore succeeds"
         ))
@@ -306,11 +309,9 @@ async fn copy_and_close(
                 .await
                 .map_err(io::Error::other)
         }
-        (Backend::BlobStore(from), Backend::BlobStore(to)) => {
-            objects::copy_all(&**from, &**to, &scopes, &Copied::default())
-                .await
-                .map_err(io::Error::other)
-        }
+        (Backend::BlobStore(from), Backend::BlobStore(to)) => objects::restore(&**from, &**to, &scopes)
+            .await
+            .map_err(io::Error::other),
         _ => Err(io::ErrorKind::Unsupported.into()),
     };
     tokio::join!(from.close(), to.close());

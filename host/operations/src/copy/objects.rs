@@ -38,6 +38,10 @@ const STEADY_ROUNDS_MAX: usize = 2;
 /// The most passes of a backup. It lacks an object only if that object was moved during each of them.
 const BACKUP_PASSES_MAX: usize = 5;
 
+/// How often a restore tries to write into a full store, and the pause in which the servers free and report the room of deleted objects.
+const RESTORE_TRIES_MAX: usize = 5;
+const ROOM_PAUSE: Duration = Duration::from_secs(3);
+
 /// Copying failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
@@ -167,6 +171,35 @@ pub async fn copy_all(
         }
     }
     Ok(())
+}
+
+/// Like [`copy_all`], for a store that may have room for the objects of `from` only without its present objects.
+///
+/// # Errors
+/// [`CopyError`]; what was copied stays.
+pub async fn restore(from: &dyn BlobStore, to: &dyn BlobStore, scopes: &[Scope]) -> Result<(), CopyError> {
+    let copied = &Copied::default();
+    let copy = Copy {
+        from,
+        to,
+        until: None,
+        copied,
+    };
+    for container in containers(from, to, scopes).await? {
+        if copy.sync_container(&container).await? {
+            copy.delete_stale(&container).await?;
+        }
+    }
+
+    for _ in 1..RESTORE_TRIES_MAX {
+        match copy_all(from, to, scopes, copied).await {
+            Err(CopyError::Refused {
+                why: BlobError::Full, ..
+            }) => tokio::time::sleep(ROOM_PAUSE).await,
+            done => return done,
+        }
+    }
+    copy_all(from, to, scopes, copied).await
 }
 
 /// Copies the containers of `scopes` into the empty store `to`, while actors use `from`.

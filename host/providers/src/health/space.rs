@@ -14,7 +14,7 @@ const REFUSAL_MIN: Duration = Duration::from_secs(5);
 /// A refusal is forgotten after this time without another refusal, because only a write can show that it has ended.
 const REFUSAL_MAX: Duration = Duration::from_secs(300);
 
-/// What one host knows about the room of a store.
+/// The state of the room of a store, as this host has seen it.
 #[derive(Default)]
 pub struct Space {
     /// Whether `refusal` is set, so that a successful write takes no lock.

@@ -7,8 +7,8 @@ use futures::{StreamExt as _, stream};
 use weft_capabilities::Usage;
 use weft_compose::{ProviderName, ProviderRecord};
 use weft_control_plane::progress::Progress;
-use weft_providers::data_path;
 use weft_providers::lattice_store::LatticeStore;
+use weft_providers::{data_path, reserve};
 
 use super::{Disk, Monitoring};
 
@@ -24,6 +24,8 @@ impl Monitoring {
         sizes: &mut BTreeMap<ProviderName, Option<Usage>>,
         is_round: bool,
     ) {
+        reserve::keep(&self.providers);
+
         let progress = self.deployer.progress();
         sizes.retain(|name, _| progress.guards.contains_key(name));
 

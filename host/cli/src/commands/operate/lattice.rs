@@ -64,7 +64,7 @@ pub(crate) enum Command {
         /// Region whose NATS servers run JetStream, for the providers on NATS without a `url`. By default, the region of the first server.
         #[arg(long, value_name = "REGION", value_parser = label)]
         jetstream: Option<String>,
-        /// Disk space that JetStream may use on each NATS server. The stores of apps may fill three quarters of it. Each disk must have
+        /// Disk space that JetStream may use on each NATS server. The stores of apps may fill half of it. Each disk must have
         /// this much free space, because a full disk stops all stores.
         #[arg(long, value_name = "SIZE", default_value = "20GiB")]
         capacity: Capacity,
@@ -137,7 +137,7 @@ pub(crate) enum Command {
         /// Region whose NATS servers run JetStream. By default, the region of the first server.
         #[arg(long, value_name = "NAME", value_parser = label)]
         region: Option<String>,
-        /// Disk space that JetStream may use on each NATS server. The stores of apps may fill three quarters of it. By default, the
+        /// Disk space that JetStream may use on each NATS server. The stores of apps may fill half of it. By default, the
         /// capacity stays as it is.
         #[arg(long, value_name = "SIZE")]
         capacity: Option<Capacity>,
@@ -334,7 +334,7 @@ fn check_capacity(folder: &LatticeFolder, capacity: Capacity) -> Result<(), Fail
         Err(failure) => {
             print_stderr(&format!(
                 "weft: warning: before you restart a server, check that its JetStream folder, and twice the `maxMiB` of all streams, \
-                 each fit into three quarters of the capacity. The lattice cannot be asked: {}",
+                 each fit into half of the capacity. The lattice cannot be asked: {}",
                 failure.message
             ));
             Ok(())

@@ -252,10 +252,10 @@ fn follow(client: &AdminClient, begun: &BegunMove) -> Result<(), Failure> {
     let mut last = None;
     let request = ops::LIST_PROVIDERS.query(&ProviderQuery {
         name: Some(name.to_string()),
-        ..Default::default()
+        hosts: true,
     });
     loop {
-        let Providers { providers, .. } = client.send(&request)?;
+        let Providers { providers, .. } = client.get_with_retries(&request)?;
         let Some(provider) = providers.first() else {
             let text = format!("{name} was not moved, because it was deleted during the move");
             return Err(Failure::text(Exit::Failed, text));

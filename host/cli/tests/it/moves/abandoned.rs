@@ -75,6 +75,10 @@ async fn old_settings_return_to_a_copied_store_only_on_request() {
         host.cli(&["deploy", &new.arg()]).await;
         host.cli_fails(3, &["deploy", &old.arg()]).await;
     }
+    host.cli(&["delete", "app", "tables"]).await;
+    host.cli(&["deploy", &old.arg(), "--no-copy"]).await;
+    host.cli(&["deploy", &new.arg()]).await;
+    host.cli_fails(3, &["deploy", &old.arg()]).await;
     assert_eq!(orders(&host).await, "orders\n1\n");
 }
 

@@ -49,6 +49,8 @@ mod slow {
         };
         let reported = async {
             assert_has(&tokio::join!(host.cli_fails(3, &copy), cancel).0, "cancelled");
+            let diagnosis = host.try_cli(&["doctor", "--output", "json"]).await.stdout;
+            assert!(!String::from_utf8_lossy(&diagnosis).contains("is waiting"));
             host.cli_until(
                 &["get", "conditions"],
                 "a long transaction holds a lock on the table a",

@@ -150,7 +150,7 @@ async fn export_with_identities(host: &Weft, archive: &str) {
 
 /// Starts `weft` with `args` and a small file system for its stores. Returns the host, and the path of a file on that file
 /// system.
-fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {
+pub(super) fn on_small_disk(args: &[&str]) -> (Weft, PathBuf) {
     let data = crate::lattice::controllers::fresh();
     let stores = data.path().join("providers");
     let (host, stores) = small_disk::start(crate::support::command().args(args), &stores, data);

@@ -278,12 +278,20 @@ pub(crate) async fn providers(
     let providers = providers.map(|(_, record)| provider(&admin, &progress, record));
     let mut providers: Vec<_> = providers.collect();
 
-    let has_commands = providers.iter().any(|provider| provider.command.is_some());
+    let is_moving = |provider: &api::Provider| {
+        provider
+            .moving
+            .as_ref()
+            .is_some_and(|moving| moving.reason.is_none() && !has_report(moving))
+    };
+    let needs_others = providers
+        .iter()
+        .any(|provider| provider.command.is_some() || is_moving(provider));
     if let Some(mesh) = admin
         .status
         .mesh
         .as_ref()
-        .filter(|_| filter.hosts && has_commands)
+        .filter(|_| filter.hosts && needs_others)
     {
         let others = other_hosts::ask(
             mesh,
@@ -298,6 +306,7 @@ pub(crate) async fn providers(
         let by_host: BTreeMap<_, _> = others
             .chain([(mesh.name.to_string(), providers.clone())])
             .collect();
+        add_moves(&mut providers, &by_host);
         add_processes(&mut providers, by_host);
     }
 
@@ -396,6 +405,29 @@ fn provider(admin: &Admin, progress: &Progress, record: &ProviderRecord) -> api:
             .migrations
             .get(name)
             .map(|record| migration(record, admin.services.mover.reports.report(name))),
+    }
+}
+
+fn has_report(moving: &api::Move) -> bool {
+    moving.keys.is_some() || moving.waiting.is_some()
+}
+
+/// Takes the progress of each move from the leader, which alone knows it.
+fn add_moves(providers: &mut [api::Provider], by_host: &BTreeMap<String, Vec<api::Provider>>) {
+    for provider in providers {
+        let Some(own) = provider.moving.as_mut().filter(|own| !has_report(own)) else {
+            continue;
+        };
+        let reports = by_host
+            .values()
+            .flatten()
+            .filter(|other| other.name == provider.name);
+        let mut moves = reports.filter_map(|other| other.moving.as_ref());
+        if let Some(found) =
+            moves.find(|other| has_report(other) && (&other.at, other.step) == (&own.at, own.step))
+        {
+            own.clone_from(found);
+        }
     }
 }
 

@@ -38,22 +38,24 @@ impl Capacity {
         self.0 / 10 * 9
     }
 
-    /// The limit of the stores on one server.
+    /// The limit of the stores on one server. NATS adds up the usage of the running servers, so while one of three servers is down,
+    /// each of the others takes half as much again.
     pub(super) fn of_stores(self) -> u64 {
-        self.0 / 4 * 3
+        self.0 / 2
     }
 
-    /// Checks that servers with this capacity can still open the existing `stores`.
+    /// Checks that the existing `stores` fit into this capacity.
     pub(super) fn check_holds(self, stores: &[ReplicatedStore]) -> Result<(), String> {
         let used: u64 = stores.iter().map(|store| store.bytes).sum();
         let reserved: u64 = stores.iter().map(|store| store.reserved_bytes).sum();
-        if used < self.of_server() && reserved <= self.of_stores() {
+        let needed = used.max(reserved);
+        if needed <= self.of_stores() {
             return Ok(());
         }
 
-        let needed_mib = (used.max(reserved) / 3 * 4).div_ceil(1 << 20) + 1;
+        let needed_mib = needed.saturating_mul(2).div_ceil(1 << 20);
         Err(format!(
-            "the stores that `weft get stores` lists do not fit, so the servers could not open them: give at least {needed_mib}MiB, or \
+            "the stores that `weft get stores` lists do not fit into half of that capacity: give at least {needed_mib}MiB, or \
              first delete data"
         ))
     }

@@ -23,6 +23,30 @@ fn store_named(host: &Weft, part: &str) -> String {
     names.into_iter().find(|name| name.contains(part)).unwrap()
 }
 
+/// Three servers on which the stores may fill 48 MiB.
+fn small_lattice() -> Secured {
+    Secured::start_with(&["eu"; 3], "eu=h1", |lattice, _| {
+        lattice.change("jetstream", &["--capacity", "96MiB"])
+    })
+}
+
+async fn fill(host: &Weft, name: &str, mib: u32) -> Reply {
+    let path = format!("/a/blob/fill?container=c&name={name}&mib={mib}");
+    host.send("POST", &path, "").await
+}
+
+/// Writes objects until the store says that it is full.
+async fn fill_up(host: &Weft) {
+    let mut n = 0;
+    eventually("the servers are full", async || {
+        n += 1;
+        when(fill(host, &n.to_string(), 1).await.text().to_owned(), |said| {
+            said.contains("full")
+        })
+    })
+    .await;
+}
+
 /// A client in the account of the stores.
 async fn client_of_stores(lattice: &Secured) -> async_nats::Client {
     let options = async_nats::ConnectOptions::with_credentials_file(lattice.path("hosts/h1/stores.creds"));
@@ -42,35 +66,20 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn full_servers_refuse_writes_and_nothing_else() {
-        let lattice = Secured::start_with(&["eu"; 3], "eu=h1", |lattice, _| {
-            lattice.change("jetstream", &["--capacity", "64MiB"]);
-        });
+        let lattice = small_lattice();
         let host = &lattice.hosts[0];
         machines::deploy(&lattice).await;
         ok(host, "PUT", "/a/default/k", "v").await;
-        let fill = async |name: &str, mib: u32| {
-            let path = format!("/a/blob/fill?container=c&name={name}&mib={mib}");
-            host.send("POST", &path, "").await
-        };
 
         for n in 0..7 {
-            assert_eq!(fill(&format!("large-{n}"), 6).await.status, 200);
+            assert_eq!(fill(host, &format!("large-{n}"), 6).await.status, 200);
         }
         let said = host
             .cli_until(&["get", "conditions"], "space of default/a/keys")
             .await;
         assert_has(&said, "--capacity");
 
-        let mut n = 0;
-        let refusal = eventually("the servers are full", async || {
-            n += 1;
-            let reply = fill(&n.to_string(), 1).await;
-            when((reply.status, reply.text().to_owned()), |(status, _)| {
-                *status != 200
-            })
-        })
-        .await;
-        assert_has(&refusal.1, "full");
+        fill_up(host).await;
         host.cli_until(&["get", "conditions"], "writes to default/a/files")
             .await;
 
@@ -98,6 +107,57 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn stores_that_fill_while_a_server_is_down_stay_readable() {
+        let mut lattice = small_lattice();
+        machines::deploy(&lattice).await;
+        lattice.servers[2].kill();
+        let host = &lattice.hosts[0];
+        eventually("the store has a leader", async || {
+            host.send("PUT", "/a/default/k", "v").await.status == 200
+        })
+        .await;
+
+        fill_up(host).await;
+        assert_eq!(ok(host, "GET", "/a/default/k", "").await, "v");
+        ok(host, "DELETE", "/a/default/k", "").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn backup_is_restored_if_it_fits_only_without_the_present_objects() {
+        let lattice = small_lattice();
+        let (host, file) = (
+            &lattice.hosts[0],
+            lattice.path("backup").to_str().unwrap().to_owned(),
+        );
+        machines::deploy(&lattice).await;
+        let write = async |container: &str| {
+            ok(
+                host,
+                "POST",
+                &format!("/a/blob/container?container={container}"),
+                "",
+            )
+            .await;
+            for n in 0..6 {
+                let path = format!("/a/blob/fill?container={container}&name={n}&mib=5");
+                eventually("there is room", async || {
+                    host.send("POST", &path, "").await.status == 200
+                })
+                .await;
+            }
+        };
+
+        write("old").await;
+        host.cli(&["provider", "backup", "files", "--to", &file]).await;
+        ok(host, "DELETE", "/a/blob/container?container=old", "").await;
+        ok(host, "DELETE", "/a/blob/container?container=c", "").await;
+        write("c").await;
+
+        host.cli(&["provider", "restore", "files", "--from", &file]).await;
+        ok(host, "GET", "/a/blob/check?container=old&name=5&mib=5", "").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn only_an_unused_store_that_the_operator_confirms_is_deleted() {
         let lattice = Secured::start(&["eu"], "eu=h1");
         let host = &lattice.hosts[0];
@@ -118,7 +178,7 @@ mod slow {
         ];
         assert_has(
             &result_of(command().args(lower)).unwrap_err(),
-            "give at least 108MiB",
+            "give at least 160MiB",
         );
 
         host.cli(&["delete", "app", "a"]).await;
@@ -136,7 +196,13 @@ mod slow {
         }
 
         host.cli(&["delete", "store", &of_a, "--yes"]).await;
-        assert!(!host.cli(&["get", "stores"]).await.contains(&of_a));
+        host.cli(&["delete", "store", &store_named(host, "_a-events_"), "--yes"])
+            .await;
+        let listed = host.cli(&["get", "stores"]).await;
+        assert!(
+            !listed.contains(&of_a) && !listed.contains("_a-events_"),
+            "{listed}"
+        );
         assert_has(&host.cli(&["events"]).await, &of_a);
         assert_eq!(ok(host, "GET", "/b/default/k", "").await, "b");
 
