@@ -325,35 +325,51 @@ impl<T> Connector<T> {
         connection: &Connection,
         mut publish: impl FnMut(T),
     ) -> Result<Infallible, Reason> {
-        let (mut notices, wait) = (None, SET_UP_WAIT.max(connection.timeout()) + self.outage.wait);
+        let mut notices = None;
         loop {
-            let set_up = async {
-                if let Some(store) = connection.lattice() {
-                    if notices.is_none() {
-                        notices = Some(
-                            connection
-                                .listen(&catalog::notices(&store.name), None)
-                                .await
-                                .map_err(|error| catalog::reason(error.into()))?,
-                        );
-                    }
-                    catalog::objection(connection, store)
-                        .await
-                        .map_err(catalog::reason)?
-                        .map_or(Ok(()), Err)?;
-                }
-                (self.set_up)(connection.clone()).await
-            };
-            publish(
-                timeout(wait, set_up)
-                    .await
-                    .map_err(|_| Reason::away(format!("the NATS server did not answer within {wait:?}")))??,
-            );
+            publish(self.set_up_in_time(connection, &mut notices).await?);
             tokio::select! {
                 () = self.wake.notified() => {}
                 Some(reason) = next_objection(connection, notices.as_mut()) => return Err(reason),
             }
         }
+    }
+
+    /// Repeats an unanswered setup with longer waits until the timeout, because JetStream drops requests during an election.
+    async fn set_up_in_time(
+        &self,
+        connection: &Connection,
+        notices: &mut Option<Subscriber>,
+    ) -> Result<T, Reason> {
+        let limit = SET_UP_WAIT.max(connection.timeout()) + self.outage.wait;
+        let (until, mut wait) = (Instant::now() + limit, SET_UP_WAIT + self.outage.wait);
+
+        while Instant::now() < until {
+            if let Ok(done) = timeout(wait, self.set_up_once(connection, notices)).await {
+                return done;
+            }
+            wait = wait.saturating_mul(2);
+        }
+        Err(Reason::away(format!(
+            "the NATS server did not answer within {limit:?}"
+        )))
+    }
+
+    async fn set_up_once(
+        &self,
+        connection: &Connection,
+        notices: &mut Option<Subscriber>,
+    ) -> Result<T, Reason> {
+        if let Some(store) = connection.lattice() {
+            if notices.is_none() {
+                let listening = connection.listen(&catalog::notices(&store.name), None).await;
+                *notices = Some(listening.map_err(|error| catalog::reason(error.into()))?);
+            }
+
+            let objection = catalog::objection(connection, store).await;
+            objection.map_err(catalog::reason)?.map_or(Ok(()), Err)?;
+        }
+        (self.set_up)(connection.clone()).await
     }
 }
 

@@ -18,7 +18,7 @@ const TYPES: &str = "SELECT t.oid FROM pg_catalog.pg_type t LEFT JOIN pg_catalog
 /// The server's own timeouts, for when this host can't cancel a statement, and the forms of values.
 fn settings(time: Duration) -> [String; 6] {
     [
-        format!("statement_timeout={}", time.as_millis().max(1)),
+        format!("statement_timeout={}", time.as_micros().div_ceil(1_000).max(1)),
         format!(
             "idle_in_transaction_session_timeout={}",
             time.max(TIME_DEFAULT).as_millis()

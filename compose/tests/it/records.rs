@@ -40,7 +40,11 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, recor
         *record,
         "an unknown field is not ignored"
     );
-    let newest = if name == "route" { 2 } else { VERSION };
+    let newest = if ["route", "subscription"].contains(&name) {
+        2
+    } else {
+        VERSION
+    };
     newer["v"] = json!(newest + 1);
     let refused = decode::<T>(name, newer.to_string().as_bytes()).unwrap_err();
     assert_eq!(

@@ -604,7 +604,7 @@ mod services {
         );
         host.cli(&["deploy", &plain.arg(), "--copy"]).await;
         assert_eq!(host.get("/object?container=c&name=o").await.text(), "kept");
-        host.cli(&["deploy", &objects("fs").arg()]).await;
+        host.cli(&["deploy", &objects("fs").arg(), "--no-copy"]).await;
         assert_has(
             &host.cli_fails(3, &["deploy", &plain.arg(), "--copy"]).await,
             "may belong to other programs",

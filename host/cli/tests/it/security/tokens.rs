@@ -134,7 +134,13 @@ mod slow {
             let status = send(address, request.body(empty()).unwrap()).await.status;
             let of_backups = ["/v1/backups", "/v1/transfer", "/v1/transfer/data", "/v1/files"];
             let is_private = of_backups.contains(&route.path)
-                || ["/v1/controller/records", "/v1/tokens", "/v1/artifacts/{digest}"].contains(&route.path);
+                || [
+                    "/v1/controller/records",
+                    "/v1/replicated-stores",
+                    "/v1/tokens",
+                    "/v1/artifacts/{digest}",
+                ]
+                .contains(&route.path);
             assert_eq!(
                 status == 403,
                 route.method != "GET" || is_private,

@@ -416,14 +416,10 @@ mod slow {
     async fn two_deploys_at_once_do_not_get_the_same_room() {
         let lattice = Secured::start(&["eu"], "eu=h1");
         let (host, apps) = (&lattice.hosts[0], ["a", "b"].map(|name| app(name, "")));
-        // A server may use three quarters of the free space, and each app asks for half.
-        let disk = rustix::fs::statvfs(lattice.path("nats")).unwrap();
-        let size = format!(
-            "providers.events.config.maxMiB={}",
-            (disk.f_bavail * disk.f_frsize / 4) >> 20
-        );
+        // The stores may use 10 GiB by default, and each app reserves 6 GiB.
+        let size = "providers.events.config.maxMiB=3072";
         let deploy = async |app: &AppFile| {
-            host.try_cli(&["deploy", &app.arg(), "--set", &size])
+            host.try_cli(&["deploy", &app.arg(), "--set", size])
                 .await
                 .status
                 .success()
