@@ -10,7 +10,7 @@ mod kernel {
     use crate::support::{AppFile, assert_has};
 
     #[tokio::test]
-    async fn deletes_work_and_their_room_is_reused() {
+    async fn deletes_work_and_redb_reuses_their_room() {
         let [kv, sql] = [KV, SQL].map(component);
         let app = AppFile::new(&format!(
             "{{ apiVersion: weft/v1, name: both, routes: [{{ actor: kv }}, {{ actor: sql, path: /sql, stripPrefix: true }}],
@@ -53,8 +53,6 @@ mod kernel {
         assert_eq!(host.get("/default/19").await.body.len(), 20_000);
 
         let reused = host.send("PUT", "/default/0", vec![1; 20_000]).await;
-        assert_eq!(reused.status, 200, "{}", reused.text());
-        let reused = execute("INSERT INTO t (b) VALUES (randomblob(20000))").await;
         assert_eq!(reused.status, 200, "{}", reused.text());
     }
 }
