@@ -19,7 +19,7 @@ after_switch: list[Callable[[], None]] = []
 """The functions that tell the host the state of the task that runs next."""
 
 _MESSAGES = {
-    "busy": "the database is busy, or the transaction conflicts with another transaction (see the provider's `isolation`)",
+    "busy": "the database is busy, or the transaction conflicts with another (see the provider's `isolation`)",
     "deadline-exceeded": "the statement did not finish in time",
     "may-have-committed": "the connection was lost, so it is unknown whether the change was committed",
     "no-such-store": "the actor has no link to this store, or the name of the bucket is invalid",
