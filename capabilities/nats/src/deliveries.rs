@@ -66,7 +66,7 @@ struct Shared {
     acks: Mutex<Acks>,
     /// Notified when a delivery is to be returned.
     told: Notify,
-    /// Notified when a delivery is no longer held.
+    /// Notified when a held delivery is settled, refused or dropped.
     freed: Notify,
 }
 

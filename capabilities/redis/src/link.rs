@@ -204,7 +204,7 @@ impl Link {
     }
 }
 
-/// Returns the reason when the connection is no longer usable, or `None` when a caller asks for its replacement.
+/// Returns the reason when the connection fails, or `None` when a caller asks for its replacement.
 async fn watch_over(mut connection: Connection, signal: &CheckSignal, wait: Duration) -> Option<Reason> {
     let ping = redis::cmd("PING");
     loop {

@@ -1,4 +1,4 @@
-//! Runs a test on a small disk of its own.
+//! Runs a test on a small, separate disk.
 
 use std::path::PathBuf;
 use std::process::Command;
