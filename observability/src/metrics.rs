@@ -36,6 +36,7 @@ pub use latency::Latency;
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{
     CacheResult, CallResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, ShedReason,
+    StartUpOutcome,
 };
 pub use readings::Readings;
 pub use snapshot::Value;
@@ -109,6 +110,7 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &ROLLOUT_CALLS,
         &ARTIFACT_KEPT,
         &ARTIFACT_SIZE,
+        &COMPONENT_IMAGES_SIZE,
         &COMPONENT_LOADED,
         &COMPONENT_PENDING,
         &POOL_SLOTS,
@@ -270,6 +272,9 @@ mod tests {
         CompileOutcome::ALL
             .into_iter()
             .for_each(|outcome| metrics.component_compiled(outcome, Duration::from_secs(1)));
+        StartUpOutcome::ALL
+            .into_iter()
+            .for_each(|outcome| metrics.start_up(outcome));
         metrics.component_loaded(Duration::from_millis(2));
         CacheResult::ALL
             .into_iter()

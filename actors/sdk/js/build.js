@@ -6,7 +6,7 @@
 // stores the resulting memory in the component. With a condition, the build resolves the `imports` and `exports` of
 // packages under that condition, and writes build/ACTOR-NAME.wasm. With `--portable`, the component imports only what
 // it uses, and only interfaces that Weft 0.3 has. `--main FILE` names another first module, and `weft import` writes the
-// options for a Cloudflare Worker.
+// options for a Cloudflare Worker. With `--start-once`, all calls may share the time and the random values of top-level code.
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { targetOf } from "./tools/options.js";
 import { installPackages } from "./tools/packages.js";
@@ -20,7 +20,7 @@ async function build(target) {
   const { bundle } = await import("./tools/bundle.js");
   const { engineFor } = await import("./tools/engine.js");
   const { initialize } = await import("./tools/top-level.js");
-  const { checkTypes, ownWorld, spareImports, unusedImports } = await import("./tools/world.js");
+  const { RESUME, addedExports, checkTypes, ownWorld, spareImports, unusedImports } = await import("./tools/world.js");
   const { withMemory, withUnusedImports } = await import("./tools/wasm.js");
 
   mkdirSync(`build/.cache/${actor}`, { recursive: true });
@@ -29,9 +29,11 @@ async function build(target) {
   try {
     const script = await bundle(target);
     const spare = isPortable ? [] : spareImports(world, script.imports);
-    const engine = await engineFor(target, world, [...script.imports, ...spare]);
-    const unused = unusedImports(spare, script.imports);
-    const component = withUnusedImports(withMemory(engine.component, initialize(engine, script)), unused);
+    const exports = addedExports(target, world, script.hasOwnHandler);
+    const engine = await engineFor(target, world, [...script.imports, ...spare, ...exports]);
+    const { memory, hasPaused } = initialize(engine, script, target.startsOnce);
+    const unused = [...unusedImports(spare, script.imports), ...(hasPaused ? [] : [RESUME])];
+    const component = withUnusedImports(withMemory(engine.component, memory), unused);
     if (!(await typeCheck)) throw new BuildError(`${actor} has type errors`);
     const file = `build/${[actor, ...conditions].join("-")}.wasm`;
     writeFileSync(`${file}.tmp`, component);

@@ -2,7 +2,7 @@
 
 Builds build/ACTOR.wasm from ACTOR/app.py in two steps. componentize-py first builds an interpreter with the actor's
 packages, which is slow, so the interpreter is kept in build/.cache. `weft preinitialize` then loads the actor's own
-files into that interpreter.
+files into that interpreter. If their top-level code needs a setting, it is left for the actor's start-up on a host.
 """
 
 import ast
@@ -26,6 +26,9 @@ PYTHON = str(VENV / "bin/python")
 WORLD = "weft-actor"
 # Larger data belongs in the actor's `files`, which a host reads from disk.
 FILES_LEN_MAX = 32 << 20
+# The second step fails with these lines if top-level code needs a setting, or if the first step has missed one.
+NEEDS_SETTINGS = "weft: the top-level code needs settings"
+MISSED_EARLY = "weft: a package has read these variables too early: "
 
 # The names in wit_world.imports. By default, a name changes when another package has an interface of that name.
 NAMES = {
@@ -42,8 +45,10 @@ NAMES = {
     "wasmcloud:secrets/store@0.1.0-draft": "secrets",
     "weft:calls/jobs@0.1.0": "weft_jobs",
     "weft:sql-batch/batches@0.1.0": "sql_batches",
+    "weft:sql-batch/json-rows@0.1.0": "sql_json_rows",
     "weft:sql/types@0.1.0": "sql_types",
 }
+SQL = ["weft:sql/database@0.1.0", "weft:sql-batch/json-rows@0.1.0"]
 # The interfaces that each module of the SDK adds to the actor's world.
 INTERFACES = {
     "": ["wasi:cli/environment@0.2.10", "wasi:cli/stderr@0.2.10", "wasi:http/outgoing-handler@0.2.10"],
@@ -51,16 +56,16 @@ INTERFACES = {
     "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
     "calls": ["weft:awaited/awaited-calls@0.1.0"],
     "config": ["wasi:config/store@0.2.0-rc.1"],
-    "dbapi": ["weft:sql/database@0.1.0"],
+    "dbapi": SQL,
     "jobs": ["weft:calls/jobs@0.1.0"],
     "kv": ["wasi:keyvalue/store@0.2.0-draft", "wasi:keyvalue/atomics@0.2.0-draft", "weft:keyvalue/expiry@0.1.0"],
     "links": ["wasmcloud:bus/lattice@2.0.1"],
     "messages": ["wasmcloud:messaging/consumer@0.2.0"],
     "passwords": ["weft:passwords/hashing@0.1.0"],
     "secrets": ["wasmcloud:secrets/store@0.1.0-draft", "wasmcloud:secrets/reveal@0.1.0-draft"],
-    "sql": ["weft:sql/database@0.1.0"],
-    "sql_batch": ["weft:sql/database@0.1.0", "weft:sql-batch/batches@0.1.0"],
-    "sqlalchemy": ["weft:sql/database@0.1.0", "wasi:config/store@0.2.0-rc.1"],
+    "sql": SQL,
+    "sql_batch": [*SQL, "weft:sql-batch/batches@0.1.0"],
+    "sqlalchemy": [*SQL, "wasi:config/store@0.2.0-rc.1"],
 }
 # Code with these words needs the host's password hashes, which hashlib then uses.
 HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib|django\.contrib\.auth")
@@ -139,7 +144,7 @@ def imports_of(file: Path, source: bytes) -> list[Import]:
     return found
 
 
-def world_files(actor: str, modules: list[str]) -> dict[str, bytes]:
+def world_files(actor: str, modules: list[str], has_own_handler: bool) -> dict[str, bytes]:
     """Returns the project's WIT files, the SDK's files for other packages, and a world for both."""
 
     def package_of(text: bytes) -> bytes:
@@ -153,7 +158,10 @@ def world_files(actor: str, modules: list[str]) -> dict[str, bytes]:
     added = files_in(SDK / "wit/deps").items()
     used = {name for module, names in INTERFACES.items() for name in names if f"weft_sdk.{module}" in modules}
     imports = "".join(f"import {name}; " for name in sorted(used | set(INTERFACES[""])))
-    load = "export weft-boot: func(input: list<u8>) -> result<string, string>;"
+    load = "export weft-boot: func(input: list<u8>) -> result<string, string>; export weft-start: func();"
+    serves = rb"world %s-actor\s*\{[^}]*export\s+wasi:http/incoming-handler@0\.2\.10\s*;" % actor.encode()
+    if not has_own_handler and any(re.search(serves, re.sub(rb"//.*", b"", text)) for text in own.values()):
+        load += " export weft:http/packed-handler@0.1.0;"
     return {
         **own,
         **{f"deps/weft-sdk-{file.name}": text for file, text in added if package_of(text) not in packages},
@@ -193,11 +201,14 @@ def resolved(program: str, wit: dict[str, bytes]) -> Any:
     return json.loads(done.stdout) if done.returncode == 0 else sys.exit(1)
 
 
-def build_interpreter(actor: str, cache: Path, wit: dict[str, bytes], world: Any, modules: list[str]) -> None:
+def build_interpreter(
+    actor: str, cache: Path, wit: dict[str, bytes], world: Any, modules: list[str], imports_packages: bool
+) -> None:
     print(f"preparing the interpreter with the packages of {actor}; later builds reuse it", file=sys.stderr)
     shutil.rmtree(cache, ignore_errors=True)
     packages = files_of_packages({module.split(".")[0] for module in modules} | {"tzdata"})
-    config = f"MODULES = {modules!r}\nPACKAGES = {packages!r}\nNAMES = {NAMES!r}\nWORLD = {world!r}\n"
+    early = [module for module in modules if imports_packages or module.startswith(("weft_sdk", "wit_world"))]
+    config = f"MODULES = {early!r}\nPACKAGES = {packages!r}\nNAMES = {NAMES!r}\nWORLD = {world!r}\n"
     write_files(cache / "config", {"weft_config.py": config.encode()})
     write_files(cache / "wit", wit)
     os.environ["VIRTUAL_ENV"] = str(VENV)
@@ -226,6 +237,31 @@ def main_module(actor: str) -> str:
     return f"{found[0].parent.name}.wsgi"
 
 
+def with_unused_start(component: bytes) -> bytes:
+    """Tells hosts that the start-up has nothing to do."""
+    name = b"weft:unused-imports"
+    section = bytes([len(name)]) + name + b"weft-start"
+    return component + bytes([0, len(section)]) + section
+
+
+def load(program: str, cache: Path, app: dict[str, Any]) -> str | None:
+    """Writes the component. Returns the output instead if it asks for another attempt."""
+    output = cache / "actor.wasm"
+    (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
+    command = [program, "preinitialize", str(cache / "interpreter.wasm"), str(cache / "app.pickle"), str(output)]
+    done = subprocess.run(command, stderr=subprocess.PIPE, text=True)
+    if done.returncode != 0 and (NEEDS_SETTINGS in done.stderr or MISSED_EARLY in done.stderr):
+        return done.stderr
+
+    sys.stderr.write(done.stderr)
+    if done.returncode != 0:
+        sys.exit(1)
+    if not app["waits_for_host"]:
+        output.write_bytes(with_unused_start(output.read_bytes()))
+    output.replace(f"build/{app['actor']}.wasm")
+    return None
+
+
 def build(actor: str) -> None:
     program = os.environ.get("WEFT_PROGRAM") or shutil.which("weft") or fail("`weft` is missing: run `weft build`")
     main = main_module(actor)
@@ -244,24 +280,38 @@ def build(actor: str) -> None:
     if (site_packages() / "opentelemetry").exists() and "opentelemetry" in files_of_packages(roots):
         modules += ["opentelemetry.trace", "weft_sdk._tracer"]
 
-    wit, cache = world_files(actor, modules), Path("build/.cache", actor)
+    has_own_handler = any(b"IncomingHandler" in text for text in sources.values())
+    wit, cache = world_files(actor, modules, has_own_handler), Path("build/.cache", actor)
+    settings = json.loads(os.environ.get("WEFT_SETTINGS", "{}"))
+    # A package that reads one of the manifest's variables when it is imported must wait for the start-up too.
+    missed = cache.with_name(f"{actor}.missed")
+    imports_packages = not (missed.exists() and set(missed.read_text().split()) & set(settings.get("variables", [])))
     # The second step can import any module of these packages, so a new module needs no new interpreter.
     present = {path.name.split(".")[0] for folder in (site_packages(), SDK) for path in folder.iterdir()}
     packages = sorted({module.split(".")[0] for module in modules} & present)
     sdk = list(files_in(SDK / "weft_sdk", SDK / "weft_boot").values())
     scripts = [(SDK / name).read_bytes() for name in ("build.py", "stubs.py")]
     world = resolved(program, wit)
-    key = hashlib.sha256(repr([installed, world, packages, sdk, scripts]).encode()).hexdigest()
+    key = hashlib.sha256(repr([installed, world, packages, sdk, scripts, imports_packages]).encode()).hexdigest()
     if not (cache / key).exists():
-        build_interpreter(actor, cache, wit, world, modules)
+        build_interpreter(actor, cache, wit, world, modules, imports_packages)
         (cache / key).touch()
     late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
     late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]
     times = {f"/{file}": file.stat().st_mtime for file in files if file not in sources}
     contents = {f"/{file}": text for file, text in files.items()}
-    app = {"actor": actor, "main": main, "files": contents, "times": times, "late": late}
-    (cache / "app.pickle").write_bytes(pickle.dumps(app, protocol=4))
-    run(program, "preinitialize", str(cache / "interpreter.wasm"), str(cache / "app.pickle"), f"build/{actor}.wasm")
+    app: dict[str, Any] = {"actor": actor, "main": main, "files": contents, "times": times, "late": late}
+    app |= {"settings": settings, "waits_for_host": not imports_packages, "standard": []}
+
+    refusal = load(program, cache, app)
+    if refusal and MISSED_EARLY in refusal and imports_packages:
+        missed.write_text(refusal.partition(MISSED_EARLY)[2])
+        build(actor)
+    elif refusal:
+        # The start-up then has less to do.
+        standard = [found.module for found in imports if found.module.split(".")[0] in sys.stdlib_module_names]
+        if refusal := load(program, cache, app | {"waits_for_host": True, "standard": standard}):
+            fail(refusal)
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ const withCode = (code) =>
   });
 const ASK = `weft test -- sh -c 'curl -s "$WEFT_URL"'`;
 
-/** Each piece of code with its answer, and with the lines of the read and of the first statement that each call runs. */
+/** Each piece of code with its answer, and with the lines of the read and of the first statement of the start-up. */
 const READS = {
   "a variable": ["const first = 1;\nconst answer = [first, process.env.COLOR];", [1, KEY], 2, 2],
   "all variables": ["const answer = { ...process.env }.COLOR;", KEY, 1, 1],

@@ -100,6 +100,10 @@ pub struct Actor {
     /// Whether the component's machine code is loaded on this host; if not, the next call loads it. Null if the actor
     /// does not run here.
     pub loaded: Option<bool>,
+    /// How this host runs the actor's start-up: `once`, `not yet`, or why each call runs it. Null if the actor has no start-up,
+    /// or does not run here.
+    #[serde(default)]
+    pub start_up: Option<String>,
     /// Whether the component handles HTTP requests; null if the actor does not run on this host.
     pub http: Option<bool>,
     /// Invocations that run on this host; null if the actor does not run here.

@@ -34,6 +34,7 @@ mod secrets;
 mod size;
 mod stages;
 mod standbys;
+mod start_ups;
 mod static_files;
 mod stores;
 mod surroundings;

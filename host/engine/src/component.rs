@@ -4,6 +4,7 @@
 //! - [`compile`] generates machine code in a child process, after [`rewrite`] has made the component restorable.
 //! - `template` reuses the machine code of a component that differs only in its data.
 //! - [`preinitialize`] is the exception that runs a component: it saves the state after the component's initialization.
+//! - [`start_up`] joins machine code with the memory that an actor's start-up has left.
 //! - [`description`] stores the imports and exports of a component that is not loaded.
 //! - [`inspect`] produces the output of `weft inspect`.
 //!
@@ -22,6 +23,7 @@ pub mod rewrite;
 pub mod shared;
 pub mod signature;
 mod slots;
+pub mod start_up;
 mod template;
 mod unused;
 pub mod wit;

@@ -5,7 +5,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +38,8 @@ pub struct RequestBody {
     actor: Arc<ActorInfo>,
     /// Held until the client has sent the body.
     pub(super) stream: Option<OpenStream>,
+    /// The result of a poll that the reader has not seen yet.
+    peeked: Option<Box<Result<Frame<Bytes>, Error>>>,
 }
 
 /// Where a request's body comes from.
@@ -91,12 +93,34 @@ impl RequestBody {
             rate,
             actor,
             stream: None,
+            peeked: None,
         }
     }
 
     /// Whether the body comes from a client's connection to this host.
     pub(super) fn is_of_client(&self) -> bool {
         matches!(self.inner, Source::Client(_))
+    }
+
+    /// Takes the whole body if it has at most `len_max` bytes, has arrived in one piece, and has no trailers. It never waits.
+    pub(super) fn take_if_arrived(&mut self, len_max: u64) -> Option<Bytes> {
+        if self.is_end_stream() {
+            return Some(Bytes::new());
+        }
+        self.size_hint().exact().filter(|len| *len <= len_max)?;
+
+        let polled = Pin::new(&mut *self).poll_frame(&mut Context::from_waker(Waker::noop()));
+        // The client is not late while nobody waits for it.
+        self.rate.waiting = None;
+        match polled {
+            Poll::Ready(Some(Ok(frame))) if frame.is_data() && self.is_end_stream() => frame.into_data().ok(),
+            Poll::Ready(Some(frame)) => {
+                self.peeked = Some(Box::new(frame));
+                None
+            }
+            Poll::Ready(None) => Some(Bytes::new()),
+            Poll::Pending => None,
+        }
     }
 
     /// Logs that the body is cut off, and returns the error that the actor gets.
@@ -191,6 +215,9 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let this = &mut *self;
+        if let Some(peeked) = this.peeked.take() {
+            return Poll::Ready(Some(*peeked));
+        }
         let polled = match &mut this.inner {
             // hyper ends a body of announced length only when its connection is polled again, and fails it if that has closed.
             Source::Client(body) if body.is_end_stream() => Poll::Ready(None),
@@ -226,6 +253,7 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         match &self.inner {
+            _ if self.peeked.is_some() => false,
             Source::Client(body) => body.is_end_stream(),
             Source::Host(body) => body.is_end_stream(),
         }
@@ -233,6 +261,7 @@ impl Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
+            _ if self.peeked.is_some() => SizeHint::default(),
             Source::Client(body) => body.size_hint(),
             Source::Host(body) => body.size_hint(),
         }

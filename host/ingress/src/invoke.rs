@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::{FutureExt as _, stream};
 use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response, StatusCode};
@@ -39,6 +40,7 @@ use super::body::{RequestBody, ResponseBody, may_have_content};
 use super::busy::{BusyThreads, GuestFuture};
 use super::capture::Observers;
 use super::forward::move_on;
+use super::packed;
 
 /// Runs guests after their response's head, and ends them when the host stops.
 #[derive(Clone)]
@@ -520,7 +522,7 @@ async fn run_guest(
     request: Box<Request<RequestBody>>,
 ) -> Result<(), CallError> {
     let _slot = slot;
-    let component = match record.call.target().actor.component.get().await {
+    let component = match record.call.target().component().get().await {
         Ok(component) => component,
         Err(error) => return record.finish(Err(error.into())),
     };
@@ -629,7 +631,7 @@ async fn handle(
     record: &mut Record,
     cell: ResponseCell,
     scheme: Scheme,
-    request: Box<Request<RequestBody>>,
+    mut request: Box<Request<RequestBody>>,
 ) -> wasmtime::Result<()> {
     let (observers, call) = (Observers::of(record), record.call.clone());
     if component.service.is_some() {
@@ -642,6 +644,13 @@ async fn handle(
             .await
         })
         .await;
+    }
+    // Observers follow the reads of a body, so their requests take the standard path.
+    if observers.is_empty()
+        && LiveInstance::may_pack(&call, &component)
+        && let Some(head) = packed::request(&scheme, &mut request)
+    {
+        return handle_packed(live, component, record, cell, (scheme, head), request).await;
     }
     let (handler, store) = live.http(component).await?;
     record.started = Some(record.call.arrived.elapsed());
@@ -657,4 +666,29 @@ async fn handle(
         .wasi_http_incoming_handler()
         .call_handle(store, request, outparam)
         .await
+}
+
+/// Calls the guest's packed handler. The guest either returns its whole response, or uses `wasi:http`.
+async fn handle_packed(
+    live: &mut LiveInstance,
+    component: ComponentGuard,
+    record: &mut Record,
+    cell: ResponseCell,
+    (scheme, packed): (Scheme, Bytes),
+    request: Box<Request<RequestBody>>,
+) -> wasmtime::Result<()> {
+    let (handler, store) = live.packed_handler(component).await?;
+    record.started = Some(record.call.arrived.elapsed());
+
+    let mut http = store.data_mut().http();
+    let request = http.new_incoming_request(scheme, *request)?;
+    let (observers, call, streamed) = (Observers::of(record), record.call.clone(), cell.clone());
+    let outparam =
+        http.new_response_outparam_from_callback(move |response| streamed.put(&call, &observers, response))?;
+
+    let (response,) = handler.call_async(store, (packed, request, outparam)).await?;
+    if !response.is_empty() && !cell.is_answered() {
+        cell.put(&record.call, &Observers::of(record), packed::response(&response));
+    }
+    Ok(())
 }

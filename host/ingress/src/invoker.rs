@@ -267,7 +267,7 @@ impl Invoker {
     /// Makes an instance of an actor, and drops it.
     pub async fn instantiate(&self, state: Arc<Snapshot>, at: ActorIndex) -> Result<(), Failure> {
         // Load the component first, so that loading does not count against the actor's timeout.
-        let loaded = state.actor(at).actor.component.get().await;
+        let loaded = state.actor(at).component().get().await;
         let _loaded = loaded.map_err(|error| failed(&error.into()))?;
         let call = own_call(Tracer::default(), Parent::default(), state, at, "instantiate");
         let made = self.tasks.run(&call, call::instantiate(call.clone())).await;
@@ -291,6 +291,7 @@ impl Invoker {
                 self.slots.clone(),
                 ReusableSlots::of_pool(0),
             )),
+            started: None,
             app_revision: 0,
             links: LinkTable::default(),
             elsewhere: None,

@@ -22,6 +22,7 @@ pub mod io;
 pub mod jobs;
 pub mod lattice_http;
 pub mod listener;
+mod packed;
 pub mod panics;
 pub mod push;
 mod revision;

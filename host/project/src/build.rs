@@ -34,7 +34,7 @@ struct Target<'m> {
     settings: Option<String>,
 }
 
-/// Tells the JavaScript SDK what the actors that `command` builds can read at run time. It gets names, and never a value.
+/// Tells an SDK what the actors that `command` builds can read at run time. It gets names, and never a value.
 fn settings_for(manifest: &Manifest, command: &str) -> Option<String> {
     let actors = || {
         manifest
@@ -47,7 +47,8 @@ fn settings_for(manifest: &Manifest, command: &str) -> Option<String> {
         "secrets": BTreeSet::from_iter(actors().flat_map(|actor| actor.secrets.keys())),
         "hasFiles": actors().any(|actor| !actor.files.is_empty()),
     });
-    let is_of_sdk = command.contains(&format!("{}/js/", sdk::FOLDER)) || command.contains("weft-build-js");
+    let names = |language: &str| command.contains(&format!("{}/{language}/", sdk::FOLDER));
+    let is_of_sdk = names("js") || names("python") || command.contains("weft-build-js");
     is_of_sdk.then(|| settings.to_string())
 }
 

@@ -20,7 +20,7 @@ const REPLACEMENTS: [(&str, &str); 5] = [
     (
         "axum",
         "the default features of axum need tokio's sockets: add `default-features = false` to that dependency, \
-         and pass the router to `weft_sdk::serve!` instead of `axum::serve`",
+         and pass the function that builds the router to `weft_sdk::serve!(start: app)` instead of `axum::serve`",
     ),
     (
         "tokio",

@@ -13,7 +13,7 @@ use weft_compose::platform::{self, Service};
 
 pub(crate) use self::packages::WASI;
 pub use self::packages::{EXPORTS, Export, PACKAGES, Package};
-use self::packages::{Files, HTTP, OTHER_PACKAGES, WASI_IN_FILES};
+use self::packages::{Files, HTTP, OTHER_PACKAGES, PACKED_HANDLER, WASI_IN_FILES};
 use crate::Project;
 use crate::add::check_actor;
 use crate::app::generate;
@@ -135,6 +135,7 @@ pub(crate) fn find(text: &str) -> Result<Choice, Failure> {
 /// The WIT files of the interfaces that the SDKs import, with their paths.
 pub(crate) fn files_for_sdk() -> impl Iterator<Item = (&'static str, String)> {
     let own = PACKAGES.iter().map(|package| package.files[0]);
+    let own = own.chain([PACKED_HANDLER[0]]);
     own.map(|(file, text)| (file, text.replace(WASI_IN_FILES, WASI)))
 }
 

@@ -5,8 +5,8 @@
 //! component share it. This module must not know actors.
 //!
 //! [`stored`] decides which artifacts stay on disk, [`exchange`] transfers components between hosts, and [`files`]
-//! unpacks the files of actors. [`preinitialized`] provides the components of actors with `preinitialize`, and [`prepare`]
-//! compiles components before calls need them.
+//! unpacks the files of actors. [`preinitialized`] provides the components of actors with `preinitialize`, [`started`]
+//! keeps the state of actors after their start-up, and [`prepare`] compiles components before calls need them.
 //!
 //! Each `<sha256>.wasm` has its [`Description`] in `<sha256>.json`. That file begins with an authentication code that
 //! only this host can create, because the types in the description decide which links are accepted.
@@ -17,6 +17,7 @@ pub mod files;
 pub mod lazy;
 mod preinitialized;
 pub mod prepare;
+pub mod started;
 mod stored;
 
 use std::collections::HashMap;
@@ -46,6 +47,7 @@ use weft_os::files::write_whole;
 
 use self::lazy::{LazyComponent, Loaded};
 use self::prepare::Preparations;
+use self::started::Images;
 pub use self::stored::{Artifact, BYTES_MAX, Pins};
 use crate::loader::{LoadedComponent, Loader};
 
@@ -54,6 +56,10 @@ use crate::loader::{LoadedComponent, Loader};
 const LOADED_MAX: usize = 1_024;
 /// Loaded components can use the open-file limit divided by this number. Connections need most of the rest.
 const OPEN_FILES_SHARE: u64 = 8;
+/// The images of start-ups can use the host's memory divided by this number. Guests need most of the rest.
+const IMAGES_SHARE: u64 = 8;
+/// The bytes for images on a system that does not report its memory.
+const IMAGES_LEN_DEFAULT: u64 = 512 << 20;
 /// The longest interval between checks for idle components, which is also the precision of the time of last use.
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// How many unused digests can accumulate before the list is cleaned, which requires a full scan.
@@ -84,6 +90,8 @@ pub struct Residency {
     pub idle: Duration,
     /// The most components that are loaded at once. Beyond that, the least recently called component is unloaded.
     pub loaded_max: usize,
+    /// The most bytes that the images of start-ups occupy together.
+    pub images_len_max: u64,
 }
 
 impl Residency {
@@ -96,6 +104,9 @@ impl Residency {
         Self {
             idle,
             loaded_max: usize::try_from(files).map_or(LOADED_MAX, |files| files.clamp(1, LOADED_MAX)),
+            images_len_max: facts
+                .memory
+                .map_or(IMAGES_LEN_DEFAULT, |memory| memory / IMAGES_SHARE),
         }
     }
 
@@ -119,6 +130,7 @@ pub struct Components {
     /// Loads that calls have started.
     loads: TaskTracker,
     preparations: Preparations,
+    images: Images,
     runtime: Handle,
     stop: CancellationToken,
     /// The size limit, in bytes, for stored components that no record refers to.
@@ -239,6 +251,7 @@ impl Components {
             clock: Arc::default(),
             loads: TaskTracker::new(),
             preparations: Preparations::default(),
+            images: Images::default(),
             runtime: Handle::current(),
             stop: CancellationToken::new(),
             bytes_max: AtomicU64::new(BYTES_MAX),
@@ -415,9 +428,10 @@ impl Components {
 
     /// Loads a component that has a description, from its machine code if that is cached.
     pub(crate) async fn load(self: Arc<Self>, component: Arc<LazyComponent>) -> Loaded {
-        let loaded = match &component.preinitialized {
-            Some(inputs) => self.load_preinitialized(&component, inputs).await,
-            None => self.load_described(&component).await,
+        let loaded = match (&component.preinitialized, &component.started) {
+            (Some(inputs), _) => self.load_preinitialized(&component, inputs).await,
+            (None, Some(started)) => self.load_started(&component, started).await,
+            (None, None) => self.load_described(&component).await,
         };
         self.metrics.component_load(loaded.is_ok());
         let loaded = Arc::new(loaded.map_err(|error| error_chain(&error))?);

@@ -21,14 +21,15 @@ pub mod operation;
 pub(crate) mod otel;
 mod passwords;
 pub mod postgres;
-mod random;
 pub(crate) mod request_parts;
+pub(crate) mod sealed;
 pub mod secrets;
 mod sockets;
 pub(crate) mod spin;
 pub mod sql;
 pub(crate) mod stdio;
 mod waits;
+mod without_context;
 
 use std::borrow::Cow;
 
@@ -61,7 +62,7 @@ pub fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<InstanceStat
     sockets::add_to_linker(&mut linker)?;
     descriptors::add_to_linker(&mut linker)?;
     directories::add_to_linker(&mut linker)?;
-    random::add_to_linker(&mut linker)?;
+    without_context::add_to_linker(&mut linker)?;
     request_parts::add_to_linker(&mut linker)?;
     waits::add_to_linker(&mut linker)?;
     linker.allow_shadowing(false);

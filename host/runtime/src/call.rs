@@ -166,6 +166,13 @@ async fn call(
         return Ok(vec![fallback.answer(&caller, &args)?]);
     }
     let types = imported.signature.get()?;
+    caller.start_up.note_write(|| {
+        types
+            .result()
+            .is_none()
+            .then(|| "a call without a result".to_owned())
+    });
+    wasmtime::ensure!(!caller.start_up.is_refused(), "a start-up must not write");
     let exchange = caller
         .active_tape()
         .map(|tape| taped::begin(tape, (&caller, at), types, &args));
@@ -425,7 +432,7 @@ pub async fn run_admitted<S: Step>(
         },
     };
     record.admitted = Some(call.arrived.elapsed());
-    let component = match call.target().actor.component.get().await {
+    let component = match call.target().component().get().await {
         Ok(component) => component,
         Err(error) => return record.finish(Err(error.into())),
     };
@@ -456,7 +463,7 @@ pub async fn run_admitted<S: Step>(
 pub async fn instantiate(call: Arc<Invocation>) -> Result<(), CallError> {
     let actor = &call.target().actor;
     let _permit = actor.admission.admit(true).await.map_err(CallError::shed)?;
-    let component = actor.component.get().await?;
+    let component = call.target().component().get().await?;
     let mut live = LiveInstance::new(&call, &component);
     let made = live.instantiate(&component).await;
     made.map(drop).map_err(|error| classify(error, &live.store))

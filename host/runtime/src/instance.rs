@@ -16,11 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use idle::{Holds, Policy, ReusableSlot, ReusableSlots};
-use wasmtime::component::{Instance, Resource, TypedFunc};
+use wasmtime::component::{ComponentExportIndex, Instance, Resource, TypedFunc};
 use wasmtime::{PoolConcurrencyLimitError, Store};
 use wasmtime_wasi_http::p2::bindings::Proxy;
+use wasmtime_wasi_http::p2::types::{HostIncomingRequest, HostResponseOutparam};
 use wasmtime_wasi_http::p3;
 use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode;
 use weft_engine::memory::guests::{self, Share};
@@ -38,6 +40,16 @@ use crate::store::{InstanceState, new_store};
 /// The function that handles HTTP requests in WASI 0.3.
 pub(crate) type Handler = TypedFunc<(Resource<p3::Request>,), (Result<Resource<p3::Response>, ErrorCode>,)>;
 
+/// The function of `weft:http/packed-handler`.
+pub type PackedHandler = TypedFunc<
+    (
+        Bytes,
+        Resource<HostIncomingRequest>,
+        Resource<HostResponseOutparam>,
+    ),
+    (Bytes,),
+>;
+
 /// How often restored instances are evicted to make room for one new instance. One eviction may not be enough, because
 /// invocations that end in the meantime add more restored instances.
 const EVICTIONS_MAX: usize = 3;
@@ -50,6 +62,7 @@ pub struct LiveInstance {
     component: u64,
     instance: Option<Instance>,
     http: Option<Proxy>,
+    packed_handler: Option<PackedHandler>,
     /// The handler for WASI 0.3, once its type has been checked.
     pub(crate) service: Option<Handler>,
     restorer: Option<Restorer>,
@@ -93,6 +106,7 @@ impl LiveInstance {
             component: component.id,
             instance: None,
             http: None,
+            packed_handler: None,
             service: None,
             restorer: None,
             served: 0,
@@ -126,7 +140,50 @@ impl LiveInstance {
         if let Some(kept) = component.kept_handles.as_ref().filter(|_| self.served == 0) {
             Box::pin(handles::reopen(kept, &mut self.store, instance)).await?;
         }
+        if component.has_image.is_some() {
+            self.note_missing_image();
+        }
+        if let Some(export) = component.start_up.filter(|_| self.served == 0) {
+            Box::pin(self.start_up(instance, export)).await?;
+        }
         Ok(instance)
+    }
+
+    /// A replay would begin from an image, so it cannot repeat an invocation that lacks one only for the moment.
+    #[cold]
+    fn note_missing_image(&self) {
+        let call = self.store.data().call();
+        let started = call.target().component().start_up();
+        if started.is_some_and(|started| started.final_refusal().is_none()) {
+            call.allows_unrecorded(
+                "it ran the actor's start-up, because the host had not saved its result yet",
+            );
+        }
+    }
+
+    async fn start_up(&mut self, instance: Instance, export: ComponentExportIndex) -> wasmtime::Result<()> {
+        let function = instance.get_typed_func::<(), ()>(&mut self.store, export)?;
+        let call = self.store.data().call().clone();
+
+        if let Some(started) = call.target().component().start_up() {
+            call.start_up.hide(started.redaction());
+        }
+        call.start_up.begin();
+        let ran = function.call_async(&mut self.store, ()).await;
+        if let Err(write) = call.start_up.end() {
+            // The guest has only seen that its operation failed.
+            call.causes.take_panic();
+            return Err(write.into());
+        }
+        ran
+    }
+
+    /// Returns a copy of the memory of an instance whose component is sealed.
+    pub(crate) fn copy_memory(&mut self) -> wasmtime::Result<Vec<u8>> {
+        match &self.restorer {
+            Some(restorer) => restorer.copy_memory(&mut self.store),
+            None => wasmtime::bail!("the memory of the instance cannot be read"),
+        }
     }
 
     async fn create(&mut self, component: &LoadedComponent) -> wasmtime::Result<Instance> {
@@ -153,7 +210,7 @@ impl LiveInstance {
         };
         if let Some(restorable) = &component.restorable {
             let policy = &self.store.data().call().target().actor.idle.policy;
-            let is_wanted = policy.restores();
+            let is_wanted = policy.restores() || component.is_sealed;
             self.restorer = Restorer::new(restorable, &mut self.store, &instance, is_wanted)?;
         }
         Ok(*self.instance.insert(instance))
@@ -179,6 +236,30 @@ impl LiveInstance {
             }
         };
         Ok((http, store))
+    }
+
+    /// Whether [`Self::packed_handler`] may serve `call`. That handler leaves handles open, which would prevent reuse.
+    pub fn may_pack(call: &Invocation, component: &LoadedComponent) -> bool {
+        component.packed_handler.is_some() && call.actor.limits.reuse <= 1
+    }
+
+    /// The instance's handler for packed requests, and the store to call it in.
+    ///
+    /// # Errors
+    /// As [`instantiate`](Self::instantiate), or if it exports none.
+    pub async fn packed_handler(
+        &mut self,
+        component: ComponentGuard,
+    ) -> wasmtime::Result<(PackedHandler, &mut Store<InstanceState>)> {
+        let instance = self.instantiate(&component).await?;
+        let handler = match (self.packed_handler, component.packed_handler) {
+            (Some(handler), _) => handler,
+            (None, Some(export)) => *self
+                .packed_handler
+                .insert(instance.get_typed_func(&mut self.store, export)?),
+            (None, None) => wasmtime::bail!("{} exports no packed handler", component.digest),
+        };
+        Ok((handler, &mut self.store))
     }
 
     /// Keeps the instance for another invocation if possible, and otherwise drops it. Returns the peak memory of

@@ -13,6 +13,7 @@ mod log;
 mod nested;
 mod report;
 mod reported_telemetry;
+pub(crate) mod start_up;
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -40,6 +41,7 @@ pub(crate) use self::guest_spans::GuestSpans;
 pub use self::jobs::{CurrentJob, JobContext};
 pub use self::log::LogLine;
 use self::nested::{NestedCalls, NewCalls};
+use self::start_up::StartUp;
 use crate::actor_info::ActorInfo;
 use crate::callee::ActorIndex;
 use crate::error::{CallError, ErrorKind};
@@ -133,6 +135,8 @@ pub struct Invocation {
     instance: OnceLock<Arc<Invocation>>,
     /// The calls of other actors that its guest awaits.
     pub(crate) awaited: OnceLock<Box<AwaitedCalls>>,
+    /// The start-up that its guest runs first, if there is one.
+    pub(crate) start_up: StartUp,
     new_calls: NewCalls,
     expired: AtomicBool,
     failed: AtomicBool,
@@ -376,6 +380,7 @@ impl Invocation {
             next_sql_deadline: parking_lot::Mutex::new(None),
             instance: OnceLock::new(),
             awaited: OnceLock::new(),
+            start_up: StartUp::default(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
             failed: AtomicBool::new(false),

@@ -14,6 +14,7 @@
 //! - [`actor`], [`snapshot`]: the actors of a host, and the snapshot that contains them.
 //! - [`entry`]: the revision of a call that enters an app, and how the call counts for a rollout.
 //! - [`call`]: runs an invocation, including calls between actors. [`reclaim`]: releases idle instances and memory.
+//! - [`start_up`]: runs an actor's start-up, whose result all its invocations then share.
 
 pub mod actor;
 pub mod actor_http;
@@ -31,6 +32,7 @@ pub mod link;
 pub mod loader;
 pub mod reclaim;
 pub mod record;
+mod redaction;
 mod restore;
 pub mod rollout;
 pub mod routes;
@@ -39,6 +41,7 @@ pub mod service;
 pub mod snapshot;
 pub mod spy;
 pub mod standbys;
+pub mod start_up;
 pub mod step;
 pub mod store;
 pub mod tape;

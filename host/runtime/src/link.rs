@@ -44,7 +44,7 @@ use crate::callee::{ActorIndex, Callee, RemoteIndex};
 use crate::tape::Recorder;
 
 /// The prefix of configuration keys by which an actor reads its own links.
-const LINK_KEYS: &str = "weft.link.";
+pub(crate) const LINK_KEYS: &str = "weft.link.";
 
 /// How many characters of an unknown link name an error repeats. This is the maximum length of a valid name.
 const NAME_SHOWN_LEN_MAX: usize = 63;

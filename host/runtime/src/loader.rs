@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
@@ -13,9 +13,12 @@ use weft_engine::admission::PoolSlots;
 use weft_engine::component::aot::{AotCache, AotError};
 use weft_engine::component::compile::CompileError;
 use weft_engine::component::description::Description;
-use weft_engine::component::imports::{ActorImport, actor_imports, exported_functions, exported_interfaces};
+use weft_engine::component::imports::{
+    ActorImport, PACKED_HANDLER, actor_imports, exported_functions, exported_interfaces,
+};
 use weft_engine::component::preinitialize::actor::Inputs;
 use weft_engine::component::preinitialize::handles::KeptHandles;
+use weft_engine::component::start_up::{Image, ImageTemplate, StartUpExport};
 use weft_engine::component::{ComponentBytes, ComponentError, inspect};
 use weft_engine::digest::Digest;
 use weft_engine::engine::{Abi, Engine, EngineError};
@@ -38,10 +41,18 @@ pub struct LoadedComponent {
     pub(crate) restorable: Option<Arc<Restorable>>,
     /// The handles that its initialization left open, if there are any.
     pub(crate) kept_handles: Option<KeptHandles>,
+    /// The export that must run before each invocation, because the component is not in its state after the start-up.
+    pub(crate) start_up: Option<ComponentExportIndex>,
+    /// Whether its only purpose is a start-up that becomes an image.
+    pub(crate) is_sealed: bool,
+    /// Set if it serves only until an image exists. The value says whether that time has come.
+    pub(crate) has_image: Option<Arc<AtomicBool>>,
     /// The component with its imports resolved.
     pub pre: InstancePre<InstanceState>,
     /// The pre-resolved export `wasi:http/incoming-handler`, if the component has it.
     pub http: Option<ProxyIndices>,
+    /// The function that takes a small request in one call, if the component has it.
+    pub(crate) packed_handler: Option<ComponentExportIndex>,
     /// The function of the export `wasi:http/handler`, which takes precedence over `http`.
     pub service: Option<ComponentExportIndex>,
     /// Which engine runs it.
@@ -73,10 +84,21 @@ impl LoadedComponent {
             .map_or(Reserve::Single(0), |restorable| restorable.reserve())
     }
 
-    /// Whether the component has to be loaded again, because its pool is being replaced by a larger pool.
+    /// Whether the component has to be loaded again, because a larger pool or an image replaces it.
     #[inline]
-    pub(crate) fn is_outgrown(&self) -> bool {
+    pub(crate) fn is_replaced(&self) -> bool {
         self.growing.as_ref().is_some_and(|engine| engine.is_outgrown())
+            || self
+                .has_image
+                .as_ref()
+                .is_some_and(|has_image| has_image.load(Ordering::Acquire))
+    }
+
+    /// Whether the host can read all of its memory, and that memory belongs to one component.
+    pub(crate) fn has_one_restorable_memory(&self) -> bool {
+        self.restorable
+            .as_ref()
+            .is_some_and(|restorable| restorable.has_one_memory())
     }
 
     fn serves_http(&self) -> bool {
@@ -112,6 +134,16 @@ pub struct Loader {
     cache: AotCache,
     metrics: HostMetrics,
     slots: Option<PoolSlots>,
+}
+
+/// The state of the memory with which a component is loaded, and what the component may reach.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The start-up has not run.
+    Initial(StartUpExport),
+    /// The start-up has not run, and it will become an image.
+    Sealed(StartUpExport),
+    Started,
 }
 
 /// An engine and its linker, into which components are loaded.
@@ -273,7 +305,8 @@ impl Loader {
                 });
             }
         };
-        let loaded = self.link(&target, abi, component.digest, &component.path, loaded)?;
+        let stage = Stage::Initial(StartUpExport::of(&component.bytes));
+        let loaded = self.link(&target, abi, component.digest, &component.path, loaded, stage)?;
         self.metrics.component_loaded(started.elapsed());
         Ok(loaded)
     }
@@ -301,12 +334,58 @@ impl Loader {
             digest,
             Path::new(&digest.to_string()),
             loaded,
+            Stage::Initial(description.start_up()),
         )?;
         if !loaded.fits(description) {
             return Err(ComponentError::Misdescribed { digest });
         }
         self.metrics.component_loaded(started.elapsed());
         Ok(Some(loaded))
+    }
+
+    /// Links `loaded` again, so that its start-up cannot reach links or the network.
+    pub(crate) fn sealed(
+        &self,
+        loaded: &LoadedComponent,
+        export: StartUpExport,
+    ) -> Result<LoadedComponent, ComponentError> {
+        let (component, path) = (loaded.pre.component().clone(), loaded.digest.to_string());
+        let stage = Stage::Sealed(export);
+        self.link(
+            &self.target,
+            loaded.abi,
+            loaded.digest,
+            Path::new(&path),
+            component,
+            stage,
+        )
+    }
+
+    /// Compiles a template, unless the cache has its machine code.
+    pub(crate) async fn compile_template(&self, template: &ImageTemplate) -> Result<(), AotError> {
+        template.compile(&self.cache, &self.target.engine).await
+    }
+
+    /// Fills a compiled template with `memory`. This blocks.
+    pub(crate) fn fill(&self, template: &ImageTemplate, memory: &[u8]) -> Result<Image, AotError> {
+        Image::new(&self.cache, &self.target.engine, template, memory)
+    }
+
+    /// Loads the image of the component `digest`.
+    pub(crate) fn load_image(
+        &self,
+        digest: Digest,
+        image: &Image,
+    ) -> Result<LoadedComponent, ComponentError> {
+        let (target, path) = (self.target(Abi::Sync)?, PathBuf::from(digest.to_string()));
+        let component = image
+            .load(&target.engine)
+            .map_err(|source| ComponentError::Refused {
+                path: path.clone(),
+                source,
+            })?;
+
+        self.link(&target, Abi::Sync, digest, &path, component, Stage::Started)
     }
 
     fn link(
@@ -316,6 +395,7 @@ impl Loader {
         digest: Digest,
         path: &Path,
         component: Component,
+        stage: Stage,
     ) -> Result<LoadedComponent, ComponentError> {
         let imports = actor_imports(&component);
         let unlinked = inspect::unlinked(&component, &imports);
@@ -336,6 +416,10 @@ impl Loader {
         for (number, import) in imports.iter().enumerate() {
             call::add_to_linker(linker.to_mut(), number, import).map_err(refused)?;
         }
+        let is_sealed = matches!(stage, Stage::Sealed(_));
+        if is_sealed {
+            bindings::sealed::seal(linker.to_mut(), &component).map_err(refused)?;
+        }
         let pre = linker.instantiate_pre(&component).map_err(refused)?;
         let (functions, signatures) = exported_interfaces(&component)
             .iter()
@@ -351,6 +435,13 @@ impl Loader {
                     .find(|(name, _)| name == "handle")?;
                 (abi == Abi::Async).then_some(export.index)
             });
+        let start_up = match stage {
+            Stage::Initial(export @ StartUpExport::Start) | Stage::Sealed(export) => export.name(),
+            Stage::Initial(_) | Stage::Started => None,
+        };
+        let packed_handler = component
+            .get_export_index(None, PACKED_HANDLER)
+            .and_then(|interface| component.get_export_index(Some(&interface), "handle"));
         static LOADS: AtomicU64 = AtomicU64::new(0);
         Ok(LoadedComponent {
             id: LOADS.fetch_add(1, Ordering::Relaxed),
@@ -360,6 +451,10 @@ impl Loader {
                 .then(|| target.engine.clone()),
             restorable: Restorable::of(&component),
             kept_handles: KeptHandles::of(&component),
+            start_up: start_up.and_then(|name| component.get_export_index(None, name)),
+            is_sealed,
+            has_image: None,
+            packed_handler,
             service,
             abi,
             digest,

@@ -116,6 +116,11 @@ impl Restorable {
         Some(Arc::new(Self { parts, ..outermost? }))
     }
 
+    /// Whether the component has a memory, and no inner component has one.
+    pub(crate) fn has_one_memory(&self) -> bool {
+        self.reserve.is_some() && self.parts.is_empty()
+    }
+
     /// The bytes that the rewrite added to the memories.
     pub(crate) fn reserve(&self) -> Reserve {
         let len = self
@@ -159,6 +164,8 @@ struct Progress {
     /// The number of handles that the last invocation left open. The next invocation probably leaves as many.
     open_handles: usize,
     result: Result<(), DiscardReason>,
+    /// If this is set, the next call only copies the memory into it.
+    copy: Option<Vec<u8>>,
 }
 
 impl Restorer {
@@ -195,6 +202,7 @@ impl Restorer {
                     removed_handles: 0,
                     open_handles: 0,
                     result: Ok(()),
+                    copy: None,
                 }),
             }),
         };
@@ -241,6 +249,20 @@ impl Restorer {
             return Err(DiscardReason::Grown);
         }
         self.shared.progress.lock().result
+    }
+
+    /// Returns a copy of the memory, as far as the guest sees it. The instance must be dropped afterwards.
+    pub(crate) fn copy_memory(&self, store: &mut Store<InstanceState>) -> wasmtime::Result<Vec<u8>> {
+        self.shared.progress.lock().copy = Some(Vec::new());
+        let added_pages = self.call(store, None, 0)?;
+        let mut memory = self.shared.progress.lock().copy.take().unwrap_or_default();
+
+        if self.shared.component.reserve > Some(0) {
+            memory.truncate(usize::try_from(
+                self.initial_len + u64::from(added_pages) * PAGE_LEN,
+            )?);
+        }
+        Ok(memory)
     }
 
     /// The bytes that must count as used after the restore. A memory that has grown is extended to the large reserve.
@@ -410,6 +432,8 @@ unsafe impl Lower for Argument {
             if let (Ok(()), InterfaceType::Own(resource)) = (progress.result, ty) {
                 progress.result = shared.replace_handle_tables(cx, resource, &mut progress);
             }
+        } else if let Some(copy) = &mut shared.progress.lock().copy {
+            copy.extend_from_slice(cx.as_slice_mut());
         } else {
             shared
                 .component

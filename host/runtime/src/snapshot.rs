@@ -17,6 +17,7 @@ use weft_providers::OlderHosts;
 use crate::actor::Actor;
 use crate::actor_http::ActorHttp;
 use crate::actor_info::ActorInfo;
+use crate::artifact::lazy::LazyComponent;
 use crate::callee::{ActorIndex, Callee, RemoteIndex};
 use crate::group::RemoteActor;
 use crate::link::LinkTable;
@@ -30,6 +31,8 @@ use crate::routes::Routes;
 pub struct ActorState {
     /// The actor.
     pub actor: Arc<Actor>,
+    /// Its component in the state after its start-up with the settings in `links`, if it has a start-up.
+    pub started: Option<Arc<LazyComponent>>,
     /// The revision of its app, or 0 if the actor is not deployed.
     pub app_revision: u64,
     /// Its links.
@@ -41,6 +44,12 @@ pub struct ActorState {
 }
 
 impl ActorState {
+    /// The component that its invocations instantiate.
+    #[inline]
+    pub fn component(&self) -> &Arc<LazyComponent> {
+        self.started.as_ref().unwrap_or(&self.actor.component)
+    }
+
     /// Whether an actor of `app` may call it.
     pub fn allows(&self, app: &AppName) -> bool {
         let own = self.actor.info.name.app_name();

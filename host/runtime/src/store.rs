@@ -17,7 +17,7 @@ use weft_engine::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
 use weft_engine::memory::guests::Share;
 use weft_engine::profiler;
 
-use crate::bindings::context::Wasi;
+use crate::bindings::context::{MonotonicClock, Wasi};
 use crate::bindings::function::{HostBytes, hold};
 use crate::bindings::http_body::OutgoingBody;
 use crate::bindings::http_client::HttpHooks;
@@ -25,6 +25,7 @@ use crate::bindings::key_value::OpenBucket;
 use crate::bindings::lattice::CallTarget;
 use crate::bindings::otel::Exported;
 use crate::bindings::request_parts::head_len;
+use crate::bindings::stdio::Stdio;
 use crate::invocation::{CpuCheck, Invocation};
 
 /// The host memory that the arguments of one host call may use: half of the guest's memory limit, clamped to this
@@ -50,8 +51,10 @@ const UNCHARGED_RESERVE: u64 = 1 << 20;
 /// The data of a store.
 pub struct InstanceState {
     pub(crate) hooks: HttpHooks,
-    // Created on first use: most guests need no clock, no environment variable and no random byte.
+    // These three are created on first use, because most guests need no files and no sockets, and many need no more than HTTP.
     wasi: Option<Box<Wasi>>,
+    stdio: Option<Arc<Stdio>>,
+    clock: Option<MonotonicClock>,
     table: ResourceTable,
     http: WasiHttpCtx,
     /// Counts the bodies of objects that are being read or written.
@@ -93,6 +96,8 @@ impl InstanceState {
             memory,
             hooks: HttpHooks::default(),
             wasi: None,
+            stdio: None,
+            clock: None,
             table,
             http,
             blob_bodies: None,
@@ -120,7 +125,10 @@ impl InstanceState {
         self.memory.begin();
         self.memory.watch_writes(&call);
         if let Some(wasi) = &self.wasi {
-            wasi.begin(call.clone());
+            wasi.begin();
+        }
+        if let Some(stdio) = &self.stdio {
+            stdio.begin(call.clone());
         }
         self.hooks = HttpHooks::new(call);
     }
@@ -142,8 +150,8 @@ impl InstanceState {
                 || handle.is::<Network>()
                 || matches!(handle.downcast_ref(), Some(Descriptor::Dir(_)))
         });
-        if let Some(wasi) = &self.wasi {
-            wasi.stdio.end();
+        if let Some(stdio) = &self.stdio {
+            stdio.end();
         }
         self.hooks.end();
         self.spare_descriptors.clear();
@@ -205,7 +213,31 @@ impl InstanceState {
 
     /// Its WASI context.
     pub(crate) fn wasi(&mut self) -> &mut Wasi {
-        self.wasi.get_or_insert_with(|| Wasi::new(self.hooks.call()))
+        self.wasi_and_table().0
+    }
+
+    fn wasi_and_table(&mut self) -> (&mut Wasi, &mut ResourceTable) {
+        let wasi = match self.wasi.take() {
+            Some(wasi) => wasi,
+            None => {
+                let (stdio, clock) = (self.stdio().clone(), self.clock());
+                Wasi::new(self.call(), &stdio, clock)
+            }
+        };
+        (self.wasi.insert(wasi), &mut self.table)
+    }
+
+    /// Its standard output and standard error.
+    pub(crate) fn stdio(&mut self) -> &Arc<Stdio> {
+        self.stdio
+            .get_or_insert_with(|| Stdio::new(self.hooks.call().clone()))
+    }
+
+    /// Its monotonic clock.
+    pub(crate) fn clock(&mut self) -> MonotonicClock {
+        *self
+            .clock
+            .get_or_insert_with(|| MonotonicClock::new(self.hooks.call()))
     }
 
     /// The resources that the instance holds handles of.
@@ -323,10 +355,10 @@ pub(crate) fn new_store(
 
 impl WasiView for InstanceState {
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        let wasi = self.wasi.get_or_insert_with(|| Wasi::new(self.hooks.call()));
+        let (wasi, table) = self.wasi_and_table();
         WasiCtxView {
             ctx: &mut wasi.context,
-            table: &mut self.table,
+            table,
         }
     }
 }

@@ -296,7 +296,7 @@ impl Tape {
     }
 
     /// Notes that a replayed guest has read the secret with this key.
-    pub(crate) fn read_secret(&self, key: &str) {
+    pub fn read_secret(&self, key: &str) {
         self.player().inspect(|player| player.read_secret(key));
     }
 

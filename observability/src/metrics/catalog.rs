@@ -262,6 +262,11 @@ catalog! {
             "Components that the host has yet to fetch and compile, for its actors or for a takeover or a rollback.";
         COMPONENT_LOADS: Counter, count("{load}"), "weft.component.loads", [WEFT_OUTCOME],
             "Loads of components: `ok`, `failed`.";
+        COMPONENT_START_UPS: Counter, count("{start-up}"), "weft.component.start_ups", [WEFT_OUTCOME],
+            "Attempts to save the state after an actor's start-up: `saved`, `repeated` (each call must run the start-up), \
+             `failed`, `postponed` (the host lacked resources). A steady rate of `saved` means that the images exceed their budget.";
+        COMPONENT_IMAGES_SIZE: Gauge, Unit::Bytes, "weft.component.images.size", [],
+            "Size of the images that contain the state of actors after their start-up.";
         COMPONENT_EVICTIONS: Counter, count("{eviction}"), "weft.component.evictions", [WEFT_REASON],
             "Components whose machine code was unloaded: `idle` (not called for long), `bound` (too many were \
              loaded), `memory` (released after a peak). A steady rate of `bound` means that the limit on loaded \

@@ -16,7 +16,7 @@ use super::catalog::*;
 use super::guest::export::GuestSeries;
 use super::instrument::{Counter, Histogram};
 use super::nanos;
-use super::outcome::{CacheResult, CompileOutcome, Eviction};
+use super::outcome::{CacheResult, CompileOutcome, Eviction, StartUpOutcome};
 use super::readings::Readings;
 use super::snapshot::Family;
 use crate::stats::{Series, Total};
@@ -40,6 +40,7 @@ struct Host {
     load_duration: Histogram,
     loads: [Counter; FAILED_OR_OK.len()],
     evictions: [Counter; Eviction::ALL.len()],
+    start_ups: [Counter; StartUpOutcome::ALL.len()],
     artifact_cache: [Counter; CacheResult::ALL.len()],
     artifacts_dropped: Counter,
     connections_refused: Counter,
@@ -66,6 +67,9 @@ impl Host {
         }
         for (reason, count) in zip(Eviction::ALL, &self.evictions) {
             readings.add(&COMPONENT_EVICTIONS, [reason.as_str()], count.value());
+        }
+        for (outcome, count) in zip(StartUpOutcome::ALL, &self.start_ups) {
+            readings.add(&COMPONENT_START_UPS, [outcome.as_str()], count.value());
         }
         for (result, count) in zip(CacheResult::ALL, &self.artifact_cache) {
             readings.add(&ARTIFACT_CACHE, [result.as_str()], count.value());
@@ -103,6 +107,7 @@ impl Default for HostMetrics {
             load_duration: Histogram::new(COMPILE_NANOS),
             loads: Default::default(),
             evictions: Default::default(),
+            start_ups: Default::default(),
             artifact_cache: Default::default(),
             artifacts_dropped: Counter::default(),
             connections_refused: Counter::default(),
@@ -162,6 +167,11 @@ impl HostMetrics {
     /// Counts an attempt to load a component.
     pub fn component_load(&self, ok: bool) {
         self.0.loads[usize::from(ok)].add(1);
+    }
+
+    /// Counts an attempt to save the state after an actor's start-up.
+    pub fn start_up(&self, outcome: StartUpOutcome) {
+        self.0.start_ups[outcome as usize].add(1);
     }
 
     /// Counts a component whose machine code was unloaded.

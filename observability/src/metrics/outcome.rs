@@ -215,6 +215,31 @@ impl CompileOutcome {
     }
 }
 
+/// How an attempt to save the state after an actor's start-up ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum StartUpOutcome {
+    Saved,
+    /// The state must not be shared, so each invocation runs the start-up.
+    Repeated,
+    Failed,
+    /// The host lacked resources, and tries again.
+    Postponed,
+}
+
+impl StartUpOutcome {
+    pub const ALL: [Self; 4] = [Self::Saved, Self::Repeated, Self::Failed, Self::Postponed];
+
+    /// The value of the attribute `weft.outcome`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Saved => "saved",
+            Self::Repeated => "repeated",
+            Self::Failed => "failed",
+            Self::Postponed => "postponed",
+        }
+    }
+}
+
 /// The result of a look-up in the cache of machine code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CacheResult {

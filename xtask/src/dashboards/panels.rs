@@ -337,7 +337,11 @@ fn host() -> Vec<Vec<Panel>> {
                 "ops",
                 "{{weft_reason}}",
                 &rate("weft_reason", "weft_component_evictions_total{HOST}"),
-                "If components are steadily unloaded with the reason `bound`, place fewer actors on this host.",
+                "If components are steadily unloaded with the reason `bound`, or if start-ups are steadily saved, place fewer actors on this host.",
+            )
+            .and(
+                "start-ups {{weft_outcome}}",
+                &rate("weft_outcome", "weft_component_start_ups_total{HOST}"),
             ),
             graph(
                 "Telemetry",

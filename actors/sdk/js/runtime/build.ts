@@ -5,6 +5,7 @@ import process from "../node/process.ts";
 import { define, hooks } from "./hooks.ts";
 import "./logging.ts";
 import { caller, tooEarly } from "./stack.ts";
+import { nextSharedRandom } from "./start-up.ts";
 import { tellBuild } from "./top-level.ts";
 import "./values.ts";
 import "./web/fetch.ts";
@@ -40,7 +41,8 @@ hooks.refuseImport = (name) => {
 /** Replaces a function until the build ends. A reference that top-level code keeps calls the real function later. */
 function guard(owner: object, name: string, early: () => unknown): void {
   const [real, wasOwn] = [Reflect.get(owner, name), Object.hasOwn(owner, name)];
-  const guarded = (...args: unknown[]) => (hooks.isBuilding ? early() : Reflect.apply(real, owner, args));
+  const guarded = (...args: unknown[]) =>
+    hooks.isBuilding ? early() : Reflect.apply(hooks.standIns?.[name] ?? real, owner, args);
   define(owner, name, guarded);
   hooks.finishers.push(() => {
     if (Reflect.get(owner, name) !== guarded) return;
@@ -61,8 +63,7 @@ guard(performance, "now", () => 0);
 define(performance, "timeOrigin", Date.now());
 hooks.finishers.push(() => Reflect.deleteProperty(performance, "timeOrigin"));
 
-// Many packages take a random number for a unique name. The engine's own generator must stay unseeded until a call.
-let seed = (Date.now() % 2147483646) + 1;
+// Many packages take a random number for a unique name.
 const warned = new Set<string>();
 guard(Math, "random", () => {
   const { place, isPackage } = caller();
@@ -70,6 +71,5 @@ guard(Math, "random", () => {
     console.warn(`warning: ${place}: this random number is the same in every call: move the code into a handler`);
   }
   warned.add(place);
-  seed = (seed * 48271) % 2147483647;
-  return seed / 2147483647;
+  return nextSharedRandom();
 });

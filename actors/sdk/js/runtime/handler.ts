@@ -7,6 +7,7 @@ import type { OutgoingBody } from "./wasi/bodies.ts";
 import { SHORT_TEXT_LEN_MAX, sendShortText } from "./wasi/common.ts";
 import { sendHead } from "./wasi/heads.ts";
 import { defer, reactions, requestTurn } from "./wasi/loop.ts";
+import { headOf, pack, setResult } from "./wasi/packed.ts";
 import { type Source, discard, encoded, lengthOf, writeAll } from "./web/body.ts";
 import { Event, type EventTarget, dispatch, hasListeners } from "./web/events.ts";
 import { announcedLength, ownLength, toSend } from "./web/headers.ts";
@@ -65,6 +66,8 @@ const { queueJob } = hooks;
 export class Exchange {
   declare request: Request;
   declare outparam: number;
+  /** The address of the result of the packed handler, or 0 if the host has called the standard handler. */
+  declare resultAt: number;
   declare isAnswered: boolean;
   /** Set once the head has been sent. */
   declare body: OutgoingBody | undefined;
@@ -75,8 +78,9 @@ export class Exchange {
   declare unfinished: number;
   declare ending: PromiseWithResolvers<void>;
 
-  constructor(request: number, outparam: number) {
-    this.request = incomingRequest(request);
+  constructor(request: Request, outparam: number, resultAt: number) {
+    this.request = request;
+    this.resultAt = resultAt;
     this.outparam = outparam;
     this.isAnswered = this.isSent = this.isBroken = false;
     this.body = undefined;
@@ -141,6 +145,12 @@ export class Exchange {
     if (!(response instanceof Response)) throw new TypeError("fetch() returned no Response");
     const isHead = this.request[STATE].method === "HEAD";
     const plain = response[PLAIN];
+    // The host gets a packed response only when the invocation ends.
+    const isLast = this.unfinished === 1 && !hooks.runningCalls && !hooks.sendStarted;
+    if (this.resultAt !== 0 && isLast && !isHead && this.pack(response)) {
+      this.isSent = true;
+      return this.finishOne();
+    }
     if (plain && !plain.state && !isHead && plain.text.length <= SHORT_TEXT_LEN_MAX) {
       sendShortText(this.outparam, plain.type, plain.text);
       this.isSent = true;
@@ -161,6 +171,20 @@ export class Exchange {
     body.finish();
     if (later) later(() => this.finishResponse());
     else this.finishResponse();
+  }
+
+  /** Makes `response` the result of the packed handler, if its body is in memory. */
+  pack(response: Response): boolean {
+    const plain = response[PLAIN];
+    if (plain && !plain.state) return pack(this.resultAt, `200content-type\n${plain.type}\n\0`, plain.text);
+
+    const { status, headers, content } = response[STATE];
+    const body = content ? content.source : "";
+    const isInMemory = (typeof body === "string" || body instanceof Uint8Array) && !content?.isTaken;
+    const head = isInMemory && status !== 0 && status !== 304 && headOf(status, toSend(headers, null));
+    if (!head || !pack(this.resultAt, head, body)) return false;
+    content?.take();
+    return true;
   }
 
   stream(source: Source, body: OutgoingBody): void {
@@ -224,10 +248,13 @@ function startPrepared(exchange: Exchange): void {
   );
 }
 
-export function handle(request: number, outparam: number): Promise<void> {
+/** Implements both handlers. The standard handler passes zeros for the packed request and for the result. */
+export function handle(at: number, len: number, request: number, outparam: number, resultAt: number): Promise<void> {
   let exchange: Exchange;
+  if (resultAt !== 0) setResult(resultAt, at, 0);
+  hooks.isPacked = resultAt !== 0;
   try {
-    exchange = new Exchange(request, outparam);
+    exchange = new Exchange(incomingRequest(request, at, len), outparam, resultAt);
   } catch {
     // The client has named a host that no URL can have.
     return Promise.resolve(sendHead(outparam, 400, []).finish());

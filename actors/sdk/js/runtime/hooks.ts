@@ -11,6 +11,10 @@ interface Settings {
 interface Hooks {
   /** Whether the top-level code is running. */
   isBuilding: boolean;
+  /** Whether the rest of that code is running on a host, which will save the result for all calls. */
+  isStarting: boolean;
+  /** Whether the host has called the packed handler. */
+  isPacked: boolean;
   /** Whether imports return zeros instead of throwing. */
   isWarming: boolean;
   /** Whether the instance has answered a request before. */
@@ -26,10 +30,23 @@ interface Hooks {
   /** The core functions of WASI's interfaces for HTTP, such as `fields$entries` and `drop$fields`. */
   wasi: Record<string, (...args: (number | bigint)[]) => number>;
   memory: { buffer: ArrayBuffer };
+  /** Returns the address of memory that lasts as long as the instance. `len` must be a multiple of eight. */
+  reserve(len: number): number;
+  /** The engine frees this memory at the end of the call. */
   allocate(old: 0, oldLen: 0, alignment: number, len: number): number;
   free(address: number): void;
-  /** Handles a request of `wasi:http`, given the handles of the request and of its `response-outparam`. */
-  handle(request: number, outparam: number): Promise<void>;
+  /** Returns the number of a resource that the generated bindings have returned. */
+  handleOf(resource: object): number;
+  /** Handles a request, given the core arguments of `weft:http/packed-handler`. */
+  handle(at: number, len: number, request: number, outparam: number, resultAt: number): Promise<void>;
+  /** Implements the export `weft-resume`. */
+  startUp(): Promise<void>;
+  /** Prepares for a start-up. With `freezesValues`, all calls may see the time and the random values that it takes. */
+  expectStartUp(freezesValues: boolean): void;
+  /** The functions that replace guarded functions during the start-up, by their names. */
+  standIns?: Record<string, (() => unknown) | undefined>;
+  /** Chooses whether imports reach the host. */
+  useHost(isUsed: boolean): void;
   /** Sends the queries that were started and have not reached the host yet. The bindings call it before each import. */
   sendStarted?: () => void;
   /** It exists if the app uses OpenTelemetry's tracer. */
@@ -53,8 +70,8 @@ interface Hooks {
   trace: { reached(statement: number): void; loader(name: string, load: () => unknown): () => unknown };
   /** Called before the app's first statement. */
   begin(): void;
-  /** Ends the top-level code of the build. The result resolves in the first call of an instance. */
-  pause(): Promise<void>;
+  /** Ends the top-level code of the build, with room for a memory of `memoryLen` bytes. The result resolves on a host. */
+  pause(memoryLen: number): Promise<void>;
   paused: Promise<void>;
   /** The end of top-level code that may pause. */
   main: Promise<void>;

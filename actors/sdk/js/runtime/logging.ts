@@ -70,6 +70,8 @@ for (const level of ["log", "info", "debug", "warn", "error"] as const) {
   const write = console[level];
   console[level] = (...values: unknown[]) => {
     if (level !== "log" && !hooks.isBuilding) return log(level, values);
+    // The engine would keep its stream open, which the host would then open again for each call.
+    if (hooks.isStarting) return send({ level: "info", message: formatted(values).map(textOf).join(" ") });
     for (let at = 0; at < values.length; at++) values[at] = shown(values[at]);
     write(...(values.length > 1 ? formatted(values) : values));
   };

@@ -76,6 +76,8 @@ export function noteExpress(layer: ExpressLayer, request: object, next: unknown)
 
 hooks.warmers.push(() => {
   routed = null;
+  hooks.isPacked = true;
   noteHono([[[[null, { method: "GET", path: "/", handler: () => {} }]]]], "/");
+  hooks.isPacked = false;
   routed = null;
 });

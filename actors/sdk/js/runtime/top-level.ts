@@ -1,4 +1,4 @@
-// Lets top-level code read the manifest's settings, by running the rest of that code in each call.
+// Lets top-level code read the manifest's settings, by leaving the rest of that code to a host.
 //
 // tools/top-level.js runs the code up to three times. The first run reports the read. A traced run then finds the last statement
 // before the read after which no promise job was pending, because a pause there cannot change the order of any code. The third

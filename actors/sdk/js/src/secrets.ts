@@ -7,7 +7,11 @@ import { call, toBytes, toText } from "./host.ts";
 function value(key: string): string | Uint8Array {
   if (hooks.isBuilding && hooks.settings?.secrets.includes(key)) return hooks.readEarly(`the secret ${key}`);
   try {
-    return call(() => reveal(store.get(key))).val;
+    const secret = call(() => store.get(key));
+    const [handle, { val }] = [hooks.handleOf(secret), reveal(secret)];
+    // The bindings never drop the handle, and a host cannot save the state after a start-up that still has it.
+    hooks.wasi.drop$secret(handle);
+    return val;
   } catch (error) {
     if (!(error instanceof StoreError && error.code === "not-found")) throw error;
     throw new StoreError(

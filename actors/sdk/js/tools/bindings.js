@@ -5,7 +5,7 @@
 /** Shares the app's classes, so that `instanceof` works on the values that imports return and throw. */
 const HEAD = `
 const { Error, TypeError, Uint8Array, $weft } = Object.assign(contentGlobal, { $weft: { isBuilding: true } });
-Object.assign($weft, { isReused: false, resume: undefined, checkVariables: undefined, sendStarted: undefined, tracing: undefined, warmers: [], finishers: [], queueJob: contentGlobal.queueMicrotask });
+Object.assign($weft, { isStarting: false, isPacked: false, standIns: undefined, isReused: false, resume: undefined, checkVariables: undefined, sendStarted: undefined, tracing: undefined, warmers: [], finishers: [], queueJob: contentGlobal.queueMicrotask });
 const { Int8Array, Uint16Array, Int16Array, Uint32Array, Int32Array, BigUint64Array, BigInt64Array, Float32Array, Float64Array } = contentGlobal;
 Object.assign($weft, { imports: new Map(), handleOf: (resource) => resource[symbolRscHandle], runningCalls: undefined });
 function $checkedImport(unchecked, signature) {
@@ -29,7 +29,9 @@ globalThis.import_store_0_1_0_draft$Secret ??= class Secret {};
  */
 function coreFunctions(natives) {
   return natives.flatMap((native) => {
-    const [, drop] = native.match(/^\$resource_import\$(?:error|poll|streams|types)_0_2_\d+\$(drop\$\w+)$/) ?? [];
+    const [, drop] =
+      native.match(/^\$resource_import\$(?:(?:error|poll|streams|types)_0_2_\d+|store_0_1_0_draft)\$(drop\$\w+)$/) ??
+      [];
     const [, from, name] = native.match(/^\$import_wasi_(?:cli(?=_stderr)|clocks|http|io)_(\w+?)_0_2_\d+\$(.+)$/) ?? [];
     const [, ofOtel] = native.match(/^\$import_wasi_otel_(\w+?)_0_2_0_rc_2\$/) ?? [];
     if (ofOtel) return [`${ofOtel}$${native.split("$").at(-1)}: ${native}`];
@@ -56,19 +58,22 @@ const $encoder = new TextEncoder();
 const $real = [${natives}];
 const $setCore = () => Object.assign($weft.wasi, { ${coreFunctions(natives)} });
 Object.assign($weft, { wasi: {}, memory: $memory, allocate: $realloc, free: $dealloc });
-[${natives}] = ${JSON.stringify(natives)}.map((name) => () => {
+const $stubs = ${JSON.stringify(natives)}.map((name) => () => {
   if (!$weft.isWarming) throw $weft.refuseImport(name);
   const result = $realloc(0, 0, 8, 64);
   // A stream without room would make the warm-up wait.
   new Uint8Array($memory.buffer, result, 64).fill(0)[10] = +name.endsWith("$checkWrite");
   return result;
 });
-$setCore();
+$weft.useHost = (isUsed) => {
+  [${natives}] = isUsed ? $real : $stubs;
+  $setCore();
+};
+$weft.useHost(false);
 const $bindExports = bindExports;
 bindExports = (name) => {
   if (!$weft.endBuild()) return;
-  [${natives}] = $real;
-  $setCore();
+  $weft.useHost(true);
   if ($weft.resume) $weft.bindExports = () => $bindExports(name);
   else $bindExports(name);
 };
@@ -141,11 +146,16 @@ export function corrected({ bindings, signatures }, { map, hasOwnHandler, settin
     .replace("UTF8 = new TextDecoder()", 'UTF8 = new TextDecoder("utf-8", { ignoreBOM: true })')
     .replace("`${String(value)} (see error.payload)`", "$weft.describe(value)")
     .replace(/^async function export_[^]*?^\}$/gm, withErrors);
-  const isOfSdk = (/** @type {string} */ name) =>
-    !hasOwnHandler && /^export_incomingHandler_0_2_\d+\$handle$/.test(name);
+  /** @type {(name: string) => string | false} */
+  const ofSdk = (name) =>
+    (name === "export_weftResume" && "() => $weft.startUp()") ||
+    (name === "export_packedHandler_0_1_0$handle" && "(a, b, c, d, e) => $weft.handle(a, b, c, d, e)") ||
+    (!hasOwnHandler &&
+      /^export_incomingHandler_0_2_\d+\$handle$/.test(name) &&
+      "(request, outparam) => $weft.handle(0, 0, request, outparam, 0)");
   const logged = exports.map((name) =>
-    isOfSdk(name)
-      ? `${name} = (request, outparam) => $weft.handle(request, outparam);`
+    ofSdk(name)
+      ? `${name} = ${ofSdk(name)};`
       : `{
       const own = ${name};
       const call = (...args) => ($weft.resume || $weft.checkVariables ? $weft.prepare().then(() => own(...args)) : own(...args));

@@ -110,7 +110,8 @@ export async function bundle(target) {
     ...bindings,
     importOf(generated(actor, "begin", (isWorker && !(await hasDefaultExport(main)) ? EXPOSE_BINDINGS : "") + BEGIN)),
     ...app,
-    // The bindings check that this export exists, and then call the SDK's handler instead.
+    // The bindings check that these exports exist, and then call the SDK instead.
+    "export const packedHandler = { handle() {} }, weftResume = () => {};",
     hasOwnHandler ? "" : "export const incomingHandler = { handle() {} };",
     "finish(app, served);",
   ];

@@ -16,9 +16,24 @@ const MESSAGE = new RegExp(`${String.fromCharCode(1)}(\\{.*)\\n`, "g");
  * @typedef {object} Run
  * @property {{ what: string, place: string, statement: number, loaders: string[] }} [read] The first read of a setting.
  * @property {boolean} hasFailedOnRandom Whether the code has failed because it needs secure random numbers.
+ * @property {number} memoryLen The size of the memory afterwards.
  * @property {string[]} uncalled The warnings about handlers that nothing calls.
  * @property {() => ArrayBuffer} finish Prints the output of the code. Returns the memory, or throws if the code has failed.
  */
+
+/** The size of all areas that the runtime reserves. */
+const RESERVED_LEN = 128 << 10;
+
+/**
+ * Defines `reserve` for the memory at `at`. Memory that a script allocates itself is freed when the first call ends.
+ * @type {(at: number) => string}
+ */
+const reserving = (at) => `
+let $reservedLen = 0;
+$weft.reserve = (len) => {
+  if (($reservedLen += len) > ${RESERVED_LEN}) throw new Error("the reserved memory is used up");
+  return ${at} + $reservedLen - len;
+};`;
 
 /**
  * @param {import("./engine.js").Engine} engine
@@ -26,10 +41,7 @@ const MESSAGE = new RegExp(`${String.fromCharCode(1)}(\\{.*)\\n`, "g");
  * @returns {Run}
  */
 export function run(engine, script) {
-  const files = new Map([
-    ["app.js", Buffer.from(script.code)],
-    ["bindings.js", Buffer.from(corrected(engine, script))],
-  ]);
+  const files = new Map([["app.js", Buffer.from(script.code)]]);
   /** @type {Buffer[]} */
   const output = [];
   const wasi = wasiFor(() => memory.buffer, engine.environment, files, output);
@@ -47,6 +59,10 @@ export function run(engine, script) {
   let [initialized, failure] = [new ArrayBuffer(0), ""];
   try {
     exports._initialize();
+    files.set(
+      "bindings.js",
+      Buffer.from(corrected(engine, script) + reserving(exports.cabi_realloc(0, 0, 8, RESERVED_LEN))),
+    );
     exports["componentize.wizer"]();
     // The check runs on a copy, so that it leaves no trace in the memory.
     initialized = memory.buffer.slice(0);
@@ -61,6 +77,7 @@ export function run(engine, script) {
   failure ||= told.failure ?? /[^\s"]+: top-level code runs during the build, so it cannot use [^"\n]*/.exec(text)?.[0];
   return {
     read: told.read,
+    memoryLen: memory.buffer.byteLength,
     uncalled: text.match(/^warning: .*nothing calls .*/gm) ?? [],
     hasFailedOnRandom: text.includes("so it cannot use secure random numbers"),
     finish() {

@@ -10,6 +10,7 @@ const LIST = /** @type {const} */ ({ type: "string", multiple: true });
 const OPTIONS = /** @type {const} */ ({
   condition: LIST,
   portable: { type: "boolean" },
+  "start-once": { type: "boolean" },
   main: { type: "string" },
   alias: LIST,
   define: LIST,
@@ -64,6 +65,7 @@ export function targetOf(args) {
     /** Whether the project was not made for Weft. It then needs no WIT, and gets no generated files among its sources. */
     isForeign: worker || values.main !== undefined,
     isPortable: values.portable ?? false,
+    startsOnce: values["start-once"] ?? false,
     isWorker: worker,
     conditions: condition,
     alias: Object.fromEntries(pairs("alias", values.alias)),

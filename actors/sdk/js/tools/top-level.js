@@ -1,7 +1,7 @@
 // Rewrites the top level of a bundle into a function, and chooses where that function pauses.
 //
 // Top-level code that reads a setting of the manifest cannot run during the build. The function therefore pauses before that
-// statement, and each call continues from there. A traced run finds the statement (runtime/top-level.ts). The function also
+// statement, and a host continues from there (runtime/start-up.ts). A traced run finds the statement (runtime/top-level.ts). The function also
 // lets esbuild convert a top-level `await` for `AsyncLocalStorage`. No edit moves code to another line.
 import { parse } from "acorn";
 import { transformSync } from "esbuild";
@@ -73,17 +73,17 @@ function traced(script) {
 
 /**
  * Runs the top-level code as far as the build can, and returns the engine's memory.
- * @type {(engine: import("./engine.js").Engine, script: Script) => ArrayBuffer}
+ * @type {(engine: import("./engine.js").Engine, script: Script, startsOnce: boolean) => { memory: ArrayBuffer, hasPaused: boolean }}
  */
-export function initialize(engine, script) {
+export function initialize(engine, script, startsOnce) {
   const whole = run(engine, script.tracksContext ? wrapped(script, () => "", true) : script);
-  if (!whole.read || whole.hasFailedOnRandom) return whole.finish();
+  if (!whole.read || (whole.hasFailedOnRandom && !startsOnce)) return { memory: whole.finish(), hasPaused: false };
   const { read } = run(engine, traced(script));
-  const pause = `${read?.loaders.map((name) => `${name}();`).join("")}await $weft.pause();`;
-  const paused = run(
-    engine,
-    wrapped(script, (index) => (index === read?.statement ? pause : ""), script.tracksContext),
-  );
+  const pause = `${read?.loaders.map((name) => `${name}();`).join("")}await $weft.pause(${whole.memoryLen});`;
+  /** @type {(index: number, text: string) => string} */
+  const after = (index, text) =>
+    (text === BEGIN ? `$weft.expectStartUp(${startsOnce});` : "") + (index === read?.statement ? pause : "");
+  const paused = run(engine, wrapped(script, after, script.tracksContext));
   const { place, what } = paused.read ?? whole.read;
   if (paused.read)
     throw new BuildError(`${place}: top-level code reads ${what} unpredictably: move that code into a handler`);
@@ -91,7 +91,7 @@ export function initialize(engine, script) {
   const start = script.map.placeAt(script.code, next + script.code.slice(next).search(/[^(]/));
   const from =
     start && !/^\(entry|\.weft-sdk/.test(start) ? `the code from ${start} on` : "the app's own top-level code";
-  console.error(`note: ${place}: top-level code reads ${what}, so ${from} runs again for each call`);
+  console.error(`note: ${place}: top-level code reads ${what}, so ${from} runs when the actor starts on a host`);
   for (const line of whole.uncalled) if (!paused.uncalled.includes(line)) console.error(line);
-  return paused.finish();
+  return { memory: paused.finish(), hasPaused: true };
 }

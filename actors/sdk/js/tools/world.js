@@ -51,6 +51,20 @@ const OF_TELEMETRY = ["wasi:otel/metrics@0.2.0-rc.2", "wasi:otel/tracing@0.2.0-r
 /** Only an actor that awaits calls imports this interface, so that other actors also run on hosts of Weft 0.4. */
 const AWAITED = "weft:awaited/awaited-calls@0.1.0";
 
+/** The export that takes a small request in one call. */
+const PACKED_HANDLER = "weft:http/packed-handler@0.1.0";
+/** The export that runs the top-level code which the build has left. */
+export const RESUME = "weft-resume";
+
+/**
+ * Returns the exports that the SDK adds to the actor's world.
+ * @type {(target: Target, world: OwnWorld, hasOwnHandler: boolean) => string[]}
+ */
+export function addedExports({ isPortable }, { signatures }, hasOwnHandler) {
+  const isServed = !hasOwnHandler && "wasi:http/incoming-handler@0.2.10" in signatures.exports;
+  return isServed && !isPortable ? [RESUME, PACKED_HANDLER] : [RESUME];
+}
+
 /**
  * The interfaces that need a link, and that a world imports because another interface uses their types.
  * @type {Record<string, string[]>}
@@ -133,8 +147,8 @@ function markOptionalParameters(types, { signatures }) {
 }
 
 /**
- * Returns the project's WIT files, the SDK's files for packages that the project lacks, and a world that also imports
- * the SDK's interfaces among `imports`.
+ * Returns the project's WIT files, the SDK's files for packages that the project lacks, and a world that also has
+ * the SDK's imports and exports among `imports`.
  * @param {Target} target
  * @param {string[]} imports
  * @returns {[string, string][]}
@@ -155,6 +169,8 @@ export function worldFiles(target, imports) {
     ...OF_RUNTIME,
     ...[...INTERFACES, ...OF_TELEMETRY, AWAITED].filter((name) => imports.includes(name)),
   ].map((name) => `import ${name};`);
+  if (imports.includes(RESUME)) lines.push(`export ${RESUME}: func();`);
+  if (imports.includes(PACKED_HANDLER)) lines.push(`export ${PACKED_HANDLER};`);
   if (isWorker) {
     const ofWorker = workerWorld(target);
     own.push(ofWorker.file);

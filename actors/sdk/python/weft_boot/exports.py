@@ -1,13 +1,14 @@
 """Connects the exports of the component to the classes of the app."""
 
 import _random
+import functools
 import importlib
 import inspect
 import os
 import random
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import CoroutineType, ModuleType
 from typing import Any
 
@@ -17,12 +18,13 @@ from wit_world.imports.environment import get_environment
 
 from weft_sdk import _report, _server
 
-from . import values
+from . import settings, values
 
 _exports: list["Export"] = []
-_has_started = False
-# The variables to which top-level code has given a value with `os.environ.setdefault`.
-defaults: dict[str, str] = {}
+_has_variables = False
+_is_seeded = False
+# Runs the app's top-level code, if the build has left that to a host.
+_start_up: Callable[[], None] | None = None
 # The `err` that a caller gets instead of the text of an exception, which may quote the callee's data.
 FIXED_TEXT = "trap: the actor failed"
 
@@ -33,30 +35,61 @@ class Export:
     def __init__(self, name: str, load: Callable[[bytes], str]) -> None:
         self._name = name
         self.weft_boot = load
+        self.weft_start = _reporting(_start, None)
         _exports.append(self)
 
 
-def _start() -> None:
-    """Gives an instance its variables and its own random numbers. componentize-py has done so only for the build."""
-    global _has_started
+def _read_variables() -> None:
+    """componentize-py has read the variables only for the build."""
+    global _has_variables
     for name, value in get_environment():
-        if defaults.get(name, value) != value:
+        if settings.defaults.get(name, value) != value:
             raise RuntimeError(
-                f"top-level code has used its own default of {name}, but the actor's `env` has another value: "
-                "remove the variable from `env`, or change that default"
+                f"top-level code has used its own default of {name}, because the manifest of the build did not name "
+                "that variable: run `weft build` with the manifest and the overlays that you deploy"
+            )
+        if settings.missed_among([name]):
+            print(
+                f"a package has started without the variable {name}, because the manifest of the build did not name "
+                "it: run `weft build` with the manifest and the overlays that you deploy",
+                file=sys.stderr,
             )
         os.environ[name] = value
-    _has_started = True
+    _has_variables = True
+
+
+def _start() -> None:
+    """Does the part of an instance's start that all calls can share."""
+    global _start_up
+    if not _has_variables:
+        _read_variables()
+    if _start_up:
+        start_up, _start_up = _start_up, None
+        start_up()
+
+
+def _seed() -> None:
+    """Gives a call its own random numbers."""
+    global _is_seeded
+    _start()
+    _is_seeded = True
     _random.Random.seed(vars(random)["_inst"], int.from_bytes(os.urandom(16)))
 
 
 def wrapped(function: Callable[..., Any], error_type: str | None, is_checked: bool = False) -> Callable[..., Any]:
+    """Turns a function of the app into an export."""
+    return _reporting(function, error_type, is_checked, is_call=True)
+
+
+def _reporting(
+    function: Callable[..., Any], error_type: str | None, is_checked: bool = False, is_call: bool = False
+) -> Callable[..., Any]:
     """Reports an exception to the host. The caller gets a fixed error if `error_type` can hold one."""
 
     def call(*args: Any) -> Any:
         try:
-            if not _has_started:
-                _start()
+            if is_call and not _is_seeded:
+                _seed()
             value = function(*args)
             if isinstance(value, BaseException) and not is_checked:
                 raise value
@@ -77,6 +110,8 @@ def wrapped(function: Callable[..., Any], error_type: str | None, is_checked: bo
 
 
 def _implementation(app: ModuleType, name: str) -> Any:
+    if name == "PackedHandler":
+        return _server.PackedServer(_implementation(app, "IncomingHandler"))
     if hasattr(app, name):
         return getattr(app, name)()
     if name != "IncomingHandler":
@@ -101,22 +136,41 @@ def _synchronous(function: Callable[..., Any], declared: Callable[..., Any]) -> 
     return call
 
 
-def connect(app: ModuleType) -> None:
-    implementations = {}
+def _functions() -> Iterator[tuple[Export, str, Callable[..., Any]]]:
+    """Yields each function that the app must implement, with its name and its declaration."""
     for export in _exports:
-        del export.weft_boot
         name = export._name
         protocol = getattr(wit_world, name, None) or getattr(importlib.import_module("wit_world.exports"), name)
         for method, declared in vars(protocol).items():
-            if method.startswith("_") or method == "weft_boot":
-                continue
-            if name not in implementations:
-                implementations[name] = _implementation(app, name)
+            if not method.startswith("_") and method not in ("weft_boot", "weft_start"):
+                yield export, method, declared
 
-            implementation = getattr(implementations[name], method)
-            function = _synchronous(implementation, declared)
-            if (typed := values.exported_function(name, method)) and not inspect.iscoroutinefunction(declared):
-                function = values.checked_export(function, typed, values.argument_count(implementation, typed))
 
-            raises = re.search(r"Raises: `\w+\.Err\((?:wit_world\.imports\.)?(.*)\)`", declared.__doc__ or "")
-            setattr(export, method, wrapped(function, raises[1] if raises else None, typed is not None))
+def postpone(start_up: Callable[[], None]) -> None:
+    """Leaves `start_up`, which must call `connect`, to a host. Without `weft-start`, each call runs it."""
+    global _start_up
+    _start_up = start_up
+
+    def after_start_up(export: Export, method: str, *args: Any) -> Any:
+        export.weft_start()
+        return getattr(export, method)(*args)
+
+    for export, method, _ in _functions():
+        setattr(export, method, functools.partial(after_start_up, export, method))
+
+
+def connect(app: ModuleType) -> None:
+    implementations = {}
+    for export, method, declared in _functions():
+        name = export._name
+        if name not in implementations:
+            implementations[name] = _implementation(app, name)
+
+        implementation = getattr(implementations[name], method)
+        function = _synchronous(implementation, declared)
+        typed = None if name == "PackedHandler" else values.exported_function(name, method)
+        if typed and not inspect.iscoroutinefunction(declared):
+            function = values.checked_export(function, typed, values.argument_count(implementation, typed))
+
+        raises = re.search(r"Raises: `\w+\.Err\((?:wit_world\.imports\.)?(.*)\)`", declared.__doc__ or "")
+        setattr(export, method, wrapped(function, raises[1] if raises else None, typed is not None))

@@ -36,6 +36,8 @@ _numbers = itertools.count(1 << 20)
 patches: dict[str, Callable[[Any], None]] = {}
 # Other files do not exist while the actor is built. Asking the host for them would leave it with an empty list.
 is_building = True
+# The paths that code has not found for that reason.
+missed: set[str] = set()
 
 
 def add(path: str, content: bytes) -> None:
@@ -64,9 +66,10 @@ def _overlaid(real: Callable[..., Any], own: Callable[..., Any], missing: bool |
         full = os.path.abspath(os.fsdecode(path))
         if full in files or full in folders:
             return own(full, os.fsdecode(path), *args, **options)
-        if is_building and missing is not None:
-            return missing
         if is_building:
+            missed.add(full)
+            if missing is not None:
+                return missing
             reason = "No such file (during the build, only the actor's folder and lib/ exist)"
             raise FileNotFoundError(errno.ENOENT, reason, path)
         return real(path, *args, **options)

@@ -1,7 +1,7 @@
-"""The two steps of a build."""
+"""The two steps of a build, and the start-up that runs top-level code which needs a host."""
 
-import contextlib
 import encodings
+import functools
 import gc
 import importlib
 import io
@@ -12,16 +12,16 @@ import sys
 import traceback
 import types
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
-import componentize_py_runtime
 import weft_config
 from componentize_py_types import Err
 
+from weft_sdk import _host
 from weft_sdk import _report as _report_to_host
 
-from . import exports, image, patches, values, warm
+from . import exports, image, patches, settings, values, warm
 
 # Modules that the standard library imports at their first use. A call would compile them again each time.
 LATE_MODULES = "_colorize _strptime ast calendar email.parser email.policy glob linecache pathlib stringprep zoneinfo"
@@ -29,6 +29,9 @@ LATE_MODULES = "_colorize _strptime ast calendar email.parser email.policy glob 
 EARLY_MODULES = ["selectors"]
 # Free memory for the app, so that the size of the memory, and with it the host's machine code, rarely changes.
 SPARE_LEN = 4 << 20
+# build.py tries again after these errors.
+NEEDS_SETTINGS = "weft: the top-level code needs settings"
+MISSED_EARLY = "weft: a package has read these variables too early: "
 
 _output = io.BytesIO()
 _finalize = weakref.finalize
@@ -47,7 +50,13 @@ class _Stream(io.RawIOBase):
         return self.descriptor
 
     def write(self, data: Any) -> int:
-        return _output.write(data) if image.is_building else os.write(self.descriptor, data)
+        if image.is_building:
+            return _output.write(data)
+        if _host.is_starting:
+            # The descriptor would keep its stream open, which the host would then open again for each call.
+            _report_to_host.output(self.descriptor, bytes(data))
+            return len(data)
+        return os.write(self.descriptor, data)
 
 
 class _Finalizer:
@@ -84,7 +93,7 @@ def prepare() -> None:
     for name, descriptor in (("stdout", 1), ("stderr", 2)):
         stream = io.BufferedWriter(_Stream(descriptor))
         setattr(sys, name, io.TextIOWrapper(stream, "utf-8", "backslashreplace", line_buffering=True))
-    sys.dont_write_bytecode = True
+    sys.dont_write_bytecode = _host.is_starting = True
     # `Err` is a frozen dataclass, but contextlib sets the traceback of an exception that passes through it.
     Err.__setattr__ = Exception.__setattr__
     codecs = [f"encodings.{module.name}" for module in pkgutil.iter_modules(encodings.__path__)]
@@ -102,63 +111,16 @@ def prepare() -> None:
     image.install()
     patches.install()
     # The second step reports a module that fails, together with the line that imports it.
-    for name in weft_config.MODULES:
-        if name != "weft_http" and not name.startswith("weft_http."):
-            _try_import(name)
+    with settings.noting_misses():
+        for name in weft_config.MODULES:
+            if name != "weft_http" and not name.startswith("weft_http."):
+                _try_import(name)
     warm.warm_frameworks(_Finalizer)
     gc.collect()
     gc.freeze()
     bytearray(SPARE_LEN)
     # componentize-py reads this name after this module is imported. `load` restores it.
     vars(weakref)["finalize"] = _Finalizer
-
-
-def _too_early(what: str) -> RuntimeError:
-    return RuntimeError(f"top-level code runs during the build, so it cannot use {what}: move that code into a handler")
-
-
-@contextlib.contextmanager
-def _without_host(own_files: set[str]) -> Iterator[None]:
-    def call_import(*_: object) -> None:
-        raise _too_early("stores, configuration, secrets, requests or other actors")
-
-    def is_own_code() -> bool:
-        """Packages look for optional variables, but the app's own code would silently miss its settings."""
-        frame: Any = sys._getframe(2)
-        while frame.f_code.co_filename.startswith(("<frozen", "<string>")):
-            frame = frame.f_back
-        return frame.f_code.co_filename in own_files
-
-    def variable(environ: Any, name: str) -> str:
-        if is_own_code() and environ.encodekey(name) not in environ._data:
-            raise _too_early(f"the variable {name}")
-        return real_variable(environ, name)
-
-    def names(environ: Any) -> Iterator[str]:
-        if is_own_code():
-            raise _too_early("the variables of os.environ")
-        return real_names(environ)
-
-    def set_default(environ: Any, name: str, value: str) -> str:
-        if environ.encodekey(name) not in environ._data:
-            environ[name] = value
-            if is_own_code():
-                exports.defaults[name] = value
-        return environ[name]
-
-    environ: Any = type(os.environ)
-    environ.setdefault = set_default
-    real_call, real_variable, real_names = componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__
-    componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__ = call_import, variable, names
-    try:
-        yield
-    finally:
-        del environ.setdefault
-        componentize_py_runtime.call_import, environ.__getitem__, environ.__iter__ = (
-            real_call,
-            real_variable,
-            real_names,
-        )
 
 
 def _report(error: BaseException) -> str:
@@ -175,9 +137,7 @@ def _report(error: BaseException) -> str:
     return text
 
 
-def _load(
-    actor: str, main: str, files: dict[str, bytes], times: dict[str, float], late: list[tuple[str, str, bool]]
-) -> None:
+def _add_files(actor: str, files: dict[str, bytes], times: dict[str, float]) -> None:
     _report_to_host.own_files = frozenset(files)
     image.modified.update(times)
     for path, content in files.items():
@@ -186,12 +146,53 @@ def _load(
         if name in sys.modules and path.endswith((f"/{actor}/{name}.py", f"/lib/{name}.py", f"/{name}/__init__.py")):
             raise RuntimeError(f"{path[1:]} has the name of a module of Python or of a package: rename it")
     sys.path[:0] = [folder for folder in (f"/{actor}", "/lib") if folder in image.folders]
+
+
+def _import_late_modules(late: list[tuple[str, str, bool]]) -> None:
     for module, place, is_guess in late:
         if (error := _try_import(module)) and not is_guess:
             print(f"warning: {place}: this import will fail: {error}", file=sys.stderr)
+
+
+def _run_app(main: str, late: list[tuple[str, str, bool]]) -> None:
+    _import_late_modules(late)
     app = importlib.import_module(main)
     exports.connect(app)
     warm.warm_app(app)
+
+
+def _start_up(main: str, late: list[tuple[str, str, bool]]) -> None:
+    _host.is_starting = True
+    try:
+        _run_app(main, late)
+    finally:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        _host.is_starting = False
+
+    gc.collect()
+    gc.freeze()
+
+
+def _load(app: dict[str, Any]) -> None:
+    _add_files(app["actor"], app["files"], app["times"])
+    if not app["waits_for_host"]:
+        return _run_app(app["main"], app["late"])
+
+    for module in app["standard"]:
+        _try_import(module)
+    # The build reports a syntax error sooner than a deploy would.
+    if (path := f"/{app['actor']}/app.py") in app["files"]:
+        compile(app["files"][path], path, "exec")
+    exports.postpone(functools.partial(_start_up, app["main"], app["late"]))
+
+
+def _needs_host(error: BaseException | None, has_files: bool) -> bool:
+    """Whether the cause of `error` is that the build has no host."""
+    if error is None:
+        return False
+    is_caused = isinstance(error, settings.TooEarly) or has_files and isinstance(error, FileNotFoundError)
+    return is_caused or _needs_host(error.__cause__ or error.__context__, has_files)
 
 
 def load(pickled: bytes) -> str:
@@ -199,18 +200,28 @@ def load(pickled: bytes) -> str:
     vars(weakref)["finalize"] = _finalize
     sys.addaudithook(image.refuse_real_files)
     app = pickle.loads(pickled)
-    failure = ""
-    with _without_host(set(app["files"])):
+    named = app["settings"].get("variables", [])
+    if missed := settings.missed_among(named):
+        raise Err(MISSED_EARLY + " ".join(missed))
+
+    failure = None
+    with settings.without_host(app["files"], [] if app["waits_for_host"] else named) as needs:
         try:
-            _load(**app)
+            _load(app)
         except BaseException as error:
-            failure = _report(error)
+            failure = error
+    has_files = app["settings"].get("hasFiles", False)
+    if not app["waits_for_host"] and (
+        needs.must_wait(failure is not None, has_files) or _needs_host(failure, has_files)
+    ):
+        raise Err(NEEDS_SETTINGS)
+
     sys.stdout.flush()
     sys.stderr.flush()
     output = _output.getvalue().decode(errors="replace")
     if failure:
-        raise Err(f"the top-level code of {app['actor']} failed:\n{output}{failure}".rstrip())
-    image.is_building = False
+        raise Err(f"the top-level code of {app['actor']} failed:\n{output}{_report(failure)}".rstrip())
+    image.is_building = _host.is_starting = False
     gc.collect()
     gc.freeze()
     return output

@@ -7,7 +7,7 @@ requests here go to separate apps, with a stand-in for the host. None of the use
 import logging
 import sys
 from collections.abc import Callable
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import componentize_py_runtime
@@ -22,6 +22,9 @@ from . import exports, routes
 
 # Python specializes an instruction after it has run a few times, but waits longer after a failed attempt.
 ROUNDS = 60
+PACKED_GET = b"GET http://localhost/warm\0accept\n*/*\nuser-agent\nwarm\n\0"
+PACKED_POST = b"POST http://localhost/warm?json=1\0content-type\napplication/json\ncontent-length\n2\n\0{}"
+ROWS = '[{"rows":[{"id":1,"name":"a"}],"exact":[]}]'
 
 
 def _apps() -> list[Callable[..., Any]]:
@@ -35,7 +38,11 @@ def _apps() -> list[Callable[..., Any]]:
     apps: list[Callable[..., Any]] = [plain]
     if flask := sys.modules.get("flask"):
         app = flask.Flask("weft_boot")
-        app.add_url_rule("/<name>", "warm", lambda name: {"name": name} if flask.request.args.get("json") else name)
+
+        def view(name: str) -> Any:
+            return {"name": name, "body": flask.request.get_json(silent=True)} if flask.request.args else name
+
+        app.add_url_rule("/<name>", "warm", view, methods=["GET", "POST"])
         apps.append(app)
     if applications := sys.modules.get("starlette.applications"):
         from starlette.responses import JSONResponse, PlainTextResponse
@@ -44,8 +51,14 @@ def _apps() -> list[Callable[..., Any]]:
         def endpoint(request: Any) -> Any:
             return JSONResponse({}) if request.query_params.get("json") else PlainTextResponse(request.url.path)
 
-        apps.append(applications.Starlette(routes=[Route("/{name}", endpoint)]))
+        apps.append(applications.Starlette(routes=[Route("/{name}", endpoint, methods=["GET", "POST"])]))
     return apps
+
+
+def _warm_queries() -> None:
+    if sql := sys.modules.get("weft_sdk.sql"):
+        for count in range(ROUNDS):
+            sql.query("warm", [count, "a"])
 
 
 def warm_frameworks(finalizer: Callable[..., object]) -> None:
@@ -71,21 +84,31 @@ def warm_frameworks(finalizer: Callable[..., object]) -> None:
         "OutgoingResponse.body": lambda: Ok(handle(http.OutgoingBody)),
         "OutputStream.check_write": lambda: Ok(_report.HOST_WITH_ROUTES),
         "get_stderr": lambda: handle(streams.OutputStream),
+        "query": lambda: Ok(SimpleNamespace(json=ROWS, blobs=b"")),
     }
     real = componentize_py_runtime.call_import
     componentize_py_runtime.call_import = lambda *_: answers.get(
         sys._getframe(1).f_code.co_qualname, lambda: Ok(None)
     )()
-    exports._has_started = routes.is_warming = True
+    exports._is_seeded = routes.is_warming = True
     try:
         for app in _apps():
-            serve = exports.wrapped(_server.Server(app).handle, None)
+            server = _server.Server(app)
+            serve = exports.wrapped(server.handle, None)
+            serve_packed = exports.wrapped(_server.PackedServer(server).handle, None)
             for count in range(ROUNDS):
                 path = "/warm?json=1" if count % 2 else "/warm"
                 serve(handle(http.IncomingRequest), handle(http.ResponseOutparam))
+            for count in range(ROUNDS):
+                packed = PACKED_POST if count % 2 else PACKED_GET
+                serve_packed(packed, handle(http.IncomingRequest), handle(http.ResponseOutparam))
+            _report.is_packed = False
+        _warm_queries()
     finally:
         componentize_py_runtime.call_import = real
-        exports._has_started = routes.is_warming = False
+        exports._is_seeded = routes.is_warming = _report.is_packed = False
+        _report.kept.clear()
+        _server.kept.clear()
     logging.Logger.manager.loggerDict.pop("weft_boot", None)
 
 

@@ -15,6 +15,9 @@ T = TypeVar("T")
 Data = str | bytes | bytearray | memoryview
 """A string is stored as UTF-8."""
 
+is_starting = False
+"""Whether top-level code is running, during the build or during the start-up."""
+
 after_switch: list[Callable[[], None]] = []
 """The functions that tell the host the state of the task that runs next."""
 

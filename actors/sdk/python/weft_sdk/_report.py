@@ -25,11 +25,18 @@ _LEVELS = {logging.ERROR: "error", logging.WARNING: "warn", logging.INFO: "info"
 
 # The paths of the actor's own files. The build sets them.
 own_files: Container[str] = ()
+# Whether the host has called the packed handler, and the stream that the reports of that request use.
+is_packed = False
+kept: list[Any] = []
 
 
 def _send(**report: object) -> None:
     sys.stdout.flush()
     sys.stderr.flush()
+    _write(**report)
+
+
+def _write(**report: object) -> None:
     # A lone surrogate is not valid in the host's JSON.
     line = json.dumps(report, ensure_ascii=False).encode(errors="replace") + b"\n"
     with wasi_stderr.get_stderr() as stream:
@@ -39,12 +46,27 @@ def _send(**report: object) -> None:
             stream.blocking_write_and_flush(line[start : start + _WRITE_LEN_MAX])
 
 
+def output(descriptor: int, data: bytes) -> None:
+    """Sends text that was written to standard output or to standard error."""
+    _write(level="info" if descriptor == 1 else "warn", message=data.decode(errors="replace"))
+
+
 def route(pattern: str) -> None:
     """Reports the route that a framework has matched, unless the host would only log the report."""
+    line = b'{"route":%s}\n' % json.encoder.encode_basestring_ascii(pattern[:_ROUTE_LEN_MAX]).encode()
+    if is_packed:
+        # Weft takes every write at once, and drops the stream itself.
+        if not kept:
+            kept.append(wasi_stderr.get_stderr())
+        stream = kept[0]
+        stream.write_zeroes(0)
+        stream.write(line)
+        return
+
     with wasi_stderr.get_stderr() as stream:
         if stream.check_write() == HOST_WITH_ROUTES:
             stream.write_zeroes(0)
-            stream.blocking_write_and_flush(b'{"route":%s}\n' % json.dumps(pattern[:_ROUTE_LEN_MAX]).encode())
+            stream.blocking_write_and_flush(line)
 
 
 def _text(value: object) -> str:

@@ -2,6 +2,7 @@
 
 import inspect
 import os
+import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -10,14 +11,25 @@ from wit_world.imports import http_types as wasi
 
 from . import _report
 from ._streams import write_all
-from .http import Request, Response, encoded, fields_of, header_bytes
+from .http import _OF_HOST, Request, Response, encoded, fields_of, header_bytes
+
+# A longer body is streamed, so that the host can send its start meanwhile.
+_PACKED_LEN_MAX = 256 << 10
+# The headers that wasi:http is certain to accept, in the format of the packed handler.
+_VALID_HEADERS = re.compile(rb"(?:(?![Pp]roxy-)[\w-]+\n[\t -~\x80-\xff]*\n)*")
+
+# The handles of a packed request. The host drops them, which is cheaper than two calls.
+kept: list[Any] = []
 
 
 class Writer:
     """Sends one response."""
 
-    def __init__(self, response_out: Any) -> None:
+    def __init__(self, response_out: Any, may_pack: bool = False) -> None:
         self._out = response_out
+        self._may_pack = may_pack
+        # The result of the packed handler.
+        self.packed = b""
         self._body: Any = None
         self._stream: Any = None
         self.has_started = False
@@ -25,6 +37,27 @@ class Writer:
     @property
     def is_open(self) -> bool:
         return self._body is not None
+
+    def pack(self, status: int, headers: list[tuple[str, bytes]], content: bytes) -> bool:
+        """Keeps a whole response until the handler returns, if possible. Call it only if no slow work follows."""
+        if not self._may_pack or len(content) > _PACKED_LEN_MAX or not 200 <= status <= 999:
+            return False
+
+        lines: list[bytes] = []
+        for name, value in headers:
+            lower = name.lower()
+            if lower == "content-length" and value != b"%d" % len(content):
+                return False
+            if lower not in _OF_HOST:
+                lines += name.encode(), value
+        head = b"\n".join([*lines, b""])
+        # A line break within a value would start another header.
+        if head.count(b"\n") != len(lines) or not _VALID_HEADERS.fullmatch(head):
+            return False
+
+        self.packed = b"%d%b\0%b" % (status, head, content)
+        self.has_started = True
+        return True
 
     def start(self, status: int, headers: list[tuple[str, bytes]]) -> None:
         if not 200 <= int(status) <= 999:
@@ -71,6 +104,8 @@ def respond(response: Response, writer: Writer) -> None:
     if response._headers:
         own = [(name, header_bytes(value)) for name, value in response.headers.multi_items()]
         pairs = own if "content-type" in response.headers else pairs + own
+    if not is_stream and writer.pack(int(response.status), pairs, content):
+        return
     writer.start(response.status, pairs)
     if is_stream:
         for chunk in body:
@@ -112,7 +147,11 @@ class Server:
             self._serve = adapter(app)
 
     def handle(self, incoming: Any, response_out: Any) -> None:
-        request, writer = Request(incoming), Writer(response_out)
+        request = Request(incoming)
+        self.answer(request, Writer(response_out))
+        request._close()
+
+    def answer(self, request: Request, writer: Writer) -> None:
         try:
             self._serve(request, writer)
             if not writer.has_started:
@@ -129,4 +168,18 @@ class Server:
                 if not is_client_gone:
                     os._exit(1)
         writer.end()
-        request._close()
+
+
+class PackedServer:
+    """Implements weft:http/packed-handler, in which a small request and its response each take one call."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+
+    def handle(self, packed: bytes, incoming: Any, response_out: Any) -> bytes:
+        _report.is_packed = True
+        kept.extend((incoming, response_out))
+
+        writer = Writer(response_out, may_pack=True)
+        self._server.answer(Request._unpacked(packed, incoming), writer)
+        return writer.packed

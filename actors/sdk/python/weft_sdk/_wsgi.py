@@ -32,6 +32,21 @@ def client_of(request: Request) -> str:
     return forwarded.decode("latin-1").rpartition(",")[2].strip()
 
 
+def _key_of(header: str) -> str:
+    key = header.upper().replace("-", "_")
+    return key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"
+
+
+# The keys of the headers that most requests have.
+_KEYS = {
+    header: _key_of(header)
+    for header in """accept accept-encoding accept-language authorization cache-control content-length content-type
+    forwarded host if-modified-since if-none-match origin priority referer sec-ch-ua sec-ch-ua-mobile sec-ch-ua-platform
+    sec-fetch-dest sec-fetch-mode sec-fetch-site sec-fetch-user traceparent user-agent x-forwarded-for x-forwarded-host
+    x-forwarded-proto x-request-id cookie""".split()
+}
+
+
 def server_of(request: Request) -> tuple[str, int]:
     name, _, port = request.host.rpartition(":")
     return (name, int(port)) if name and port.isdigit() else (request.host, 443 if request.scheme == "https" else 80)
@@ -44,7 +59,6 @@ def _environ(request: Request) -> dict[str, Any]:
         "SCRIPT_NAME": "",
         "PATH_INFO": unquote(request.raw_path.encode().decode("latin-1"), "latin-1"),
         "QUERY_STRING": request.query_string.encode().decode("latin-1"),
-        "REMOTE_ADDR": client_of(request),
         "SERVER_NAME": name,
         "SERVER_PORT": str(port),
         "SERVER_PROTOCOL": "HTTP/1.1",
@@ -62,12 +76,22 @@ def _environ(request: Request) -> dict[str, Any]:
         # Otherwise a client could forge X-Forwarded-For as X_Forwarded_For. gunicorn drops these headers too.
         if "_" in header:
             continue
-        key, value = header.upper().replace("-", "_"), raw.decode("latin-1")
-        key = key if key in ("CONTENT_TYPE", "CONTENT_LENGTH") else f"HTTP_{key}"
+        key, value = _KEYS.get(header) or _key_of(header), raw.decode("latin-1")
         environ[key] = f"{environ[key]}{'; ' if header == 'cookie' else ','}{value}" if key in environ else value
+    environ["REMOTE_ADDR"] = environ.get("HTTP_X_FORWARDED_FOR", "").rpartition(",")[2].strip()
     # A route with `stripPrefix` passes its path in this header, which the app needs to write its own URLs.
     environ["SCRIPT_NAME"] = environ.get("HTTP_X_FORWARDED_PREFIX", "")
     return environ
+
+
+def _is_in_memory(body: Any) -> bool:
+    """Whether a body is complete, and closing it runs no code of the app, for which the response must not wait."""
+    if type(body) in (list, tuple):
+        return True
+    # Werkzeug wraps each body in an iterator, whose last callback closes the response.
+    callbacks: Any = getattr(body, "_callbacks", ())
+    response: Any = getattr(callbacks[-1], "__self__", None) if 0 < len(callbacks) <= 2 else None
+    return getattr(response, "_on_close", None) == [] and type(response.response) in (list, tuple)
 
 
 def adapter(app: Callable[..., Any]) -> Callable[[Request, Writer], None]:
@@ -90,7 +114,12 @@ def adapter(app: Callable[..., Any]) -> Callable[[Request, Writer], None]:
 
         body = app(_environ(request), start_response)
         try:
-            for data in filter(None, body):
+            pieces = body
+            if head and not writer.has_started and _is_in_memory(body):
+                pieces = [b"".join(body)]
+                if writer.pack(int(head[0][:3]), [(name, header_bytes(value)) for name, value in head[1]], pieces[0]):
+                    return
+            for data in filter(None, pieces):
                 write(data)
             write(b"")
             writer.end()

@@ -89,11 +89,29 @@ class Headers(MultiDict):
 class Request:
     """An incoming request. Each part is read from the host when it is first used."""
 
+    # The names and the values of its headers, each in one line, if the host has packed the request.
+    _lines: bytes | None = None
+
     def __init__(self, incoming: Any) -> None:
         self._incoming = incoming
         target: str = incoming.path_with_query() or "/"
         self.raw_path, _, self.query_string = target.partition("?")
         self.path: str = unquote(self.raw_path)
+
+    @classmethod
+    def _unpacked(cls, packed: bytes, incoming: Any) -> "Request":
+        line, lines, *body = packed.split(b"\0", 2)
+        method, _, url = line.decode().partition(" ")
+        scheme, _, host, target = url.split("/", 3)
+
+        request = cls.__new__(cls)
+        request._incoming, request._lines = incoming, lines
+        request.method, request.scheme, request.host = method, scheme[:-1], host
+        request.raw_path, _, request.query_string = f"/{target}".partition("?")
+        request.path = unquote(request.raw_path)
+        if body:
+            request.chunks = filter(None, body)
+        return request
 
     @cached_property
     def method(self) -> str:
@@ -119,6 +137,9 @@ class Request:
 
     @cached_property
     def raw_headers(self) -> list[tuple[str, bytes]]:
+        if self._lines is not None:
+            names = self._lines.decode("latin-1").split("\n")[:-1:2]
+            return [("host", self.host.encode()), *zip(names, self._lines.split(b"\n")[1::2], strict=True)]
         with self._incoming.headers() as fields:
             pairs = [(name.lower(), value) for name, value in fields.entries()]
         return pairs if any(name == "host" for name, _ in pairs) else [("host", self.host.encode()), *pairs]

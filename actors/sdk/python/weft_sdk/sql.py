@@ -3,11 +3,12 @@
 import contextlib
 import datetime
 import decimal
+import json
 import uuid
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from wit_world.imports import database
+from wit_world.imports import database, sql_json_rows
 from wit_world.imports import sql_types as types
 
 from ._host import T, call, text
@@ -53,6 +54,21 @@ def _arguments(statement: str, params: Sequence[Parameter]) -> tuple[str, list[A
     return text(statement), [_tagged(param) for param in params]
 
 
+_decode = json.JSONDecoder().raw_decode
+
+
+def _rows_of(target: Any, statement: str, params: Sequence[Parameter], as_dicts: bool) -> dict[str, Any]:
+    """Gets the rows as JSON, whose parser is much faster than the bindings. They may be lists despite `as_dicts`."""
+    arguments = (*_arguments(statement, params), as_dicts)
+    outcomes = sql_json_rows.query(*arguments) if target is database else sql_json_rows.query_within(target, *arguments)
+    [result], _ = _decode(outcomes.json)
+
+    for row, column, kind, value in result["exact"]:
+        exact = int(value) if kind == "integer" else float(value) if kind == "real" else outcomes.blobs[slice(*value)]
+        result["rows"][row][column] = exact
+    return result
+
+
 class Statements:
     """Runs statements."""
 
@@ -61,13 +77,15 @@ class Statements:
 
     def table(self, statement: str, params: Sequence[Parameter] = ()) -> Table:
         """Returns the names of the columns, and each row as a tuple."""
-        result = self._run(lambda target: target.query(*_arguments(statement, params)))
-        return Table(result.columns, [tuple(getattr(value, "value", None) for value in row) for row in result.rows])
+        result = self._run(lambda target: _rows_of(target, statement, params, as_dicts=False))
+        return Table(result["columns"], list(map(tuple, result["rows"])))
 
     def query(self, statement: str, params: Sequence[Parameter] = ()) -> list[dict[str, Any]]:
         """Returns each row as a dict. Give columns with the same name an alias, or use `table`."""
-        columns, rows = self.table(statement, params)
-        return [dict(zip(columns, row, strict=True)) for row in rows]
+        result = self._run(lambda target: _rows_of(target, statement, params, as_dicts=True))
+        if "columns" not in result:
+            return result["rows"]
+        return [dict(zip(result["columns"], row, strict=True)) for row in result["rows"]]
 
     def execute(self, statement: str, params: Sequence[Parameter] = ()) -> int:
         """Returns the number of rows that the statement has changed."""

@@ -1,7 +1,7 @@
 """Dialects for SQLAlchemy 2. After this module is imported, `sqlite+weft://` and `postgresql+weft://` are valid URLs.
 
-An engine uses the dialect of the database that its link leads to. The dialect in the URL applies only during the build,
-and if the host does not name the backend.
+An engine uses the dialect of the database that its link leads to. The dialect in the URL applies only in top-level
+code, and if the host does not name the backend.
 
 A named link is the URL's database, as in `sqlite+weft:///reports`. The app must then also import `weft_sdk.links`.
 """
@@ -24,15 +24,14 @@ from sqlalchemy.engine.default import DefaultDialect
 from sqlalchemy.pool import NullPool
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
-from . import config, dbapi
+from . import _host, config, dbapi
 
 
 def _backend_of(link_name: str | None) -> str | None:
-    try:
-        return config.get("weft.link.sql-backend" + (f"#{link_name}" if link_name not in (None, "default") else ""))
-    except RuntimeError:
-        # No host exists during the build.
+    # The link may lead to another database later, so the state after the top-level code must not depend on it.
+    if _host.is_starting:
         return None
+    return config.get("weft.link.sql-backend" + (f"#{link_name}" if link_name not in (None, "default") else ""))
 
 
 class _Dialect(DefaultDialect):

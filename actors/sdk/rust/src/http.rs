@@ -15,8 +15,13 @@
 
 mod client;
 #[cfg(feature = "axum")]
+mod packed;
+mod response;
+#[cfg(feature = "axum")]
 mod route;
 pub(crate) mod server;
+#[cfg(feature = "axum")]
+pub(crate) mod started;
 
 pub use wstd::http::{Body, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 

@@ -15,7 +15,11 @@
 //!     Ok(Json(sql::query("SELECT name, beds FROM rooms WHERE beds >= $1", (beds,))?))
 //! }
 //!
-//! weft_sdk::serve!(Router::new().route("/rooms/{beds}", get(rooms)));
+//! fn app() -> Router {
+//!     Router::new().route("/rooms/{beds}", get(rooms))
+//! }
+//!
+//! weft_sdk::serve!(start: app);
 //! # // This function is `main`: fn main() {}
 //! ```
 //!
@@ -28,6 +32,7 @@ pub mod blobs;
 pub mod calls;
 pub mod config;
 mod error;
+mod exports;
 mod host;
 pub mod http;
 pub mod jobs;
@@ -54,7 +59,27 @@ pub mod task {
     //! assert_eq!(sum, 2);
     //! ```
 
-    pub use wstd::runtime::{Task, spawn};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    pub use wstd::runtime::Task;
+
+    static HAS_SPAWNED: AtomicBool = AtomicBool::new(false);
+
+    /// Starts a task. Dropping the result cancels the task, unless it is detached.
+    pub fn spawn<F, T>(future: F) -> Task<T>
+    where
+        F: Future<Output = T> + 'static,
+        T: 'static,
+    {
+        HAS_SPAWNED.store(true, Ordering::Relaxed);
+        wstd::runtime::spawn(future)
+    }
+
+    /// Whether a task may outlive the handler, so that the response must not wait for the end of the invocation.
+    #[cfg(feature = "axum")]
+    pub(crate) fn has_spawned() -> bool {
+        HAS_SPAWNED.load(Ordering::Relaxed)
+    }
 }
 
 /// The items that the macros of this crate use.
@@ -63,7 +88,12 @@ pub mod internal {
     pub use {wasip2, wit_bindgen};
 
     pub use crate::calls::start;
+    #[cfg(feature = "axum")]
+    pub use crate::exports::packed;
+    pub use crate::exports::start_up;
     pub use crate::http::server::respond;
+    #[cfg(feature = "axum")]
+    pub use crate::http::started::StartedRouter;
     pub use crate::logs::install;
 }
 
@@ -103,9 +133,24 @@ macro_rules! bindings {
     };
 }
 
-/// Makes a [`Handler`](http::Handler) answer the actor's HTTP requests, and defines `main`.
+/// Answers the actor's HTTP requests, and defines `main`.
 ///
-/// The expression is evaluated for each request.
+/// After `start:`, name a function that returns an axum `Router`, or a `Result` with one. Each host calls that function once,
+/// with the actor's variables and secrets, and every request begins from the state that it has left.
+///
+/// ```no_run
+/// use axum::{Router, extract::State, routing::get};
+///
+/// fn app() -> weft_sdk::Result<Router> {
+///     let greeting = std::env::var("GREETING")?;
+///     Ok(Router::new().route("/", get(async |State(greeting): State<String>| greeting)).with_state(greeting))
+/// }
+///
+/// weft_sdk::serve!(start: app);
+/// # // This function is `main`: fn main() {}
+/// ```
+///
+/// Without `start:`, the argument is a [`Handler`](http::Handler). That expression is evaluated for each request.
 ///
 /// ```no_run
 /// use weft_sdk::http::{Body, Request, Response};
@@ -119,6 +164,46 @@ macro_rules! bindings {
 /// ```
 #[macro_export]
 macro_rules! serve {
+    (start: $app:expr $(,)?) => {
+        const _: () = {
+            use $crate::internal::wasip2::http::types::{IncomingRequest, ResponseOutparam};
+            use $crate::internal::{StartedRouter, packed, wasip2};
+
+            struct WeftServer;
+
+            fn weft_router() -> &'static StartedRouter {
+                static WEFT_ROUTER: ::std::sync::OnceLock<StartedRouter> = ::std::sync::OnceLock::new();
+                WEFT_ROUTER.get_or_init(|| {
+                    $crate::internal::install();
+                    StartedRouter::new($app())
+                })
+            }
+
+            impl wasip2::exports::http::incoming_handler::Guest for WeftServer {
+                fn handle(request: IncomingRequest, out: ResponseOutparam) {
+                    $crate::internal::respond(weft_router(), request, out);
+                }
+            }
+
+            impl packed::exports::weft::http::packed_handler::Guest for WeftServer {
+                fn handle(
+                    packed: ::std::vec::Vec<u8>,
+                    request: IncomingRequest,
+                    out: ResponseOutparam,
+                ) -> ::std::vec::Vec<u8> {
+                    weft_router().respond_packed(packed, request, out)
+                }
+            }
+
+            $crate::start!(weft_router);
+    packed::export_packed!(WeftServer with_types_in packed);
+    wasip2::http::proxy::export!(WeftServer with_types_in wasip2);
+        };
+
+        /// A binary must have this function, but hosts call the handler of requests instead.
+        #[allow(dead_code)]
+        fn main() {}
+    };
     ($handler:expr $(,)?) => {
         const _: () = {
             use $crate::internal::wasip2;
@@ -141,6 +226,40 @@ macro_rules! serve {
         /// A binary must have this function, but hosts call the handler of requests instead.
         #[allow(dead_code)]
         fn main() {}
+    };
+}
+
+/// Names the start-up of an actor that does not use [`serve!`] with `start:`.
+///
+/// Each host calls the function once, with the actor's variables and secrets, and every call begins from the state that it has
+/// left. Keep that state in a `LazyLock`, because only hosts of Weft call the function.
+///
+/// ```
+/// use std::sync::LazyLock;
+///
+/// static CURRENCY: LazyLock<String> = LazyLock::new(|| std::env::var("CURRENCY").unwrap_or_default());
+///
+/// weft_sdk::start!(|| LazyLock::force(&CURRENCY));
+/// # fn main() {}
+/// ```
+#[macro_export]
+macro_rules! start {
+    ($start_up:expr $(,)?) => {
+        const _: () = {
+            use $crate::internal::start_up;
+
+            struct WeftStartUp;
+
+            impl start_up::Guest for WeftStartUp {
+                fn weft_start() {
+                    $crate::internal::install();
+                    let start_up = $start_up;
+                    start_up();
+                }
+            }
+
+    start_up::export_start_up!(WeftStartUp with_types_in start_up);
+        };
     };
 }
 

@@ -1,8 +1,11 @@
 //! Sends log records, failures and telemetry to the host, in the format that Weft's manual calls reports.
 
 use std::panic::Location;
+#[cfg(any(feature = "axum", feature = "tracing"))]
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Map, Value, json};
+use wasip2::io::streams::OutputStream;
 
 use crate::host;
 
@@ -36,23 +39,50 @@ fn send(report: &Value) {
     );
 }
 
+/// Whether the host is known to be Weft, and to use this instance for only one request.
+#[cfg(any(feature = "axum", feature = "tracing"))]
+static IS_WEFT: AtomicBool = AtomicBool::new(false);
+
+/// Notes that the host has called the packed handler.
+#[cfg(feature = "axum")]
+pub(crate) fn expect_weft() {
+    IS_WEFT.store(true, Ordering::Relaxed);
+}
+
 /// Sends a route, a change of a span or a measurement, unless the host would only log the report.
 #[cfg(any(feature = "axum", feature = "tracing"))]
 pub(crate) fn telemetry(key: &str, value: &(impl serde::Serialize + ?Sized)) {
+    use std::mem::ManuallyDrop;
+
     /// The result of `check-write` by which a host says that it reads these reports.
     const HOST_WITH_TELEMETRY: u64 = 65_539;
     if !host::IS_PRESENT {
         return;
     }
+    let Ok(value) = serde_json::to_string(value) else {
+        return;
+    };
+    let line = ["{\"", key, "\":", &value, "}\n"].concat();
+
+    // Each call of the host costs as much as a small handler. Weft takes every write at once, and drops the stream itself.
+    if IS_WEFT.load(Ordering::Relaxed) {
+        thread_local!(static STREAM: ManuallyDrop<OutputStream> = ManuallyDrop::new(wasip2::cli::stderr::get_stderr()));
+        return STREAM.with(|stream| {
+            drop(
+                stream
+                    .write_zeroes(0)
+                    .and_then(|()| stream.write(line.as_bytes())),
+            )
+        });
+    }
+
     let stream = wasip2::cli::stderr::get_stderr();
-    if stream.check_write().is_ok_and(|len| len == HOST_WITH_TELEMETRY)
-        && let Ok(value) = serde_json::to_string(value)
-    {
-        write(&stream, ["{\"", key, "\":", &value, "}\n"].concat().as_bytes());
+    if stream.check_write().is_ok_and(|len| len == HOST_WITH_TELEMETRY) {
+        write(&stream, line.as_bytes());
     }
 }
 
-fn write(stream: &wasip2::io::streams::OutputStream, line: &[u8]) {
+fn write(stream: &OutputStream, line: &[u8]) {
     // This call is the mark of a report. A failure to write the log can be reported nowhere.
     let _ = stream.write_zeroes(0);
     for piece in line.chunks(WRITE_LEN_MAX) {

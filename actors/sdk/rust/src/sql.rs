@@ -21,6 +21,7 @@
 //! # Ok::<(), weft_sdk::StoreError>(())
 //! ```
 
+mod json;
 mod params;
 mod rows;
 mod timestamps;
@@ -31,13 +32,14 @@ pub use self::params::{Json, Params};
 use crate::host::weft::sql::database;
 pub use crate::host::weft::sql::types::Value;
 use crate::host::weft::sql::types::{self, ResultSet};
-use crate::host::weft::sql_batch::batches;
+use crate::host::weft::sql_batch::{batches, json_rows};
 use crate::{ErrorKind, StoreError, host};
 
 /// Runs a statement, and returns its rows.
 pub fn query<T: DeserializeOwned>(statement: &str, params: impl Params) -> Result<Vec<T>, StoreError> {
     host::require()?;
-    rows::convert(database::query(statement, &params.into_values()?).map_err(failed)?)
+    let outcomes = json_rows::query(statement, &params.into_values()?, false).map_err(failed)?;
+    rows::convert(json::result_set(&outcomes)?)
 }
 
 /// Runs a statement, and returns its first row. Fails with [`ErrorKind::NotFound`] if there is no row.
@@ -77,7 +79,8 @@ impl Transaction {
         statement: &str,
         params: impl Params,
     ) -> Result<Vec<T>, StoreError> {
-        rows::convert(self.0.query(statement, &params.into_values()?).map_err(failed)?)
+        let outcomes = json_rows::query_within(&self.0, statement, &params.into_values()?, false);
+        rows::convert(json::result_set(&outcomes.map_err(failed)?)?)
     }
 
     /// Like [`query_one`], within the transaction.

@@ -13,3 +13,4 @@ mod quotas;
 mod readers;
 pub(crate) mod restore;
 mod reuse;
+mod start_up;

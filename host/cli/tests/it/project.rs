@@ -17,6 +17,7 @@ mod reports;
 mod rust;
 mod sdk;
 mod sqlalchemy;
+mod start_up;
 mod telemetry;
 mod test;
 mod tutorial;

@@ -78,6 +78,7 @@ pub(crate) mod guests {
     pub(crate) const RESILIENT: &str = "resilient";
     pub(crate) const RUST_SDK: &str = "rust-sdk";
     pub(crate) const SCRIPTED: &str = "scripted";
+    pub(crate) const STARTED: &str = "started";
     pub(crate) const SECRET: &str = "secret";
     pub(crate) const SERVICE: &str = "service";
     pub(crate) const SPIN_ASYNC: &str = "spin-async";

@@ -17,6 +17,7 @@ use weft_providers::health::HealthState;
 use weft_runtime::artifact::lazy::LazyComponent;
 
 use super::review::{Proposal, Review, Revision};
+use super::start_ups::StartUps;
 use super::{DeployError, DeployOptions, Deployed, Deployer};
 use crate::desired::Desired;
 
@@ -43,6 +44,7 @@ impl Deployer {
         &self,
         manifest: &Manifest,
         components: &BTreeMap<String, Arc<LazyComponent>>,
+        start_ups: &StartUps,
         desired: &Desired,
         options: &DeployOptions,
     ) -> bool {
@@ -78,9 +80,10 @@ impl Deployer {
                     && record.preinitialize == actor.preinitialize
                     && record.component == component.digest.to_string()
             });
-            // The start of a preinitialized actor has already succeeded, with its limits.
+            // An initialization, or a start-up that needs no link, has already succeeded with the actor's limits.
+            let has_started = actor.preinitialize || start_ups.succeeded.contains(actor.name.value.name());
             if !is_same
-                && !actor.preinitialize
+                && !has_started
                 && tried.insert((component.digest, actor.limits.memory_bytes))
                 && self
                     .invoker

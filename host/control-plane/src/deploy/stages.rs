@@ -1,6 +1,7 @@
 //! Deploys an app in three stages. Each takes the result of the one before, so they cannot run in another order.
 //!
-//! 1. **Check** compares the manifest with its components, the other apps, the hosts and the servers. It changes nothing.
+//! 1. **Check** compares the manifest with its components, the other apps, the hosts and the servers, and runs the start-ups
+//!    of its actors. It changes nothing.
 //! 2. **Prepare** has the effects outside the control store, which are not undone if the deploy fails later. It lets the
 //!    other hosts compile, creates replicated stores, and runs schema migrations.
 //! 3. **Commit** plans the change from the newest records, writes it in one transaction, and waits until this host has
@@ -25,6 +26,7 @@ use weft_runtime::artifact::lazy::LazyComponent;
 use super::outcome::app_index;
 use super::review::{Proposal, Review, Revision};
 use super::schema::Migrated;
+use super::start_ups::StartUps;
 use super::{
     DeployError, DeployOptions, Deployed, Deployer, LOCK_WAIT, Planned, artifacts, placements, size,
 };
@@ -70,6 +72,7 @@ struct Draft<'a> {
     /// The homes of new embedded stores, by provider.
     homes: BTreeMap<String, HostName>,
     needs_rollout: bool,
+    start_ups: StartUps,
     at: String,
 }
 
@@ -134,14 +137,23 @@ impl Deployer {
         };
         let review = self.review(&proposal, desired.clone()).await?;
 
+        // A dry run leaves no event, so its code must not get secrets.
+        let start_ups = if options.dry_run {
+            StartUps::default()
+        } else {
+            self.start_actors(declared, components, &desired).await?
+        };
         let needs_rollout = self.must_separate_revisions(&review, options)?
-            || self.needs_rollout(manifest, components, &desired, options).await;
+            || self
+                .needs_rollout(manifest, components, &start_ups, &desired, options)
+                .await;
         let draft = Draft {
             request,
             desired,
             digests,
             homes,
             needs_rollout,
+            start_ups,
             at: Timestamp::now().to_string(),
         };
         if !options.migrations.is_empty() {
@@ -344,6 +356,7 @@ impl Deployer {
             manifest,
             &draft.request.components,
         ));
+        warnings.extend(draft.start_ups.warnings.iter().cloned());
         warnings.extend(self.warnings(manifest, &draft.homes, &draft.desired));
         warnings
     }

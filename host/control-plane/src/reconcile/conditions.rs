@@ -352,7 +352,10 @@ fn blocked_schedules(schedules: &ScheduleState, desired: &Desired) -> impl Itera
 /// Actors whose component could not be loaded for a call.
 fn failed_loads(state: &Snapshot) -> impl Iterator<Item = Condition> {
     state.actors().iter().filter_map(|state| {
-        let (reason, since) = state.actor.component.failure()?;
+        let (reason, since) = state
+            .component()
+            .failure()
+            .or_else(|| state.actor.component.failure())?;
         let reason =
             format!("calls on this host fail, and the next call tries again to load the component: {reason}");
         Some(

@@ -22,6 +22,7 @@ use weft_runtime::group::{Among, RemoteActor};
 use weft_runtime::link::{LinkTable, Targets};
 use weft_runtime::rollout::Split;
 use weft_runtime::snapshot::{ActorState, Snapshot, indices, remote_indices};
+use weft_runtime::start_up::StartUp;
 
 pub(super) use self::addresses::Addresses;
 use self::addresses::Destination;
@@ -292,21 +293,26 @@ impl SnapshotBuilder<'_> {
                 .into_iter()
                 .map(|fault| failed(ConditionKind::Links, fault)),
         );
-        links.secrets = self.secrets.of_actor(record);
-        for (variable, text) in &record.env {
-            match self.secrets.expand(&name.app_name(), text) {
-                Ok(value) => links.env.push((variable.clone(), value)),
-                Err(fault) => {
-                    let variable = variable.clone();
-                    links.missing_secret = Some(weft_runtime::link::MissingSecret { variable });
-                    found.push(failed(ConditionKind::ActorLacksSecret, fault));
-                }
-            }
-        }
+        let faults = self.secrets.add_to(&mut links, record);
+        found.extend(
+            faults
+                .into_iter()
+                .map(|fault| failed(ConditionKind::ActorLacksSecret, fault)),
+        );
         links.args = command::arguments(record, &actor.component.description);
         let missing = links.secrets.values().filter_map(|value| value.as_ref().err());
         found.extend(missing.map(|fault| failed(ConditionKind::Secrets, fault.clone())));
+
+        let start_up = StartUp {
+            record,
+            component: &actor.component,
+            files: actor.files.as_ref(),
+            links: &links,
+            metrics: &actor.info.metrics,
+            replayed_seed: None,
+        };
         ActorState {
+            started: start_up.component(&self.parts.components, || self.secrets.used_by(record)),
             actor: actor.clone(),
             app_revision: app_revision(desired, name),
             links,

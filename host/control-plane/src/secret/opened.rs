@@ -12,6 +12,7 @@ use weft_compose::record::{ActorRecord, CommandRecord, ProviderRecord};
 use weft_compose::secret::Template;
 use weft_compose::{AppName, SecretName, SecretRecord, SecretSource};
 use weft_providers::SecretValues;
+use weft_runtime::link::{LinkTable, MissingSecret};
 use weft_secrets::Secret;
 use zeroize::Zeroize as _;
 
@@ -169,6 +170,31 @@ impl OpenSecrets {
             let source = text.parse::<SecretSource>().map_err(|error| error.to_string());
             (key.clone(), source.and_then(|source| self.get(&app, &source)))
         });
+        values.collect()
+    }
+
+    /// Gives an actor its secrets and variables. Returns why variables are missing.
+    pub(crate) fn add_to(&self, links: &mut LinkTable, record: &ActorRecord) -> Vec<String> {
+        links.secrets = self.of_actor(record);
+
+        let mut faults = Vec::new();
+        for (variable, text) in &record.env {
+            let variable = variable.clone();
+            match self.expand(&record.name.app_name(), text) {
+                Ok(value) => links.env.push((variable, value)),
+                Err(fault) => {
+                    links.missing_secret = Some(MissingSecret { variable });
+                    faults.push(fault);
+                }
+            }
+        }
+        faults
+    }
+
+    /// The values of the secrets that an actor may read, and of those that its variables contain.
+    pub(crate) fn used_by(&self, record: &ActorRecord) -> Vec<Secret> {
+        let app = record.name.app_name();
+        let values = sources_of_actor(record).filter_map(|source| self.get(&app, &source).ok());
         values.collect()
     }
 

@@ -25,7 +25,7 @@ use weft_observability::metrics::CacheResult;
 use weft_os::platform;
 
 use super::ComponentBytes;
-use super::compile::{CompileError, Compiler};
+use super::compile::{CompileError, Compiler, Source};
 use super::preinitialize::actor::Inputs;
 use super::shared::SharedCode;
 use crate::digest::{Digest, hex};
@@ -120,7 +120,18 @@ impl AotCache {
         component: &ComponentBytes,
         inputs: Option<&Inputs>,
     ) -> Result<Component, AotError> {
-        let key = inputs.map_or(component.digest, |inputs| inputs.key(component.digest));
+        self.get_from(engine, component, Source::Deployed(inputs)).await
+    }
+
+    pub(super) async fn get_from(
+        &self,
+        engine: &Engine,
+        component: &ComponentBytes,
+        source: Source<'_>,
+    ) -> Result<Component, AotError> {
+        let key = source
+            .inputs()
+            .map_or(component.digest, |inputs| inputs.key(component.digest));
         if let Some(loaded) = self.cached(engine, key) {
             return Ok(loaded);
         }
@@ -150,7 +161,7 @@ impl AotCache {
         }
         let compiled = self
             .compiler
-            .compile(engine.report().profile, component, inputs, &beside)
+            .compile(engine.report().profile, component, source, &beside)
             .await;
         if let Err(error) = compiled {
             let _ = fs::remove_file(&beside);
@@ -186,6 +197,23 @@ impl AotCache {
             }
         }
         None
+    }
+
+    /// Returns a verified copy of the machine code of a component.
+    pub(super) fn read(&self, engine: &Engine, digest: Digest) -> Result<Vec<u8>, AotError> {
+        let path = self.path(engine, digest);
+        let read = || {
+            let (stored, code) = (fs::read_to_string(mac_path(&path))?, fs::read(&path)?);
+            is_authentic(&self.key, &path, &code[..], &stored)?
+                .then_some(code)
+                .ok_or(io::ErrorKind::InvalidData.into())
+        };
+
+        read().map_err(|source| AotError::Io {
+            act: "read",
+            path,
+            source,
+        })
     }
 
     /// Whether the cache contains a file for the component. Does not verify the file.

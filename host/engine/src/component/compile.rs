@@ -30,6 +30,7 @@ use super::preinitialize::actor::{Inputs, preinitialize};
 use super::preinitialize::start::restorable;
 use super::rewrite::{NotRestorable, reserved_export};
 use super::shared::SharedCode;
+use super::start_up::StartUpExport;
 use super::template::machine_code;
 use crate::engine::{Abi, Profile, compile_engine, fingerprint};
 use crate::settings::Thresholds;
@@ -77,6 +78,24 @@ pub struct Compiler {
     metrics: HostMetrics,
 }
 
+/// Where a component comes from.
+#[derive(Clone, Copy)]
+pub enum Source<'a> {
+    /// Someone has deployed it. With inputs, it is preinitialized first.
+    Deployed(Option<&'a Inputs>),
+    /// The host has made it from a component that was compiled before, so it may have the host's own exports.
+    Template,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn inputs(self) -> Option<&'a Inputs> {
+        match self {
+            Self::Deployed(inputs) => inputs,
+            Self::Template => None,
+        }
+    }
+}
+
 /// The settings of one compilation.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Job {
@@ -84,6 +103,9 @@ struct Job {
     reserve_len: Option<u64>,
     /// The inputs of the component's initialization, if it is preinitialized.
     inputs: Option<Inputs>,
+    /// See [`Source::Template`].
+    #[serde(default)]
+    is_template: bool,
 }
 
 /// Why a component was not compiled.
@@ -145,22 +167,22 @@ impl Compiler {
         &self,
         profile: Profile,
         component: &ComponentBytes,
-        inputs: Option<&Inputs>,
+        source: Source<'_>,
         output: &Path,
     ) -> Result<(), CompileError> {
         let (digest, size) = (component.digest, component.bytes.len());
-        let step = match inputs {
+        let step = match source.inputs() {
             Some(_) => step!("preinitialize", weft.component = %digest, weft.component.size = size),
             None => step!("compile", weft.component = %digest, weft.component.size = size),
         };
-        traced(step, self.compile_in_turn(profile, component, inputs, output)).await
+        traced(step, self.compile_in_turn(profile, component, source, output)).await
     }
 
     async fn compile_in_turn(
         &self,
         profile: Profile,
         component: &ComponentBytes,
-        inputs: Option<&Inputs>,
+        source: Source<'_>,
         output: &Path,
     ) -> Result<(), CompileError> {
         let is_background = BACKGROUND.try_with(|_| ()).is_ok();
@@ -173,12 +195,13 @@ impl Compiler {
             component = %component.digest,
             path = %component.path.display(),
             kib = component.bytes.len() >> 10,
-            preinitialize = inputs.is_some().then_some(true),
+            preinitialize = source.inputs().is_some().then_some(true),
             "compiling a component"
         );
         let job = Job {
             reserve_len: Thresholds::get().reserve_len,
-            inputs: inputs.cloned(),
+            inputs: source.inputs().cloned(),
+            is_template: matches!(source, Source::Template),
         };
         let job =
             serde_json::to_string(&job).map_err(|error| CompileError::Failed(error.to_string()))? + "\n";
@@ -205,7 +228,9 @@ impl Compiler {
             ))),
         };
         let result = result.map_err(|error| match error {
-            CompileError::Refused(reason) if inputs.is_some() => CompileError::Initialization(reason),
+            CompileError::Refused(reason) if source.inputs().is_some() => {
+                CompileError::Initialization(reason)
+            }
             other => other,
         });
         let output = match &result {
@@ -225,7 +250,7 @@ impl Compiler {
             path = %component.path.display(),
             elapsed_ms = elapsed.as_millis() as u64,
             ok = result.is_ok(),
-            output = output.filter(|output| inputs.is_some() && !output.is_empty()),
+            output = output.filter(|output| source.inputs().is_some() && !output.is_empty()),
             "compiled a component"
         );
         result.map(drop)
@@ -354,7 +379,11 @@ pub fn run_child(
     let (mut stdin, mut job, mut component) = (std::io::stdin().lock(), String::new(), Vec::new());
     stdin.read_line(&mut job)?;
     stdin.read_to_end(&mut component)?;
-    let Job { reserve_len, inputs } = serde_json::from_str(&job)?;
+    let Job {
+        reserve_len,
+        inputs,
+        is_template,
+    } = serde_json::from_str(&job)?;
     Thresholds {
         reserve_len,
         ..Thresholds::DEFAULT
@@ -362,12 +391,16 @@ pub fn run_child(
     .set();
     let abi = Abi::of(&component);
     rename_candidates(&mut component);
-    if let Some(name) = reserved_export(&component) {
+    if let Some(name) = reserved_export(&component).filter(|_| !is_template) {
         return Ok(Err(format!(
             "the component's export `{name}` uses a name that is reserved for the host; rename the export"
         )));
     }
-    let shared = SharedCode::of_user();
+    // A component with a start-up shares its template with its images, so it needs a cache even if the user has none.
+    let shared = SharedCode::of_user().or_else(|| {
+        StartUpExport::of(&component).name()?;
+        SharedCode::open(&output.parent()?.with_file_name("templates")).ok()
+    });
     let functions = shared.as_ref().filter(|_| is_incremental);
     let functions = functions.map(|shared| Arc::new(shared.functions()));
     let cache = match &functions {
@@ -456,7 +489,12 @@ mod tests {
             digest: Digest::of(b"x"),
         };
         compiler
-            .compile(Profile::Fast, &component, None, &dir.path().join("out"))
+            .compile(
+                Profile::Fast,
+                &component,
+                Source::Deployed(None),
+                &dir.path().join("out"),
+            )
             .await
     }
 

@@ -14,10 +14,11 @@ use wit_parser::decoding::{DecodedWasm, decode};
 use wit_parser::{Resolve, WorldItem, WorldKey};
 
 use super::abi::original_name;
-use super::imports::{ActorImport, exported_functions, exported_interfaces};
+use super::imports::{ActorImport, PACKED_HANDLER, exported_functions, exported_interfaces};
 use super::inspect::{FEATURES, Provision, provision, provision_of, serves_http};
 use super::preinitialize::actor::INITIALIZE;
 use super::signature::Signature;
+use super::start_up::StartUpExport;
 use super::{ComponentBytes, slots, unused, wit};
 use crate::engine::Abi;
 
@@ -44,6 +45,9 @@ pub struct Description {
     /// Whether it exports the function that `preinitialize` calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_initializer: bool,
+    /// The export that runs its start-up. Releases up to 0.4 did not store this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    start_up: Option<StartUpExport>,
     /// The slots of the instance pool that one instance fills. Releases up to 0.3 did not store this, which reads as 0.
     #[serde(default)]
     pub slots: u32,
@@ -180,6 +184,7 @@ impl Description {
             len: bytes.len(),
             has_exceptions,
             slots: slots::count(bytes, has_exceptions),
+            start_up: Some(StartUpExport::of(bytes)),
             has_initializer: component.get_export_index(None, INITIALIZE).is_some(),
             http,
             abi,
@@ -239,13 +244,16 @@ impl Description {
         let actor_imports = actor_imports.filter_map(|import| interface(&resolve, import, imported));
         let exports = world.exports.iter();
         let exports = exports.filter_map(|export| interface(&resolve, export, exported));
-        let exports: Vec<_> = exports.collect();
+        let exports: Vec<_> = exports
+            .filter(|export| export.interface != PACKED_HANDLER)
+            .collect();
         let has_exceptions = has_exceptions(&component.bytes);
         Some(Self {
             v: VERSION,
             len: component.bytes.len(),
             has_exceptions,
             slots: slots::count(&component.bytes, has_exceptions),
+            start_up: Some(StartUpExport::of(&component.bytes)),
             has_initializer: types.component_item_for_export(INITIALIZE).is_some(),
             abi: Abi::of(&component.bytes),
             http: exports.iter().any(|export| serves_http(&export.interface)),
@@ -261,10 +269,16 @@ impl Description {
     pub fn is_current(&self) -> bool {
         self.v == VERSION
             && self.slots > 0
+            && self.start_up.is_some()
             && self
                 .imports
                 .iter()
                 .all(|import| provision(&import.name) == import.provision)
+    }
+
+    /// The export that runs its start-up.
+    pub fn start_up(&self) -> StartUpExport {
+        self.start_up.unwrap_or_default()
     }
 
     /// The imported interfaces that providers serve.

@@ -7,6 +7,9 @@ use wasmtime::component::{Component, ComponentExportIndex};
 
 use super::inspect::{Provision, provision};
 
+/// The interface that takes a small request in one call. Only the host calls it, so it is not among the exports of an actor.
+pub const PACKED_HANDLER: &str = "weft:http/packed-handler@0.1.0";
+
 /// An imported interface that must be linked to an actor.
 pub struct ActorImport {
     /// With its version, for example `shop:api/catalog@0.1.0`.
@@ -72,7 +75,9 @@ pub fn exported_interfaces(component: &Component) -> Vec<String> {
     component
         .component_type()
         .exports(engine)
-        .filter(|(_, item)| matches!(item.ty, ComponentItem::ComponentInstance(_)))
+        .filter(|(name, item)| {
+            matches!(item.ty, ComponentItem::ComponentInstance(_)) && *name != PACKED_HANDLER
+        })
         .map(|(name, _)| name.to_owned())
         .collect()
 }

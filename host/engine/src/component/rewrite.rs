@@ -92,7 +92,7 @@ pub(super) fn reserved_export(component: &[u8]) -> Option<&str> {
     exports(component).find(|name| name.starts_with(EXPORT_PREFIX))
 }
 
-fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
+pub(super) fn exports(component: &[u8]) -> impl Iterator<Item = &str> {
     let payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
     let sections = payloads.filter_map(|payload| match payload {
         Payload::ComponentExportSection(exports) => Some(exports),

@@ -9,9 +9,13 @@
 
 use std::ops::Range;
 
-use wasm_encoder::{ConstExpr, DataCountSection, DataSection, Encode as _, RawSection, Section as _};
+use wasm_encoder::{
+    ConstExpr, DataCountSection, DataSection, Encode as _, MemorySection, MemoryType, RawSection,
+    Section as _,
+};
 use wasmparser::{Chunk, DataKind, Operator, Parser, Payload, TypeRef};
 
+use super::rewrite::PAGE_LEN;
 use super::shared::SharedCode;
 use crate::digest::Digest;
 
@@ -33,31 +37,39 @@ pub(super) fn machine_code(
 ) -> wasmtime::Result<Vec<u8>> {
     let from_template = || {
         let (cache, template) = (cache?, Template::of(super::unused::split(component).0)?);
-        let mut code = match cache.read(fingerprint, template.key) {
+        let mut code = match cache.read(fingerprint, template.placeholder.key) {
             Some(code) => code,
             None => {
                 // The error of the component itself is reported, if it has one.
                 let code = compile(&template.component()).ok()?;
                 // A cache that cannot be written only makes the next build slower.
-                let _ = cache.write(fingerprint, template.key, &code);
+                let _ = cache.write(fingerprint, template.placeholder.key, &code);
                 code
             }
         };
-        template.fill(&mut code).map(|()| code)
+        let filled = template.placeholder.fill(&mut code, &template.module.segments);
+        filled.map(|()| code)
     };
     from_template().map_or_else(|| compile(component), Ok)
 }
 
 /// A component, split at the data of its core module with the most data.
-struct Template<'a> {
+pub(super) struct Template<'a> {
     /// The bytes of the component before and after the section that contains the module.
     around: [&'a [u8]; 2],
     module: Module<'a>,
-    /// The addresses that the placeholder covers.
-    image: Range<usize>,
+    pub(super) placeholder: Placeholder,
+}
+
+/// The bytes that stand for the data of a component.
+#[derive(Clone, Copy)]
+pub(super) struct Placeholder {
+    /// The first address that it covers.
+    start: usize,
+    len: usize,
     /// The digest of everything except the data. The placeholder begins and ends with it, so the component cannot contain a
     /// copy of the placeholder.
-    key: Digest,
+    pub(super) key: Digest,
 }
 
 /// A core module that defines one memory, and whose data is all in active segments within that memory.
@@ -67,24 +79,19 @@ struct Module<'a> {
     /// The address and the bytes of each segment, in the order in which they are applied.
     segments: Vec<(usize, &'a [u8])>,
     memory_len: usize,
+    memory_pages_max: Option<u64>,
 }
 
 enum Section<'a> {
     Other(RawSection<'a>),
+    Memory,
     DataCount,
     Data,
 }
 
 impl<'a> Template<'a> {
     fn of(component: &'a [u8]) -> Option<Self> {
-        // A start function may run before the compilation, and it must see the real data.
-        let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
-        if payloads.any(|payload| matches!(payload, Payload::StartSection { .. })) {
-            return None;
-        }
-        let modules = modules_of(component)?.into_iter();
-        let modules = modules.filter_map(|(section, bytes)| Some((section, Module::read(bytes)?)));
-        let (section, module) = modules.max_by_key(|(_, module)| module.data_len())?;
+        let (section, module) = module_with_data(component)?;
         let start = module.segments.iter().map(|(at, _)| *at).min()?;
         let end = module.segments.iter().map(|(at, bytes)| at + bytes.len()).max()?;
         let end = end.next_multiple_of(STEP_LEN);
@@ -96,6 +103,31 @@ impl<'a> Template<'a> {
         if module.data_len() < DATA_LEN_MIN || !(DATA_LEN_MIN..=IMAGE_LEN_MAX).contains(&image.len()) {
             return None;
         }
+        Some(Self::new(component, section, module, image))
+    }
+
+    /// Returns the template whose placeholder covers the whole memory. `memory_len` turns the initial size of that memory into
+    /// its size in the template.
+    pub(super) fn of_whole_memory(
+        component: &'a [u8],
+        memory_len: impl FnOnce(usize) -> usize,
+    ) -> Option<Self> {
+        let (section, mut module) = module_with_data(component)?;
+        // The data of another module would overwrite a part of the memory.
+        let modules = modules_of(component)?;
+        if modules
+            .iter()
+            .any(|(other, bytes)| *other != section && has_data(bytes))
+        {
+            return None;
+        }
+
+        module.memory_len = memory_len(module.memory_len);
+        let image = 0..module.memory_len;
+        (!image.is_empty()).then(|| Self::new(component, section, module, image))
+    }
+
+    fn new(component: &'a [u8], section: Range<usize>, module: Module<'a>, image: Range<usize>) -> Self {
         let around = [&component[..section.start], &component[section.end..]];
         let mut hash = blake3::Hasher::new();
         hash.update(format!("template {image:?}").as_bytes());
@@ -103,50 +135,73 @@ impl<'a> Template<'a> {
             hash.update(&(part.len() as u64).to_le_bytes());
             hash.update(part);
         }
-        Some(Self {
+        Self {
             around,
             module,
-            image,
-            key: Digest::from_bytes(hash.finalize().into()),
-        })
+            placeholder: Placeholder {
+                start: image.start,
+                len: image.len(),
+                key: Digest::from_bytes(hash.finalize().into()),
+            },
+        }
     }
 
+    pub(super) fn component(&self) -> Vec<u8> {
+        let (Placeholder { start, len, .. }, marker) = (self.placeholder, self.placeholder.marker());
+        let placeholder = [&marker[..], &vec![0; len - 2 * marker.len()], &marker].concat();
+        let mut component = self.around[0].to_vec();
+        component.push(CORE_MODULE_SECTION);
+        self.module.with_data(start, &placeholder)[..].encode(&mut component);
+        component.extend_from_slice(self.around[1]);
+        component
+    }
+}
+
+impl Placeholder {
     /// The ends are not zero, because wasmtime does not store the zeros at the ends of an initial memory.
     fn marker(&self) -> [u8; 32] {
         self.key.to_bytes().map(|byte| byte | 1)
     }
 
-    fn component(&self) -> Vec<u8> {
-        let marker = self.marker();
-        let placeholder = [
-            &marker[..],
-            &vec![0; self.image.len() - 2 * marker.len()],
-            &marker,
-        ]
-        .concat();
-        let mut component = self.around[0].to_vec();
-        component.push(CORE_MODULE_SECTION);
-        self.module.with_data(self.image.start, &placeholder)[..].encode(&mut component);
-        component.extend_from_slice(self.around[1]);
-        component
-    }
-
-    /// Overwrites the placeholder in the template's machine code with the component's data.
-    fn fill(&self, code: &mut [u8]) -> Option<()> {
+    /// Overwrites the placeholder in the template's machine code with `segments`, each of which has an address and bytes.
+    pub(super) fn fill(&self, code: &mut [u8], segments: &[(usize, &[u8])]) -> Option<()> {
         let marker = self.marker();
         let found: Vec<_> = memchr::memmem::find_iter(code, &marker).take(3).collect();
         let &[first, last] = &found[..] else { return None };
         let image = &mut code[first..last + marker.len()];
-        if image.len() != self.image.len() {
+        if image.len() != self.len {
             return None;
         }
         image[..marker.len()].fill(0);
         image[last - first..].fill(0);
-        for (at, bytes) in &self.module.segments {
-            image[at - self.image.start..][..bytes.len()].copy_from_slice(bytes);
+        for (at, bytes) in segments {
+            let place = image.get_mut(at.checked_sub(self.start)?..)?;
+            place.get_mut(..bytes.len())?.copy_from_slice(bytes);
         }
         Some(())
     }
+}
+
+/// Returns the module that defines a memory and has the most data, with the position of its section.
+fn module_with_data(component: &[u8]) -> Option<(Range<usize>, Module<'_>)> {
+    // A start function may run before the compilation, and it must see the real data.
+    let mut payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
+    if payloads.any(|payload| matches!(payload, Payload::StartSection { .. })) {
+        return None;
+    }
+
+    let modules = modules_of(component)?.into_iter();
+    let modules = modules.filter_map(|(section, bytes)| Some((section, Module::read(bytes)?)));
+    modules.max_by_key(|(_, module)| module.data_len())
+}
+
+fn has_data(module: &[u8]) -> bool {
+    Parser::new(0).parse_all(module).any(|payload| match payload {
+        Ok(Payload::DataSection(segments)) => segments
+            .into_iter()
+            .any(|segment| !segment.is_ok_and(|segment| segment.data.is_empty())),
+        _ => false,
+    })
 }
 
 /// The core modules at the top level of a component, each with the position of its whole section.
@@ -184,10 +239,11 @@ impl<'a> Module<'a> {
                 }
                 Payload::MemorySection(defined) => {
                     for memory in defined.clone() {
-                        let memory = memory
-                            .ok()
-                            .filter(|memory| !memory.memory64 && memory.page_size_log2.is_none())?;
+                        let memory = memory.ok().filter(|memory| {
+                            !memory.memory64 && !memory.shared && memory.page_size_log2.is_none()
+                        })?;
                         module.memory_len = usize::try_from(memory.initial.checked_mul(1 << 16)?).ok()?;
+                        module.memory_pages_max = memory.maximum;
                         memories += 1;
                     }
                 }
@@ -206,6 +262,7 @@ impl<'a> Module<'a> {
                 _ => {}
             }
             module.sections.extend(match (&payload, payload.as_section()) {
+                (Payload::MemorySection(_), _) => Some(Section::Memory),
                 (Payload::DataSection(_), _) => Some(Section::Data),
                 (Payload::DataCountSection { .. }, _) => Some(Section::DataCount),
                 (_, Some((id, range))) => Some(Section::Other(RawSection {
@@ -228,6 +285,15 @@ impl<'a> Module<'a> {
         for section in &self.sections {
             match section {
                 Section::Other(section) => section.append_to(&mut bytes),
+                Section::Memory => MemorySection::new()
+                    .memory(MemoryType {
+                        minimum: self.memory_len as u64 / PAGE_LEN,
+                        maximum: self.memory_pages_max,
+                        memory64: false,
+                        shared: false,
+                        page_size_log2: None,
+                    })
+                    .append_to(&mut bytes),
                 Section::DataCount => DataCountSection { count: 1 }.append_to(&mut bytes),
                 Section::Data => {
                     let address = ConstExpr::i32_const(u32::try_from(at).unwrap_or(u32::MAX).cast_signed());

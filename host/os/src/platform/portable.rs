@@ -50,6 +50,10 @@ pub fn path_of_open_file(file: &File) -> PathBuf {
     format!("/dev/fd/{}", file.as_raw_fd()).into()
 }
 
+pub fn sealed_memory_file(_bytes: &[u8]) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub fn short_path(_folder: &File, _name: &Path) -> io::Result<PathBuf> {
     Err(io::Error::new(
         io::ErrorKind::InvalidInput,

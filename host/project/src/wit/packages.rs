@@ -28,6 +28,9 @@ pub(super) const WASI_IN_FILES: &str = "0.2.12";
 
 pub(super) const HTTP: Files = files!("http", "cli", "clocks", "filesystem", "io", "random", "sockets");
 
+/// Only the SDKs export this package.
+pub(super) const PACKED_HANDLER: Files = files!("weft-http");
+
 /// The packages that actors can import. If several offer one capability, the first is the default.
 pub const PACKAGES: &[Package] = &[
     Package {

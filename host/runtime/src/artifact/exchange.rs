@@ -190,6 +190,7 @@ mod tests {
         let residency = Residency {
             idle: Duration::from_secs(1),
             loaded_max: 1,
+            images_len_max: 0,
         };
         Components::open(loader, folder.join("artifacts"), [7; 32], residency, metrics).unwrap()
     }

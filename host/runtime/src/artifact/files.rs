@@ -27,6 +27,7 @@ pub const PATH_LEN_MAX: usize = 1_024;
 pub(super) const UNPACKED: &str = "files";
 
 /// A folder of unpacked files, which is kept as long as this value lives.
+#[derive(Clone)]
 pub struct Files {
     pub(crate) folder: PathBuf,
     _artifact: Arc<LazyComponent>,

@@ -17,6 +17,7 @@ use weft_engine::digest::Digest;
 
 use crate::artifact::Components;
 use crate::artifact::preinitialized::Preinitialized;
+use crate::artifact::started::Started;
 use crate::error::{CallError, ErrorKind};
 use crate::loader::LoadedComponent;
 
@@ -33,6 +34,8 @@ pub struct LazyComponent {
     pub description: Description,
     /// How it is preinitialized, if it is.
     pub(crate) preinitialized: Option<Preinitialized>,
+    /// Its start-up, if it stands for a component in the state after that start-up.
+    pub(crate) started: Option<Started>,
     loader: Weak<Components>,
     loaded: ArcSwapOption<LoadedComponent>,
     /// The tick of its last call.
@@ -97,6 +100,7 @@ impl LazyComponent {
             digest,
             description,
             preinitialized: None,
+            started: None,
             loader,
             loaded: ArcSwapOption::empty(),
             used: AtomicU32::new(clock.load(Ordering::Relaxed)),
@@ -115,7 +119,7 @@ impl LazyComponent {
     /// The component, if it is loaded. This counts as a use.
     pub(crate) fn if_loaded(&self) -> Option<ComponentGuard> {
         let loaded = self.loaded.load();
-        loaded.as_ref().filter(|loaded| !loaded.is_outgrown())?;
+        loaded.as_ref().filter(|loaded| !loaded.is_replaced())?;
         let now = self.clock.load(Ordering::Relaxed);
         // Write once per tick, because a write for each call would bounce the cache line between cores.
         if self.used.load(Ordering::Relaxed) != now {
@@ -134,10 +138,10 @@ impl LazyComponent {
             return Ok(loaded);
         }
         let loaded = self.wait_for_load().await?;
-        if !loaded.is_outgrown() {
+        if !loaded.is_replaced() {
             return Ok(loaded);
         }
-        // Other callers of the same load have filled the pool. A pool grows only once.
+        // Other callers of the same load have filled the pool, or an image has been saved meanwhile.
         drop(loaded);
         self.wait_for_load().await
     }
@@ -165,7 +169,7 @@ impl LazyComponent {
     fn join(self: &Arc<Self>) -> Result<watch::Receiver<Option<Loaded>>, Arc<str>> {
         let mut loading = self.lock();
         // Another caller's load may have ended since the check.
-        if let Some(loaded) = self.loaded.load_full().filter(|loaded| !loaded.is_outgrown()) {
+        if let Some(loaded) = self.loaded.load_full().filter(|loaded| !loaded.is_replaced()) {
             return Ok(watch::channel(Some(Ok(loaded))).1);
         }
         match &*loading {

@@ -5,6 +5,7 @@ use wasmtime::component::{ComponentType, Lift, Linker, Lower};
 
 use weft_compose::platform;
 
+use crate::link::LINK_KEYS;
 use crate::store::InstanceState;
 
 const STORE: &str = "wasi:config/store";
@@ -37,7 +38,13 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> wasmtime::Res
 type Context<'a> = StoreContextMut<'a, InstanceState>;
 
 fn get(context: Context<'_>, (key,): (String,)) -> wasmtime::Result<(Result<Option<String>, Error>,)> {
-    let config = &context.data().call().target().links.config;
+    let call = context.data().call();
+    if key.starts_with(LINK_KEYS) {
+        call.start_up
+            .must_repeat("it asks for the target of a link, which can change while the actor runs");
+    }
+
+    let config = &call.target().links.config;
     let found = config.binary_search_by(|(known, _)| known.as_str().cmp(&key));
     Ok((Ok(found.ok().map(|at| config[at].1.clone())),))
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use wasmtime_wasi::{FsPerms, HostMonotonicClock, WasiCtx, WasiCtxBuilder};
 use weft_engine::component::preinitialize::actor::WALL_TIME_MAX;
@@ -22,30 +22,54 @@ pub fn inherit_stdio() {
     INHERITS_STDIO.store(true, Relaxed);
 }
 
-/// The monotonic clock of a preinitialized guest, which must not be behind any time that the initialization has read.
-struct AfterInitialization(Instant);
+/// Whether guests use this process's standard streams.
+pub(super) fn inherits_stdio() -> bool {
+    INHERITS_STDIO.load(Relaxed)
+}
 
-impl HostMonotonicClock for AfterInitialization {
+/// The monotonic clock of an instance.
+#[derive(Clone, Copy)]
+pub(crate) struct MonotonicClock {
+    began: Instant,
+    /// Its first reading, which must not be behind any time that an initialization or a start-up has read.
+    start: Duration,
+}
+
+impl MonotonicClock {
+    pub(crate) fn new(call: &Invocation) -> Self {
+        let target = call.target();
+        let has_past = target.actor.component.preinitialized.is_some() || target.started.is_some();
+        Self {
+            began: Instant::now(),
+            start: WALL_TIME_MAX * u32::from(has_past),
+        }
+    }
+
+    pub(super) fn nanos(&self) -> u64 {
+        u64::try_from((self.start + self.began.elapsed()).as_nanos()).unwrap_or(u64::MAX)
+    }
+}
+
+impl HostMonotonicClock for MonotonicClock {
     fn resolution(&self) -> u64 {
         1
     }
 
     fn now(&self) -> u64 {
-        u64::try_from((WALL_TIME_MAX + self.0.elapsed()).as_nanos()).unwrap_or(u64::MAX)
+        self.nanos()
     }
 }
 
 /// The WASI context of an instance.
 pub(crate) struct Wasi {
     pub(crate) context: WasiCtx,
-    pub(crate) stdio: Arc<Stdio>,
     /// `None` if it may open no socket.
     pub(super) sockets: Option<Arc<SocketPolicy>>,
 }
 
 impl Wasi {
-    pub(crate) fn new(call: &Arc<Invocation>) -> Box<Self> {
-        let (target, stdio, sockets) = (call.target(), Stdio::new(call.clone()), SocketPolicy::of(call));
+    pub(crate) fn new(call: &Arc<Invocation>, stdio: &Arc<Stdio>, clock: MonotonicClock) -> Box<Self> {
+        let (target, sockets) = (call.target(), SocketPolicy::of(call));
         let mut builder = WasiCtxBuilder::new();
         builder
             .stdout(stdio.stdout())
@@ -54,14 +78,13 @@ impl Wasi {
             .args(&target.links.args)
             .allow_tcp(sockets.is_some())
             .allow_udp(sockets.is_some());
-        if INHERITS_STDIO.load(Relaxed) {
+        if inherits_stdio() {
             builder.inherit_stdio();
         }
-        let is_preinitialized = target.actor.component.preinitialized.is_some();
         if let Some(tape) = call.active_tape() {
-            tape.configure(&mut builder, WALL_TIME_MAX * u32::from(is_preinitialized));
-        } else if is_preinitialized {
-            builder.monotonic_clock(AfterInitialization(Instant::now()));
+            tape.configure(&mut builder, clock.start);
+        } else {
+            builder.monotonic_clock(clock);
         }
         for (name, value) in &target.links.env {
             builder.env(name, value.reveal_text().unwrap_or_default());
@@ -82,14 +105,12 @@ impl Wasi {
         }
         Box::new(Self {
             context: builder.build(),
-            stdio,
             sockets,
         })
     }
 
     /// Starts the next invocation of its instance.
-    pub(crate) fn begin(&self, call: Arc<Invocation>) {
-        self.stdio.begin(call);
+    pub(crate) fn begin(&self) {
         if let Some(sockets) = &self.sockets {
             sockets.forget_names();
         }

@@ -163,6 +163,14 @@ impl WasiHttpHooks for HttpHooks {
             .sender
             .take()
             .unwrap_or_else(|| (self.call().clone(), OUTGOING));
+        let method = request.method();
+        call.start_up
+            .note_write(|| (!method.is_safe()).then(|| format!("a {method} request")));
+        if call.start_up.is_refused() {
+            return Box::new(std::future::ready(Err(
+                wasmtime_wasi_http::Error::HttpRequestDenied,
+            )));
+        }
         // This marks the body as passed on. The guest's writes will be read as soon as a connection exists.
         let _ = request.body().is_end_stream();
         // The guest may select another link before the future is polled.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use weft_capabilities::sql::consistency::Consistency;
+use weft_compose::injection::InjectedFailure;
 use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
 use weft_observability::metrics::{CallPath, Operation, OperationOutcome, Outcome, Timing, Value};
@@ -45,12 +46,51 @@ pub(super) fn on_database<'c, T, E: Display + Injectable, F: Future<Output = Res
     (import, text): (Import, &str),
     future: F,
 ) -> impl Future<Output = Result<T, E>> + use<'c, T, E, F> {
+    call.start_up.note_write(|| describe_sql_write(text));
     let statement = call
         .target()
         .actor
         .statements
         .describe(text, sql_backend(call, import));
     with_statement(call, operation, Some(statement), future)
+}
+
+/// Names the verb of a statement, unless the statement only reads.
+pub(super) fn describe_sql_write(statement: &str) -> Option<String> {
+    /// The longest verb of SQL has eleven letters.
+    const VERB_LEN_MAX: usize = 12;
+    let letters = statement
+        .trim_start()
+        .chars()
+        .take_while(char::is_ascii_alphabetic);
+    let verb = String::from_iter(letters.take(VERB_LEN_MAX)).to_ascii_uppercase();
+
+    // The host allows only the pragmas that describe a schema, and settings last no longer than a transaction.
+    let is_read = matches!(verb.as_str(), "PRAGMA" | "SHOW" | "SET") || weft_postgres::only_reads(statement);
+    (!is_read).then(|| format!("the SQL statement {verb}").trim_end().to_owned())
+}
+
+/// Whether an operation changes a key-value store, a blob store or a broker.
+fn is_write(operation: Operation) -> bool {
+    use Operation::*;
+    matches!(
+        operation,
+        KeyValueSet
+            | KeyValueDelete
+            | KeyValueIncrement
+            | KeyValueSwap
+            | KeyValueSetMany
+            | KeyValueDeleteMany
+            | KeyValueExpire
+            | BlobCreateContainer
+            | BlobDeleteContainer
+            | BlobClear
+            | BlobWrite
+            | BlobDeleteObjects
+            | BlobCopyObject
+            | BlobMoveObject
+            | MessagingPublish
+    )
 }
 
 /// The backend of the database that `import` is linked to, or an empty string.
@@ -79,8 +119,15 @@ pub(super) async fn with_statement<T, E: Display + Injectable>(
 }
 
 /// Applies the faults of the operation's capability. The end of a transaction is exempt, because a backend may already have
-/// begun it.
+/// begun it. It also fails the operations of a start-up from its first write on.
 pub(super) async fn inject<E: Injectable>(call: &Invocation, operation: Operation) -> Result<(), E> {
+    call.start_up.note_write(|| {
+        is_write(operation).then(|| format!("{} {}", operation.capability(), operation.as_str()))
+    });
+    if call.start_up.is_refused() {
+        return Err(E::injected(InjectedFailure::Unavailable));
+    }
+
     let mut injected = Ok(());
     for fault in &call.target().links.faults {
         if injected.is_ok()

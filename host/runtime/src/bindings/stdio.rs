@@ -17,7 +17,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
-use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
+use wasmtime_wasi::p2::{DynOutputStream, OutputStream, Pollable, StreamError, StreamResult};
+use weft_engine::component::preinitialize::handles::Handle;
 
 use crate::invocation::{Invocation, LogLine};
 
@@ -39,6 +40,8 @@ struct Lines {
     started: [Vec<u8>; 2],
     /// The beginning of a report, from its mark until the end of its line.
     report: Option<Vec<u8>>,
+    /// The stream that was written last.
+    last_source: Option<Source>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,6 +64,7 @@ impl Stdio {
             call: Some(call),
             started: Default::default(),
             report: None,
+            last_source: None,
         })))
     }
 
@@ -94,6 +98,17 @@ impl Stdio {
         lines.call = None;
     }
 
+    /// Returns which of the two streams `stream` is, or `None` if it is another stream.
+    pub(crate) fn identify(&self, stream: &mut DynOutputStream) -> Option<Handle> {
+        self.0.lock().last_source = None;
+        stream.write(Bytes::new()).ok()?;
+
+        self.0.lock().last_source.map(|source| match source {
+            Source::Stdout => Handle::Stdout,
+            Source::Stderr => Handle::Stderr,
+        })
+    }
+
     fn stream(self: &Arc<Self>, source: Source) -> GuestStream {
         GuestStream {
             stdio: self.clone(),
@@ -104,6 +119,7 @@ impl Stdio {
 
 impl Lines {
     fn take(&mut self, source: Source, mut bytes: &[u8]) {
+        self.last_source = Some(source);
         if let (Source::Stderr, Some(report)) = (source, &mut self.report) {
             let end = bytes.iter().position(|byte| *byte == b'\n');
             let (piece, rest) = bytes.split_at(end.map_or(bytes.len(), |end| end + 1));
@@ -142,7 +158,7 @@ impl Lines {
         let line = &mut self.started[source as usize];
         if let Some(call) = &self.call {
             if matches!(source, Source::Stderr) {
-                call.causes.read_stderr(line);
+                call.causes.read_stderr(&call.start_up.redacted(line));
             }
             let (source, level) = match source {
                 Source::Stdout => ("stdout", tracing::Level::INFO),

@@ -27,6 +27,14 @@ impl LogLine<'_> {
         if let Some(tape) = call.tape.as_ref().filter(|tape| tape.is_replay()) {
             return tape.print(self.source, &without_colors(self.message));
         }
+        // The start-up before a replay has no tape.
+        if call.actor.is_replayed {
+            return;
+        }
+        let message = call.start_up.redacted(self.message);
+        let attributes = self
+            .attributes
+            .map(|json| call.start_up.redacted(json.as_bytes()));
         let _entered = call.span.enter();
         macro_rules! event {
             ($level:expr) => {
@@ -38,9 +46,9 @@ impl LogLine<'_> {
                     trace_id = call.span.trace_id().map(|id| format!("{id:032x}")),
                     source = self.source,
                     context = self.context.map(|context| clean(context.as_bytes())).as_deref(),
-                    attributes = self.attributes.map(|json| clean(json.as_bytes())).as_deref(),
+                    attributes = attributes.as_deref().map(clean).as_deref(),
                     "{}",
-                    clean(self.message)
+                    clean(&message)
                 )
             };
         }

@@ -23,6 +23,17 @@ struct Report {
     route: Option<String>,
     span: Option<SpanReport>,
     metric: Option<MetricReport>,
+    #[serde(rename = "start-up")]
+    start_up: Option<StartUpReport>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct StartUpReport {
+    /// Why each invocation must run the start-up.
+    repeat: Option<String>,
+    #[serde(default)]
+    shares_random_values: bool,
 }
 
 #[derive(Deserialize)]
@@ -51,13 +62,26 @@ impl Invocation {
             return false;
         };
         if let Some(exception) = &report.exception {
+            // A cause is truncated, which could leave a part of a secret.
+            let text = exception.describe();
+            let text = self.start_up.redacted(text.as_bytes());
             self.causes
-                .note_exception(&exception.describe(), exception.uncaught);
+                .note_exception(&String::from_utf8_lossy(&text), exception.uncaught);
         }
         let has_more = report.exception.is_some()
             || report.route.is_some()
             || report.span.is_some()
-            || report.metric.is_some();
+            || report.metric.is_some()
+            || report.start_up.is_some();
+        if let Some(start_up) = &report.start_up {
+            start_up
+                .repeat
+                .as_ref()
+                .inspect(|reason| self.start_up.must_repeat(reason));
+            if start_up.shares_random_values {
+                self.start_up.share_random_values();
+            }
+        }
         if let Some(route) = &report.route {
             self.report_route(route);
         }
@@ -72,7 +96,9 @@ impl Invocation {
         }
         let level = report.level.parse().unwrap_or(Level::INFO);
         let mut attributes = (!report.fields.is_empty()).then(|| Value::Object(report.fields).to_string());
-        for message in report.message.trim_end().split('\n') {
+        // A secret can have several lines.
+        let text = self.start_up.redacted(report.message.as_bytes());
+        for message in String::from_utf8_lossy(&text).trim_end().split('\n') {
             self.log(LogLine {
                 level,
                 source: "log",

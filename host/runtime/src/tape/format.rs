@@ -79,6 +79,9 @@ pub struct Setup {
     /// The keys of its secrets and variables that had no value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unset: Vec<String>,
+    /// The seed of the hash tables in the image of its start-up, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash_seed: Option<String>,
     /// Whether `links` was changed for a replay, which then applies those links to the recorded calls.
     #[serde(skip)]
     pub has_new_links: bool,

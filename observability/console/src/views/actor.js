@@ -3,7 +3,7 @@
 import { charts } from "../charts.js";
 import { problemsOf } from "../problems.js";
 import { appOf, duration, size } from "../format.js";
-import { FIGURES, heading, link, LOAD, named, ordered, section, table, windows, windowS } from "../ui.js";
+import { facts, FIGURES, heading, link, LOAD, named, ordered, section, table, windows, windowS } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { logTable } from "./logs.js";
@@ -11,7 +11,7 @@ import { traceFilters, traceQuery, traceTable } from "./traces.js";
 
 /** @type {View} */
 export async function actor(reader, params) {
-  const [{ name, limits, placed_on }] = (await reader.get("/v1/actors", { name: params.name })).actors;
+  const [{ name, limits, placed_on, start_up }] = (await reader.get("/v1/actors", { name: params.name })).actors;
   const [problems, history, changes, stats, { traces }, lines, details] = await Promise.all([
     problemsOf(reader, name),
     reader.history(name),
@@ -39,6 +39,7 @@ export async function actor(reader, params) {
       ),
     ),
     section("Traces", [html`<div class="row">${traceFilters()}</div>`, traceTable(traces)]),
+    start_up ? section("Start-up", facts([["Runs on this host", start_up]])) : null,
     section("Limits", html`<dl class="card">${Object.entries(limits).map(limit)}</dl>`),
     section("Log", [logTable(lines, 20), html`<p>${link({ view: "logs", actor: name }, "Search the whole log")}</p>`]),
   ];

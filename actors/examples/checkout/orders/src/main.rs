@@ -11,7 +11,7 @@ use exports::app::checkout::settlements;
 use weft_sdk::{Result, block_on, jobs, sql};
 
 weft_sdk::bindings!({ path: "../wit/orders.wit", world: "orders-actor" });
-weft_sdk::serve!(Router::new().route("/orders/{id}", get(show)));
+weft_sdk::serve!(start: || Router::new().route("/orders/{id}", get(show)));
 
 /// By then, most requests have settled their orders themselves.
 const SETTLEMENT_DELAY: Duration = Duration::from_secs(5);

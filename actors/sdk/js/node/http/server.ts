@@ -136,7 +136,7 @@ export class Server extends EventEmitter {
 function messageOf(request: Request): IncomingMessage {
   const [{ method, headers }, state] = [request, (request as unknown as OwnRequest)[STATE]];
   // Unlike a request of the web, a message has the URL as the client sent it, and can have a body with any method.
-  const { url } = state.incoming ? targetOf(state.incoming) : request;
+  const { url } = state.packed ?? (state.incoming ? targetOf(state.incoming) : request);
   if (state.incoming) state.content ??= incomingContent(state);
   const socket = new Socket();
   socket.encrypted = url.startsWith("https:") || undefined;

@@ -11,7 +11,7 @@ export const encoder = new TextEncoder();
 
 /** Most arguments fit into this area, so they need no allocation. The host has copied them when a call returns. */
 export const SCRATCH_LEN = 16_384;
-export const scratchAt = hooks.allocate(0, 0, 8, SCRATCH_LEN);
+export const scratchAt = hooks.reserve(SCRATCH_LEN);
 export const scratch = new Uint8Array(hooks.memory.buffer, scratchAt, SCRATCH_LEN);
 
 /** A view stays valid when the memory grows, and is replaced only when an address lies beyond it. */

@@ -99,6 +99,13 @@ export function addTimer(id: number, delayMs: number, task: Task): void {
   requestTurn();
 }
 
+/** Removes all timers. If there were any, it returns a function that starts them again with the time that they had left. */
+export function suspendTimers(): Task | undefined {
+  const [suspended, since] = [timers.splice(0), now()];
+  if (suspended.length === 0) return undefined;
+  return () => suspended.forEach(({ id, due, task }) => addTimer(id, due - since, task));
+}
+
 export const hasTimers = (): boolean => timers.length > 0;
 
 export function removeTimer(id: number): void {

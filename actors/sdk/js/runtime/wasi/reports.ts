@@ -10,6 +10,7 @@ export interface Report {
   message?: string;
   fields?: unknown;
   exception?: { type: string; message: string; place?: string; uncaught: boolean };
+  "start-up"?: { repeat?: string; "shares-random-values"?: boolean };
 }
 
 /** The result of `check-write` by which a host says that it reads reports of routes. */
@@ -21,9 +22,20 @@ const ROUTE_LEN_MAX = 256;
 export const routeReport = (route: string): string =>
   `{"route":${JSON.stringify(route.slice(0, ROUTE_LEN_MAX + 1))}}\n`;
 
+/** A host restores only an instance that leaves few handles open. */
+let hasOpenStream = false;
+
 /** Writes the result of `routeReport`, unless the host would only log it. */
 export function sendRoute(line: string): void {
   const stream = wasi.stderr$getStderr();
+  // Weft takes every write at once, and the instance serves no other request, so nothing has to be freed.
+  if (hooks.isPacked && !hasOpenStream) {
+    hasOpenStream = !hooks.isWarming;
+    wasi.outputStream$writeZeroes(stream, 0n);
+    place(line);
+    wasi.outputStream$write(stream, placed.at, placed.len);
+    return;
+  }
   const room = wasi.outputStream$checkWrite(stream);
   // The warm-up takes the path that requests take.
   if (wordAt(room + 8) === HOST_WITH_ROUTES || hooks.isWarming) {

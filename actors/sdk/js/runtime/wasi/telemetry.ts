@@ -35,7 +35,7 @@ const ITEMS_MAX = 48;
 /** Strings that do not fit become empty. The records of a span always fit. */
 const [TEXTS_LEN, RECORDS_LEN] = [32_768, 49_152];
 
-const areaAt = hooks.allocate(0, 0, 8, TEXTS_LEN + RECORDS_LEN);
+const areaAt = hooks.reserve(TEXTS_LEN + RECORDS_LEN);
 const texts = new Uint8Array(hooks.memory.buffer, areaAt, TEXTS_LEN);
 const recordsAt = areaAt + TEXTS_LEN;
 /** The allocator does not clear memory, and a field that no code writes must be zero. */

@@ -4,6 +4,7 @@ import { IncomingBody } from "../wasi/bodies.ts";
 import { targetOf } from "../wasi/common.ts";
 import { handleIn, wasi } from "../wasi/core.ts";
 import { authorityOf, takeHeaders } from "../wasi/heads.ts";
+import { type Packed, packedBody, packedHeaders, unpack } from "../wasi/packed.ts";
 import { AbortSignal } from "./abort.ts";
 import { Content, includeBody } from "./body.ts";
 import { Headers, TOKEN, add, announcedLength, copyOf, received } from "./headers.ts";
@@ -25,6 +26,8 @@ interface RequestState {
   url: string;
   /** The handle of the incoming request, whose headers are read when the app first uses them. */
   incoming: number;
+  /** Set if the host has packed that request. */
+  packed: (Packed & { url: string }) | undefined;
   headers: Headers | undefined;
   content: Content | null;
   redirect: string;
@@ -59,9 +62,11 @@ function methodFrom(given: unknown): string {
 
 export function headersOf(state: RequestState): Headers {
   if (state.headers) return state.headers;
-  const headers = received(takeHeaders(wasi.incomingRequest$headers(state.incoming)));
+  const { packed, incoming } = state;
+  const headers = received(packed ? packedHeaders(packed) : takeHeaders(wasi.incomingRequest$headers(incoming)));
   // WASI carries this header as the authority.
-  if (!headers[STATE].names.includes("host")) add(headers[STATE], "host", authorityOf(state.incoming));
+  if (!headers[STATE].names.includes("host"))
+    add(headers[STATE], "host", packed ? packed.url.split("/", 3)[2] : authorityOf(incoming));
   return (state.headers = headers);
 }
 
@@ -100,6 +105,7 @@ export class Request {
       method,
       url,
       incoming: 0,
+      packed: undefined,
       headers,
       content,
       redirect,
@@ -167,17 +173,21 @@ const NORMAL_URL =
   /^https?:\/\/(?:[a-z][a-z\d-]*(?:\.[a-z][a-z\d-]*)*|127\.0\.0\.1)(?::(?!80\/|443\/)[1-9]\d{0,3}|:[1-5]\d{4})?(?:\/(?!\.)[\w.~-]*)+(?:\?[\w.~%&=+,/:-]*)?$/;
 
 export function incomingContent(state: RequestState): Content {
+  const body = state.packed && packedBody(state.packed);
+  if (body) return new Content(body);
   const open = () => handleIn(wasi.incomingRequest$consume(state.incoming));
   return new Content(new IncomingBody(open, () => announcedLength(headersOf(state))));
 }
 
-/** Returns the request of a handle from the host. */
-export function incomingRequest(handle: number): Request {
-  const { method, url } = targetOf(handle);
+/** Returns the request of a handle from the host. If the host has packed it, `at` and `len` describe those bytes. */
+export function incomingRequest(handle: number, at: number, len: number): Request {
+  const packed = len > 0 ? unpack(at, len) : undefined;
+  const { method, url } = packed ?? targetOf(handle);
   const state: RequestState = {
     method,
     url: NORMAL_URL.test(url) ? url : new URL(url).href,
     incoming: handle,
+    packed,
     headers: undefined,
     content: null,
     redirect: "follow",

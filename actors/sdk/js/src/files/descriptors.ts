@@ -1,6 +1,7 @@
 // Opens the files that the actor's `files` in the manifest lists.
 import { getDirectories } from "wasi:filesystem/preopens@0.2.10";
 import type { Descriptor } from "wasi:filesystem/types@0.2.10";
+import { hooks } from "../../runtime/hooks.ts";
 import { StoreError } from "../errors.ts";
 import { call, release } from "../host.ts";
 
@@ -22,6 +23,8 @@ export function withFile<T>(path: string, action: (file: Descriptor) => T): T | 
     throw new StoreError(`failed to read ${path}: ${error.message}`, error.message);
   } finally {
     if (file) release(file);
+    // The host would open a handle of the start-up again for each call.
+    if (root && hooks.isStarting) root = void release(root);
   }
 }
 

@@ -1,11 +1,10 @@
 //! Answers an incoming request of `wasi:http` with a handler.
 
 use wasip2::http::types::{IncomingRequest, ResponseOutparam};
-use wstd::http::server::Responder;
 
-use super::{Body, Method, Request, Response, StatusCode, remove_connection_headers};
+use super::response::Outgoing;
+use super::{Body, Method, Request, Response, StatusCode};
 use crate::Error;
-use crate::report::{self, Fields};
 
 pub(crate) const FAILURE_TEXT: &str = "Internal Server Error\n";
 
@@ -50,26 +49,13 @@ where
 
 #[cfg(feature = "axum")]
 impl Handler for axum::Router {
-    async fn respond(self, mut request: Request<Body>) -> Response<Body> {
-        // `wasi:http` moves this header into the URL, but extractors and middleware look for the header.
-        if let Some(host) = request
-            .uri()
-            .authority()
-            .and_then(|host| host.as_str().parse().ok())
-        {
-            request
-                .headers_mut()
-                .entry(axum::http::header::HOST)
-                .or_insert(host);
-        }
-        // Code for servers expects only the path and the query in the URL.
-        if let Some(target) = request.uri().path_and_query() {
-            *request.uri_mut() = target.clone().into();
-        }
-        let request = request.map(|body| axum::body::Body::new(body.into_boxed_body()));
-        let Ok(response) = tower_service::Service::call(&mut super::route::reporting(self), request).await;
-        response.map(Body::from_http_body)
+    async fn respond(self, request: Request<Body>) -> Response<Body> {
+        super::started::call(super::route::reporting(self), request).await
     }
+}
+
+pub(super) fn bad_request() -> Response<Body> {
+    with_status(StatusCode::BAD_REQUEST, "Bad Request\n")
 }
 
 fn with_status(status: StatusCode, text: &str) -> Response<Body> {
@@ -85,18 +71,10 @@ pub fn respond(handler: impl Handler, request: IncomingRequest, out: ResponseOut
         let is_head = request
             .as_ref()
             .is_ok_and(|request| request.method() == Method::HEAD);
-        let mut response = match request {
+        let response = match request {
             Ok(request) => handler.respond(request).await,
-            Err(_) => with_status(StatusCode::BAD_REQUEST, "Bad Request\n"),
+            Err(_) => bad_request(),
         };
-        remove_connection_headers(response.headers_mut());
-        // These responses announce the length of a body that they do not have, which `wasi:http` reports as an error.
-        let has_no_body = is_head || response.status() == StatusCode::NOT_MODIFIED;
-        if let Err(error) = Responder::new(out).respond(response).await
-            && !has_no_body
-        {
-            let message = format!("the body of the response was not sent completely: {error:#}");
-            report::log("warn", None, &message, Fields::new());
-        }
+        Outgoing::new(response, is_head).send(out).await;
     });
 }

@@ -110,6 +110,10 @@ impl<'a> Recorders<'a> {
             denied: denied.into_iter().map(anonymous).collect(),
             host_config: state.links.host_config(),
             unset: secrets.chain(variables).cloned().collect(),
+            hash_seed: state
+                .component()
+                .start_up()
+                .map(|started| format!("{:x}", started.hash_seed())),
             has_new_links: false,
         };
         let secrets = self

@@ -113,7 +113,7 @@ impl KeptHandles {
 ///
 /// # Errors
 /// If a resource cannot be opened again.
-pub(super) fn find(
+pub fn find(
     guest: &mut impl WasiView,
     count: usize,
     identify: impl Fn(&mut DynOutputStream) -> Option<Handle>,
@@ -174,7 +174,7 @@ fn address(entry: &dyn Any) -> usize {
 ///
 /// # Errors
 /// If the guest may have handles that the host's table does not show.
-pub(super) fn with_export(mut component: Vec<u8>, handles: &[Handle]) -> wasmtime::Result<Vec<u8>> {
+pub(crate) fn with_export(mut component: Vec<u8>, handles: &[Handle]) -> wasmtime::Result<Vec<u8>> {
     ensure!(
         !creates_resources(&component),
         "the component defines a resource, whose handles cannot be saved: remove `preinitialize`"

@@ -23,6 +23,7 @@ use weft_runtime::actor_info::ActorInfo;
 use weft_runtime::artifact::ArtifactError;
 use weft_runtime::artifact::files::Files;
 use weft_runtime::artifact::lazy::LazyComponent;
+use weft_runtime::artifact::started::NoImage;
 use weft_runtime::bindings::key_value::OpenBucket;
 use weft_runtime::bindings::messaging::handler::{self, Handle};
 use weft_runtime::call::{self, ValueStep, command};
@@ -31,6 +32,7 @@ use weft_runtime::invocation::Invocation;
 use weft_runtime::link::LinkTable;
 use weft_runtime::routes::Routes;
 use weft_runtime::snapshot::{ActorState, Snapshot};
+use weft_runtime::start_up::StartUp;
 use weft_runtime::tape::format::{self, CHANGE, COMMAND, FUNCTION, HTTP, MESSAGE, Setup};
 use weft_runtime::tape::json::Take;
 use weft_runtime::tape::values::take_arguments;
@@ -50,6 +52,14 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 #[derive(Default)]
 pub struct Loaded(Vec<Arc<LazyComponent>>);
 
+impl Loaded {
+    fn keep(&mut self, component: &Arc<LazyComponent>) {
+        if !self.0.iter().any(|known| Arc::ptr_eq(known, component)) {
+            self.0.push(component.clone());
+        }
+    }
+}
+
 impl Replayer {
     /// # Errors
     /// Returns why the invocation could not be started.
@@ -61,9 +71,7 @@ impl Replayer {
         loaded: &mut Loaded,
     ) -> Result<Played, String> {
         let (component, files) = self.load(&setup.actor).await?;
-        if !loaded.0.iter().any(|known| Arc::ptr_eq(known, &component)) {
-            loaded.0.push(component.clone());
-        }
+        loaded.keep(&component);
         let tasks = GuestTasks {
             abort: self.tasks.abort.child_token(),
             ..self.tasks.clone()
@@ -83,6 +91,21 @@ impl Replayer {
         let mut links = LinkTable::for_replay(setup, &component.description, http);
         links.args = command::arguments(&setup.actor, &component.description);
         add_secrets(&mut links, setup, secrets);
+
+        let start_up = StartUp {
+            record: &setup.actor,
+            component: &component,
+            files: files.as_ref(),
+            links: &links,
+            metrics: &info.metrics,
+            replayed_seed: Some(recorded_seed(setup)),
+        };
+        let started = start_up.component(&self.components, Vec::new);
+        if let Some(started) = &started {
+            loaded.keep(started);
+            self.start_up(started, &tape, setup).await?;
+        }
+
         let mut actor = Actor::new(
             info,
             setup.actor.revision,
@@ -93,6 +116,7 @@ impl Replayer {
         actor.files = files;
         let actor = ActorState {
             actor: Arc::new(actor),
+            started,
             app_revision: setup.revision,
             links,
             elsewhere: None,
@@ -126,6 +150,17 @@ impl Replayer {
         Ok(played)
     }
 
+    /// Makes the image from which the replay begins, if a host would make one.
+    async fn start_up(&self, started: &Arc<LazyComponent>, tape: &Tape, setup: &Setup) -> Result<(), String> {
+        match self.components.start(started).await {
+            // The tape has not seen which secrets the start-up has read.
+            Ok(()) => setup.actor.secrets.keys().for_each(|key| tape.read_secret(key)),
+            Err(NoImage::Postponed(cause)) => return Err(cause),
+            Err(NoImage::Repeats { .. } | NoImage::Failed(_)) => {}
+        }
+        started.get().await.map(drop).map_err(|error| error_chain(&error))
+    }
+
     async fn load(&self, actor: &ActorRecord) -> Result<(Arc<LazyComponent>, Option<Files>), String> {
         let parse = |digest: &str| digest.parse::<Digest>().map_err(|error| error_chain(&error));
         let (digest, files) = (
@@ -144,6 +179,13 @@ impl Replayer {
         component.get().await.map_err(|error| error_chain(&error))?;
         Ok((component, files))
     }
+}
+
+/// The seed of the hash tables in the original's image. An original without an image has recorded none.
+fn recorded_seed(setup: &Setup) -> u128 {
+    let seed = setup.hash_seed.as_deref();
+    seed.and_then(|seed| u128::from_str_radix(seed, 16).ok())
+        .unwrap_or_default()
 }
 
 fn limits(setup: &Setup, original: &format::Invocation) -> Limits {

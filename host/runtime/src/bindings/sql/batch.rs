@@ -72,6 +72,11 @@ async fn outputs_of(mut context: Context<'_>, statements: Vec<Statement>) -> Res
         },
     }));
     let texts = statements.iter().map(|statement| statement.text.as_str());
+    call.start_up.note_write(|| {
+        texts
+            .clone()
+            .find_map(crate::bindings::operation::describe_sql_write)
+    });
     let described = call
         .target()
         .actor

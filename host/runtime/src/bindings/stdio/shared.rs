@@ -47,7 +47,7 @@ pub(in crate::bindings) fn add_to_async_linker(linker: &mut Linker<InstanceState
         .instance("wasi:cli/stdout@0.3.0")?
         .func_wrap("write-via-stream", |mut context, (data,)| {
             if is_shared(&context) {
-                let stream = context.data_mut().wasi().stdio.stdout();
+                let stream = context.data_mut().stdio().stdout();
                 return pipe(context, data, stream);
             }
             let access = Access::<_, WasiCli>::new(context, WasiCliView::cli);
@@ -57,7 +57,7 @@ pub(in crate::bindings) fn add_to_async_linker(linker: &mut Linker<InstanceState
         .instance("wasi:cli/stderr@0.3.0")?
         .func_wrap("write-via-stream", |mut context, (data,)| {
             if is_shared(&context) {
-                let stream = context.data_mut().wasi().stdio.stderr();
+                let stream = context.data_mut().stdio().stderr();
                 return pipe(context, data, stream);
             }
             let access = Access::<_, WasiCli>::new(context, WasiCliView::cli);
@@ -73,7 +73,7 @@ fn is_shared(context: &Context<'_>) -> bool {
 fn attribute(context: &mut Context<'_>) {
     if is_shared(context) {
         let call = logging_call(context);
-        context.data_mut().wasi().stdio.begin(call);
+        context.data_mut().stdio().begin(call);
     }
 }
 

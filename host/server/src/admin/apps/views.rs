@@ -20,6 +20,7 @@ use weft_lattice::envelope::Standing;
 use weft_operations::moves::Report;
 use weft_providers::health::HealthState;
 use weft_providers::lattice_store::{LatticeStore, REPLICAS};
+use weft_runtime::artifact::started::{NoImage, Started};
 use weft_runtime::snapshot::{ActorState, Snapshot};
 
 use crate::admin::Admin;
@@ -218,7 +219,8 @@ pub(crate) async fn actors(
         .iter()
         .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
     let actors = actors.map(|(name, record)| {
-        let running = running(&state, name).map(|state| &state.actor);
+        let here = running(&state, name);
+        let running = here.map(|state| &state.actor);
         let links = desired.links_of(name).iter();
         api::Actor {
             name: name.to_string(),
@@ -233,7 +235,10 @@ pub(crate) async fn actors(
             applied_revision: running.map(|actor| actor.revision),
             component: record.component.clone(),
             component_bytes: running.map(|actor| actor.component.description.len as u64),
-            loaded: running.map(|actor| actor.component.is_loaded()),
+            loaded: here.map(|state| state.component().is_loaded() || state.actor.component.is_loaded()),
+            start_up: here
+                .and_then(|state| state.component().start_up())
+                .map(describe_start_up),
             http: running.map(|actor| actor.component.description.http),
             running: running.map(|actor| actor.admission.running().into()),
             waiting: running.map(|actor| actor.admission.waiting().into()),
@@ -640,5 +645,14 @@ fn survives(
         None if record.backend == weft_providers::MEMORY => Some("nothing"),
         None if !is_single_host(&record.backend) => Some("external"),
         _ => Some("restart"),
+    }
+}
+
+fn describe_start_up(started: &Started) -> String {
+    match started.refusal() {
+        None if started.has_image() => "once".to_owned(),
+        None | Some(NoImage::Postponed(_)) => "not yet".to_owned(),
+        Some(NoImage::Repeats { reason, .. }) => format!("for each call, because {reason}"),
+        Some(NoImage::Failed(_)) => "for each call, because it has failed: see the host's log".to_owned(),
     }
 }

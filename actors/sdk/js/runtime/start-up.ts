@@ -1,0 +1,117 @@
+// Runs the top-level code that the build has left, when a host calls `weft-resume` to save the result for all calls.
+//
+// Without that call, each invocation runs the same code itself. Its own code then gets a new time and new random values in each
+// invocation, so this module tells the host not to save a result that contains those.
+import { define, hooks } from "./hooks.ts";
+import { caller } from "./stack.ts";
+import { place } from "./wasi/core.ts";
+import { suspendTimers, whenQuiet } from "./wasi/loop.ts";
+import { send } from "./wasi/reports.ts";
+
+/** The start-up includes the timers that are due within this time. Later timers start again in each invocation. */
+const SETTLING_MS = 1000;
+/** A package that takes more random numbers is probably filling a pool for ids. */
+const RANDOM_NUMBERS_MAX = 64;
+
+let freezesValues = false;
+let randomNumbers = 0;
+let mustRepeat = false;
+
+let seed = (Date.now() % 2147483646) + 1;
+
+/** Returns a number for code whose result all calls share. The engine's own generator must stay unseeded until a call. */
+export function nextSharedRandom(): number {
+  seed = (seed * 48271) % 2147483647;
+  return seed / 2147483647;
+}
+
+function repeat(reason: string): void {
+  if (!mustRepeat) send({ "start-up": { repeat: reason } });
+  mustRepeat = true;
+}
+
+function noteValue(what: string): void {
+  if (!hooks.isStarting || freezesValues || mustRepeat) return;
+  const from = caller();
+  if (!from.isPackage)
+    repeat(`${from.place} takes ${what} (build with --start-once if all requests may share that value)`);
+}
+
+function random(): number {
+  noteValue("a random number");
+  if (++randomNumbers > RANDOM_NUMBERS_MAX) repeat(`${caller().place} fills a pool with Math.random`);
+  return nextSharedRandom();
+}
+
+/** Replaces a method during the start-up, and returns a function that undoes this. A kept reference later calls the real method. */
+function replace(owner: object, name: string, standIn: (real: () => unknown) => unknown): () => void {
+  const [real, wasOwn] = [Reflect.get(owner, name).bind(owner), Object.getOwnPropertyDescriptor(owner, name)];
+  const replaced = () => (hooks.isStarting ? standIn(real) : real());
+  define(owner, name, replaced);
+
+  return () => {
+    if (Reflect.get(owner, name) !== replaced) return;
+    if (wasOwn) Object.defineProperty(owner, name, wasOwn);
+    else Reflect.deleteProperty(owner, name);
+  };
+}
+
+/** The traps for `Date`, which exist only during the start-up. Code compares that class, so its proxy must stay. */
+const ofDate: ProxyHandler<DateConstructor> = {};
+
+hooks.expectStartUp = (freezes) => {
+  freezesValues = freezes;
+  if (freezes) return;
+  define(globalThis, "Date", new Proxy(Date, ofDate));
+  define(Date.prototype, "constructor", Date);
+};
+
+/** Watches the clocks and `Math.random`. The host watches secure random numbers. Returns a function that ends this. */
+function watch(): () => void {
+  const takeTime = (real: () => unknown) => (noteValue("the time"), real());
+  const undos = [
+    replace(Math, "random", random),
+    replace(Date, "now", takeTime),
+    replace(performance, "now", takeTime),
+  ];
+  ofDate.apply = (real) => takeTime(real);
+  ofDate.construct = (real, args, kind) => {
+    if (args.length === 0) noteValue("the time");
+    return Reflect.construct(real, args, kind);
+  };
+  hooks.standIns = { random };
+  hooks.isStarting = true;
+
+  return () => {
+    hooks.isStarting = false;
+    hooks.standIns = ofDate.apply = ofDate.construct = undefined;
+    undos.forEach((undo) => undo());
+  };
+}
+
+/** Runs the rest of the top-level code, and then `warm`, which must not reach the host. */
+export async function startUp(warm: () => Promise<void>): Promise<void> {
+  if (freezesValues) send({ "start-up": { "shares-random-values": true } });
+  const stopWatching = watch();
+  try {
+    await hooks.prepare();
+    await whenQuiet(SETTLING_MS);
+  } catch (error) {
+    hooks.report(error);
+    throw "the start-up failed";
+  }
+  const resumeTimers = suspendTimers();
+  stopWatching();
+
+  hooks.checkVariables = undefined;
+  hooks.resume = resumeTimers && (async () => ((hooks.resume = undefined), resumeTimers()));
+
+  hooks.isBuilding = true;
+  hooks.useHost(false);
+  await warm();
+  for (const finisher of hooks.finishers.splice(0)) finisher();
+  hooks.useHost(true);
+  hooks.isBuilding = false;
+  // This frees the last long argument, which the engine would free too.
+  place("");
+}

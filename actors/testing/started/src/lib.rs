@@ -1,0 +1,104 @@
+//! Reads its settings in a start-up, and returns them over HTTP. The variable `MODE` adds a step to the start-up.
+
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, Method, Uri};
+use axum::routing::{any, get};
+use weft_sdk::{Result, config, kv, secrets, sql, task, time};
+
+weft_sdk::serve!(start: app);
+
+fn app() -> Result<Router> {
+    let (color, key) = (std::env::var("COLOR")?, secrets::get("key")?);
+    let settings = format!("{color} {key} {}", config::get("size")?.unwrap_or_default());
+    println!("starting with {key}");
+    let stored = add_step(&std::env::var("MODE").unwrap_or_default(), &key)?;
+
+    let (began, boot) = (Instant::now(), format!("{:?}", SystemTime::now()));
+    let numbers = HashSet::<u32>::from_iter(0..40);
+    Ok(Router::new()
+        .route("/", get(settings))
+        .route("/stored", get(stored))
+        .route("/boot", get(boot))
+        .route("/calls", get(calls))
+        .route("/later", get(async move || (Instant::now() > began).to_string()))
+        .route("/order", get(async move || format!("{numbers:?}")))
+        .route("/print", get(async || println!("a line from a handler")))
+        .route("/random", get(async || format!("{:?}", random(16))))
+        .route("/echo/{*rest}", any(echo))
+        .route("/stream", get(stream))
+        .route("/spawn", get(spawn))
+        .route(
+            "/wrong-length",
+            get(async || ([("content-length", "2")], "three")),
+        ))
+}
+
+fn add_step(mode: &str, key: &str) -> Result<String> {
+    match mode {
+        "fail" => return Err(std::io::Error::other(format!("{key} is not valid")).into()),
+        "random" => return Ok(format!("{:?}", random(8))),
+        "read" => return Ok(format!("{:?}", sql::query::<String>("SELECT 'a row'", ())?)),
+        "set" => kv::open("default")?.set("key", b"value")?,
+        "create" => drop(sql::execute("CREATE TABLE IF NOT EXISTS notes (text TEXT)", ())?),
+        "random-and-fail" => return add_step("fail", &format!("{key} {:?}", random(1).len())),
+        "batch" => {
+            let mut batch = sql::Batch::new();
+            batch
+                .query("SELECT $1", ("DROP",))
+                .execute("DELETE FROM notes", ());
+            batch.run()?;
+        }
+        "post" => drop(weft_sdk::block_on(
+            weft_sdk::http::post("http://127.0.0.1:9").send(),
+        )?),
+        "read-and-create" => {
+            sql::query::<u8>("SELECT 1", ())?;
+            // The host must notice the write although the guest ignores its error.
+            let _ = sql::execute("CREATE TABLE notes (text TEXT)", ());
+        }
+        "tables" => {
+            return Ok(format!(
+                "{:?}",
+                sql::query::<String>("SELECT name FROM sqlite_master", ())?
+            ));
+        }
+        "large" => return Ok(vec![1_u8; 6 << 20].leak().len().to_string()),
+        _ => {}
+    }
+    Ok(String::new())
+}
+
+fn random(len: u64) -> Vec<u8> {
+    wasip2::random::random::get_random_bytes(len)
+}
+
+async fn calls() -> String {
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    (CALLS.fetch_add(1, Ordering::Relaxed) + 1).to_string()
+}
+
+/// Describes the head of the request, and appends its body.
+async fn echo(method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Vec<u8> {
+    let is_given = |name: &str| name == "host" || name == "connection" || name.starts_with("x-test");
+    let headers = headers.iter().filter(|(name, _)| is_given(name.as_str()));
+    let mut lines = Vec::from_iter(headers.map(|(name, value)| format!("{name}={value:?}")));
+    lines.sort();
+
+    [format!("{method} {uri} {}\n", lines.join(" ")).as_bytes(), &body].concat()
+}
+
+async fn stream() -> Body {
+    Body::from_stream(futures::stream::iter(["one ", "two"].map(Ok::<_, Infallible>)))
+}
+
+/// The task outlasts every test, so the response arrives only if it does not wait for the task.
+async fn spawn() -> &'static str {
+    task::spawn(time::Timer::after(Duration::from_secs(3600).into()).wait()).detach();
+    "spawned"
+}
