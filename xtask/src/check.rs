@@ -193,7 +193,7 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 6]> {
              ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
              ../../../capabilities/provider/tests ../../../host/cli/tests/reports \
              ../../../host/cli/tests/sqlalchemy ../../../host/cli/tests/telemetry \
-             ../conformance ../../examples/checkout/shipping"
+             ../conformance ../../examples/checkout/shipping ../../../xtask/bench/workloads/python"
         )
     };
     Ok([

@@ -150,6 +150,7 @@ impl Weft {
             ensure!(faults.is_empty(), "{}", faults.join("; "));
             states.push(ActorState {
                 actor,
+                started: None,
                 app_revision: 1,
                 links,
                 elsewhere: None,

@@ -104,7 +104,7 @@ enum Part {
     Copy,
     /// Static files against nginx, WebSockets against Pushpin, and Conduit against Node
     Web,
-    /// Services on Postgres as a Rust actor and as a Hono actor, against Node.js and axum
+    /// New projects in Rust, JavaScript and Python with 31 routes, against Node.js
     Workloads,
     /// Thumbnails and text classification, compared with native code
     Compute,
@@ -384,9 +384,6 @@ fn build(project: &Project, profile: Profile, parts: &[Part]) -> anyhow::Result<
     }
     if parts.contains(&Part::Lattice) {
         programs.push("lattice-calls");
-    }
-    if parts.contains(&Part::Workloads) {
-        programs.push("native-workloads");
     }
     project.release(profile, &programs)
 }

@@ -1,28 +1,27 @@
-// The workloads as a Hono actor.
+// The workloads as a Hono actor. The benchmark edits the two constants.
 import * as sql from "@weft/sdk/sql";
 import { Hono } from "hono";
-import { ARTICLES, FORTUNES, UPDATE, WORLD, page, random, twentyIds } from "./common.js";
+import { ARTICLES, WORLD, addOtherRoutes, twentyIds } from "./common.js";
 
-const world = () => sql.query(WORLD, [random()])[0];
-const worlds = () => sql.batch(twentyIds().map((id) => ({ query: WORLD, params: [id] }))).map((rows) => rows[0]);
+const GREETING = process.env.GREETING;
+const HAS_ALL_ROUTES = true;
 
 const app = new Hono();
-app.get("/plain", (c) => c.json({ message: "Hello, World!" }));
-app.get("/db", (c) => c.json(world()));
-app.get("/fortunes", (c) => c.html(page(sql.query(FORTUNES))));
-app.get("/rows/:n", (c) => c.json(sql.query(ARTICLES, [Number(c.req.param("n"))])));
-app.get("/queries", (c) => c.json(worlds()));
-app.get("/updates", (c) => {
-  const rows = worlds();
-  sql.batch(rows.map((row) => ({ execute: UPDATE, params: [(row.randomnumber = random()), row.id] })));
-  return c.json(rows);
-});
-app.post("/echo", (c) => new Response(c.req.raw.body));
-app.get("/single-queries", (c) => c.json(Array.from({ length: 20 }, world)));
-app.get("/single-updates", (c) => {
-  const rows = Array.from({ length: 20 }, world);
-  for (const row of rows) sql.execute(UPDATE, [(row.randomnumber = random()), row.id]);
-  return c.json(rows);
-});
+app.get("/plain", (c) => c.json({ message: GREETING }));
+
+if (HAS_ALL_ROUTES) {
+  app.post("/orders", async (c) => {
+    const { item, count, cents } = await c.req.json();
+    return c.json({ item, total: count * cents }, 201);
+  });
+  app.get("/worlds/:id", (c) => c.json(sql.query(WORLD, [Number(c.req.param("id"))])[0]));
+  app.get("/rows/:count", (c) => c.json(sql.query(ARTICLES, [Number(c.req.param("count"))])));
+  app.get("/queries/:first", (c) => {
+    const queries = twentyIds(Number(c.req.param("first"))).map((id) => ({ query: WORLD, params: [id] }));
+    return c.json(sql.batch(queries).map((rows) => rows[0]));
+  });
+  app.get("/version", (c) => c.text("1"));
+  addOtherRoutes(app);
+}
 
 export default app;

@@ -19,6 +19,7 @@ const PRICES: [(&str, u32); 3] = [("scarf", 4_900), ("blanket", 12_900), ("towel
 pub(super) const REQUEST: Request<'static> = Request {
     path: "/quote",
     body: r#"{"customer":"c-1042","lines":[{"product":"scarf","quantity":1},{"product":"blanket","quantity":3},{"product":"towel","quantity":12}]}"#,
+    headers: "",
 };
 /// The expected end of the response from both servers.
 const TOTAL: &str = r#""total_cents":57865}"#;

@@ -42,11 +42,14 @@ const SECONDS: u32 = 4;
 pub(super) struct Request<'a> {
     pub(super) path: &'static str,
     pub(super) body: &'a str,
+    /// Statements of Lua that set its headers.
+    pub(super) headers: &'static str,
 }
 
 pub(super) const HELLO: Request<'static> = Request {
     path: "/plain",
     body: "",
+    headers: "",
 };
 
 /// The result of one run of the load generator.
@@ -154,7 +157,7 @@ end\n";
 fn wrk(
     subjects: &Subjects,
     address: SocketAddr,
-    Request { path, body }: Request<'_>,
+    Request { path, body, headers }: Request<'_>,
     connections: u32,
     seconds: u32,
 ) -> anyhow::Result<(f64, f64, f64, f64)> {
@@ -163,7 +166,7 @@ fn wrk(
         "" => String::new(),
         _ => format!("wrk.method = 'POST'\nwrk.body = [==[{body}]==]\n"),
     };
-    std::fs::write(&script, post + SCRIPT)?;
+    std::fs::write(&script, post + headers + SCRIPT)?;
     let mut command = super::measured(&subjects.wrk);
     command
         .args(["-t1", &format!("-c{connections}"), &format!("-d{seconds}s"), "-s"])

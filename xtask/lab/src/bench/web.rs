@@ -25,6 +25,7 @@ const BUILD_LIMIT: Duration = Duration::from_secs(10 * 60);
 const ARTICLES: Request<'static> = Request {
     path: "/api/articles",
     body: "",
+    headers: "",
 };
 
 struct Bench<'a> {

@@ -1,276 +1,272 @@
-//! Compares small services on Postgres as a Rust actor and as a Hono actor with the same services on Node.js and on axum.
-//! `xtask/bench/workloads` has the programs.
+//! Compares a service on Postgres in Rust, JavaScript and Python with the same service on Node.js. Each actor is a new project
+//! with 31 routes, which reads a setting when it starts. `xtask/bench/workloads` has the sources, and [`actors`] builds them.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+mod actors;
 
+use std::path::Path;
+
+use anyhow::ensure;
 use serde_json::{Value, json};
 use weft_servers::Postgres;
+use xtask::cache;
 use xtask::project::Project;
-use xtask::{cache, sh};
 
+use self::actors::{Actor, GREETING, Language, Variant};
 use super::http::{self, Load, Request};
-use super::process::{Kind, Server};
+use super::process::{Kind, Server, get_text};
 use super::{Row, Subjects, measured, median};
 use crate::hosts::free_address;
 
-const BUILD_LIMIT: Duration = Duration::from_secs(10 * 60);
+/// The headers with which a page's script fetches from its own server.
+const BROWSER: &str = r#"
+wrk.headers["Accept"] = "application/json, text/plain, */*"
+wrk.headers["Accept-Encoding"] = "gzip, deflate, br, zstd"
+wrk.headers["Accept-Language"] = "en-US,en;q=0.9"
+wrk.headers["Cookie"] = "session=4f1c2a9e7b3d4c58a6e0f1b2c3d4e5f6; theme=dark"
+wrk.headers["Referer"] = "http://127.0.0.1/shop/cart"
+wrk.headers["Sec-Ch-Ua-Platform"] = '"Linux"'
+wrk.headers["Sec-Fetch-Dest"] = "empty"
+wrk.headers["Sec-Fetch-Mode"] = "cors"
+wrk.headers["Sec-Fetch-Site"] = "same-origin"
+wrk.headers["User-Agent"] = "Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36"
+if wrk.body then wrk.headers["Content-Type"] = "application/json" end
+"#;
 
-/// The name and the path of each request, and the targets of the two actors as multiples of the processor time of Node.js.
-const WORKLOADS: [(&str, &str, [&str; 2]); 7] = [
-    ("JSON", "/plain", ["at most 1", "at most 5"]),
-    ("one query", "/db", ["at most 0.9", "at most 4"]),
-    ("fortunes", "/fortunes", ["at most 0.9", "at most 7"]),
-    ("20 rows", "/rows/20", ["at most 0.9", "at most 4"]),
-    ("1,000 rows", "/rows/1000", ["at most 1.5", "at most 2.5"]),
-    ("20 queries", "/queries", ["at most 0.4", "at most 1.5"]),
-    ("20 queries and 20 updates", "/updates", ["", ""]),
+/// The seconds of one turn. The servers stay running, so they need no warm-up between turns.
+const SECONDS: u32 = 2;
+/// The compiler of Node.js needs this many seconds until its code is fast.
+const NODE_WARM_UP_SECONDS: u32 = 4;
+
+/// A request, with its targets as multiples of processor time. Rust is compared with Node.js, and the others with `--before`.
+struct Workload {
+    name: &'static str,
+    path: &'static str,
+    body: &'static str,
+    connections: u32,
+    /// The targets of Rust, JavaScript and Python.
+    targets: [&'static str; 3],
+}
+
+const JSON_TARGETS: [&str; 3] = ["at most 1.2", "at most 0.7", "at most 0.8"];
+/// The target of each actor against its variants with one route, and without a setting.
+const VARIANT_TARGET: &str = "at most 1.1";
+
+const fn get(name: &'static str, path: &'static str, targets: [&'static str; 3]) -> Workload {
+    Workload {
+        name,
+        path,
+        body: "",
+        connections: 16,
+        targets,
+    }
+}
+
+/// Only the first workload also runs on the variants.
+const WORKLOADS: [Workload; 6] = [
+    get("JSON GET", "/plain", JSON_TARGETS),
+    Workload {
+        body: r#"{"item":"a teapot of cast iron","count":2,"cents":3490}"#,
+        ..get("JSON POST", "/orders", JSON_TARGETS)
+    },
+    get(
+        "one query",
+        "/worlds/4242",
+        ["at most 1.0", "at most 0.8", "at most 0.8"],
+    ),
+    get(
+        "20 rows",
+        "/rows/20",
+        ["at most 1.0", "at most 0.8", "at most 0.5"],
+    ),
+    Workload {
+        connections: 2,
+        ..get("1,000 rows", "/rows/1000", [""; 3])
+    },
+    get("20 queries", "/queries/4242", [""; 3]),
 ];
 
-const ECHO: &str = "echo of 10 MB";
-const ECHO_LEN: usize = 10_000_000;
-
-/// A running service.
-struct Subject {
+/// A running service, with its measurements for one workload.
+struct Service {
     name: String,
+    /// `None` for Node.js.
+    actor: Option<(Language, Variant)>,
     server: Server,
-    /// The index of its targets, if it has any.
-    target: Option<usize>,
-    /// Whether it runs on the host of `--before`, and therefore uses no batches.
-    is_before: bool,
+    loads: Vec<Load>,
 }
 
 pub(super) fn measure(project: &Project, subjects: &Subjects, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
-    let (folder, postgres) = (build(project, subjects)?, crate::hosts::durable_postgres());
-    let (services, mut raw) = (start(subjects, &folder, &postgres)?, json!({}));
-    for (what, path, targets) in WORKLOADS {
-        eprintln!("Measuring {what}");
-        let load = |service: &Subject| {
-            let path = match path {
-                "/queries" if service.is_before => "/single-queries",
-                "/updates" if service.is_before => "/single-updates",
-                path => path,
-            };
-            http::load_with(
-                subjects,
-                &service.server,
-                if path == "/rows/1000" { 2 } else { 16 },
-                Request { path, body: "" },
-            )
-        };
-        // The compiler of Node.js needs longer than the usual warm-up.
-        load(&services[0])?;
-        let loads = in_turns(subjects, &services, load)?;
-        for (index, (service, own)) in services.iter().zip(&loads).enumerate() {
-            raw[what][&service.name] = http::rounds(own);
-            let reach = service.target.map_or("", |index| targets[index]);
-            rows.extend((index > 0).then(|| {
-                row(
-                    format!("{what}: {}", service.name),
-                    own,
-                    ("Node.js", &loads[0]),
-                    reach,
-                )
-            }));
+    let (folder, actors) = actors::build(project, subjects)?;
+    let postgres = crate::hosts::durable_postgres();
+    let mut services = Vec::new();
+    for actor in &actors {
+        services.push(serve(actor, &folder, &postgres, services.is_empty())?);
+    }
+    services.insert(0, serve_with_node(&folder, &postgres)?);
+
+    let mut raw = json!({});
+    for workload in &WORKLOADS {
+        eprintln!("Measuring {}", workload.name);
+        check_answers(workload, &services)?;
+        take_turns(subjects, workload, &mut services)?;
+
+        for service in &services {
+            raw[workload.name][&service.name] = http::rounds(&service.loads);
         }
-    }
-    raw[ECHO] = measure_echo(subjects, &services, rows)?;
-    drop(services);
-    raw["hello"] = measure_sdk(subjects, &folder, rows)?;
-    Ok(raw)
-}
-
-/// Compares an echo by the Rust actors with an echo by axum, which comes before them in `services`.
-fn measure_echo(subjects: &Subjects, services: &[Subject], rows: &mut Vec<Row>) -> anyhow::Result<Value> {
-    eprintln!("Measuring {ECHO}");
-    let (body, mut raw) = (&"x".repeat(ECHO_LEN), json!({}));
-    let services = Vec::from_iter(
+        rows.extend(compare(workload, &services));
         services
-            .iter()
-            .filter(|service| service.name == "axum" || service.name.starts_with("Rust")),
-    );
-    let request = Request { path: "/echo", body };
-    let loads = in_turns(subjects, &services, |service| {
-        http::load_with(subjects, &service.server, 1, request)
-    })?;
-    for (index, (service, own)) in services.iter().zip(&loads).enumerate() {
-        raw[&service.name] = http::rounds(own);
-        let reach = service.target.map_or("", |_| "at most 3");
-        rows.extend((index > 0).then(|| {
-            row(
-                format!("{ECHO}: {}", service.name),
-                own,
-                ("axum", &loads[0]),
-                reach,
-            )
-        }));
+            .retain(|service| !matches!(service.actor, Some((_, Variant::OneRoute | Variant::NoSetting))));
     }
     Ok(raw)
 }
 
-/// Compares a hello on the SDK for Rust, with and without axum, with a hello on wstd alone.
-fn measure_sdk(subjects: &Subjects, folder: &Path, rows: &mut Vec<Row>) -> anyhow::Result<Value> {
-    const HELLOS: [(&str, &str); 3] = [("on-wstd", ""), ("on-sdk", "at most 1.1"), ("on-axum", "")];
-    eprintln!("Measuring the SDK for Rust");
-    let (mut servers, mut raw) = (Vec::new(), json!({}));
-    for (name, _) in HELLOS {
-        let (mut host, address, data) = (measured(&subjects.weft), free_address()?, folder.join(name));
-        cache::remove(&data)?;
-        host.args(["up", "--http", &address.to_string(), "--data"])
-            .arg(data);
-        host.arg(folder.join(format!("target/wasm32-wasip2/release/{name}.wasm")));
-        servers.push(Server::run(Kind::Weft, &mut host, address)?);
-    }
-    let request = Request {
-        path: "/plain",
-        body: "",
+/// Fails unless all services give the same answer to a GET.
+fn check_answers(workload: &Workload, services: &[Service]) -> anyhow::Result<()> {
+    let answer = |service: &Service| -> anyhow::Result<Value> {
+        let text = get_text(service.server.address, workload.path)?;
+        let (_, body) = text.split_once("\r\n\r\n").unwrap_or_default();
+        Ok(serde_json::from_str(body)?)
     };
-    let loads = in_turns(subjects, &servers, |server| {
-        http::load_with(subjects, server, 16, request)
-    })?;
-    for (index, ((name, reach), own)) in HELLOS.into_iter().zip(&loads).enumerate() {
-        raw[name] = http::rounds(own);
-        rows.extend(
-            (index > 0).then(|| row(format!("hello: {name}"), own, ("wstd alone", &loads[0]), reach)),
+
+    for service in services.iter().filter(|_| workload.body.is_empty()) {
+        ensure!(
+            answer(service)? == answer(&services[0])?,
+            "{} and Node.js give different answers for {}",
+            service.name,
+            workload.path
         );
     }
-    Ok(raw)
+    Ok(())
 }
 
-/// Returns the rounds of each service.
-fn in_turns<S>(
-    subjects: &Subjects,
-    services: &[S],
-    load: impl Fn(&S) -> anyhow::Result<Load>,
-) -> anyhow::Result<Vec<Vec<Load>>> {
-    let mut loads = Vec::from_iter(services.iter().map(|_| Vec::new()));
+fn take_turns(subjects: &Subjects, workload: &Workload, services: &mut [Service]) -> anyhow::Result<()> {
+    let request = Request {
+        path: workload.path,
+        body: workload.body,
+        headers: BROWSER,
+    };
+    let load = |Service { server, .. }: &Service, seconds| {
+        http::load_for(
+            subjects,
+            server.address,
+            workload.connections,
+            request,
+            seconds,
+            || server.cpu(),
+        )
+    };
+
+    for service in &mut *services {
+        service.loads.clear();
+        load(
+            service,
+            if service.actor.is_none() {
+                NODE_WARM_UP_SECONDS
+            } else {
+                1
+            },
+        )?;
+    }
     for _ in 0..subjects.rounds() {
-        for (service, loads) in services.iter().zip(&mut loads) {
-            loads.push(load(service)?);
+        for service in &mut *services {
+            let measured = load(service, if subjects.quick { 1 } else { SECONDS })?;
+            service.loads.push(measured);
         }
     }
-    Ok(loads)
+    Ok(())
 }
 
-fn row(what: String, own: &[Load], (name, baseline): (&str, &[Load]), reach: &'static str) -> Row {
-    let ratio = median(
-        own.iter()
-            .zip(baseline)
-            .map(|(own, baseline)| own.cpu_us_per_request / baseline.cpu_us_per_request)
-            .collect(),
-    );
+/// Compares each usual actor with Node.js, and with its variants.
+fn compare(workload: &Workload, services: &[Service]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (language, target) in std::iter::zip(Language::ALL, workload.targets) {
+        let find = |variant| {
+            services
+                .iter()
+                .find(|service| service.actor == Some((language, variant)))
+        };
+        let (of_node, of_before) = if language == Language::Rust {
+            (target, "")
+        } else {
+            ("", target)
+        };
+
+        let baselines = [
+            (services.first(), of_node),
+            (find(Variant::Before), of_before),
+            (find(Variant::OneRoute), VARIANT_TARGET),
+            (find(Variant::NoSetting), VARIANT_TARGET),
+        ];
+        for (baseline, reach) in baselines {
+            let pair = find(Variant::Usual).zip(baseline);
+            rows.extend(pair.map(|(own, baseline)| row(workload, own, baseline, reach)));
+        }
+    }
+    rows
+}
+
+fn row(workload: &Workload, own: &Service, baseline: &Service, reach: &'static str) -> Row {
+    let ratios = std::iter::zip(&own.loads, &baseline.loads);
+    let ratios = ratios.map(|(own, baseline)| own.cpu_us_per_request / baseline.cpu_us_per_request);
+    let ratio = median(ratios.collect());
+    let most: Option<f64> = reach.trim_start_matches("at most ").parse().ok();
+
     Row {
-        what,
-        weft: http::figure(own),
-        baseline: format!("{name} {}", http::figure(baseline)),
+        what: format!("{}: {}", workload.name, own.name),
+        weft: http::figure(&own.loads),
+        baseline: format!("{} {}", baseline.name, http::figure(&baseline.loads)),
         ratio: Some(ratio),
         reach,
-        met: reach
-            .trim_start_matches("at most ")
-            .parse()
-            .ok()
-            .map(|most: f64| ratio <= most),
+        met: most.map(|most| ratio <= most),
     }
 }
 
-/// Builds the actors in a copy of their folder, and returns that copy.
-fn build(project: &Project, subjects: &Subjects) -> anyhow::Result<PathBuf> {
-    let (source, folder) = (
-        project.root().join("xtask/bench/workloads"),
-        subjects.scratch.join("workloads"),
+/// Starts a host for one actor. The first host also creates the tables.
+fn serve(actor: &Actor, folder: &Path, postgres: &Postgres, is_first: bool) -> anyhow::Result<Service> {
+    let mut database =
+        json!({ "capability": "sql", "backend": "postgres", "config": { "url": postgres.url() } });
+    if is_first {
+        database["migrations"] = json!("migrations");
+    }
+    let api = json!({
+        "component": actor.component,
+        "env": { "GREETING": GREETING },
+        "links": { "weft:sql": { "provider": "db" } },
+    });
+    let app = json!({
+        "apiVersion": "weft/v1",
+        "name": "workloads",
+        "actors": { "api": api },
+        "providers": { "db": database },
+        "routes": [{ "actor": "api" }],
+    });
+    std::fs::write(folder.join("served.yaml"), app.to_string())?;
+
+    let (mut host, address, data) = (
+        measured(&actor.weft),
+        free_address()?,
+        actor.component.with_extension("data"),
     );
-    sh::read(
-        BUILD_LIMIT,
-        Command::new("cp").arg("-R").arg(&source).arg(&subjects.scratch),
-    )?;
-    sh::run(
-        "Building the Hono actor",
-        BUILD_LIMIT,
-        Command::new(&subjects.weft).arg("build").current_dir(&folder),
-    )?;
-    for (feature, file) in [("", "build/rust.wasm"), ("before", "build/rust-before.wasm")] {
-        let mut cargo = Command::new("sh");
-        cargo.args([
-            "-c",
-            r#". "$0"; cargo build --release --target wasm32-wasip2 --features "$1""#,
-        ]);
-        cargo.arg(subjects.guests.join("rust-tools.sh")).arg(feature);
-        sh::run(
-            "Building the Rust actor",
-            BUILD_LIMIT,
-            cargo
-                .env("CARGO_TARGET_DIR", folder.join("target"))
-                .current_dir(source.join("rust")),
-        )?;
-        fs::copy(
-            folder.join("target/wasm32-wasip2/release/workloads.wasm"),
-            folder.join(file),
-        )?;
-    }
-    Ok(folder)
+    cache::remove(&data)?;
+    host.args(["up", "served.yaml", "--http", &address.to_string(), "--data"]);
+    host.arg(data).current_dir(folder);
+
+    Ok(Service {
+        name: actor.name(),
+        actor: Some((actor.language, actor.variant)),
+        server: Server::run(Kind::Weft, &mut host, address)?,
+        loads: Vec::new(),
+    })
 }
 
-/// Starts all services. Node.js is the first in the result.
-fn start(subjects: &Subjects, folder: &Path, postgres: &Postgres) -> anyhow::Result<Vec<Subject>> {
-    let mut services = Vec::new();
-    for (weft, is_before) in [(&subjects.weft, false)]
-        .into_iter()
-        .chain(subjects.before.iter().map(|before| (before, true)))
-    {
-        for (index, (name, component)) in [("Rust actor", "rust"), ("Hono actor", "api")]
-            .into_iter()
-            .enumerate()
-        {
-            let [name, component] = if is_before {
-                [format!("{name}, before"), format!("{component}-before")]
-            } else {
-                [name, component].map(str::to_owned)
-            };
-            let mut database =
-                json!({ "capability": "sql", "backend": "postgres", "config": { "url": postgres.url() } });
-            if services.is_empty() {
-                database["migrations"] = json!("migrations");
-            }
-            let actor = json!({ "component": format!("build/{component}.wasm"), "links": { "weft:sql": { "provider": "db" } } });
-            let app = json!({ "apiVersion": "weft/v1", "name": "workloads", "actors": { "api": actor }, "providers": { "db": database }, "routes": [{ "actor": "api" }] });
-            fs::write(folder.join("served.yaml"), app.to_string())?;
-            let (mut host, address, data) = (
-                measured(weft),
-                free_address()?,
-                folder.join(format!("{component}-data")),
-            );
-            cache::remove(&data)?;
-            host.args(["up", "served.yaml", "--http", &address.to_string(), "--data"])
-                .arg(data)
-                .current_dir(folder);
-            services.push(Subject {
-                name,
-                server: Server::run(Kind::Weft, &mut host, address)?,
-                target: (!is_before).then_some(index),
-                is_before,
-            });
-        }
-    }
-    for (name, program, script) in [
-        ("axum", subjects.weft.with_file_name("native-workloads"), None),
-        ("Node.js", "node".into(), Some("node.js")),
-    ] {
-        let (mut command, address) = (measured(program), free_address()?);
-        command
-            .args(script)
-            .args([&address.port().to_string(), &postgres.url()])
-            .current_dir(folder);
-        services.insert(
-            0,
-            Subject {
-                name: name.to_owned(),
-                server: Server::run(Kind::Other(name), &mut command, address)?,
-                target: None,
-                is_before: false,
-            },
-        );
-    }
-    Ok(services)
+fn serve_with_node(folder: &Path, postgres: &Postgres) -> anyhow::Result<Service> {
+    let (mut node, address) = (measured("node"), free_address()?);
+    node.args(["node.js", &address.port().to_string(), &postgres.url()]);
+    node.env("GREETING", GREETING).current_dir(folder);
+
+    Ok(Service {
+        name: "Node.js".to_owned(),
+        actor: None,
+        server: Server::run(Kind::Other("Node.js"), &mut node, address)?,
+        loads: Vec::new(),
+    })
 }
