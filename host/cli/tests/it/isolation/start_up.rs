@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::recordings::replay::{assert_all_same, recorded, shell};
+use crate::recordings::replay::{recorded, shell};
 use crate::support::guests::STARTED;
 use crate::support::{AppFile, Weft, assert_has, full, guest, request, send};
 
@@ -275,7 +275,7 @@ mod slow {
         text(&weft, "/order").await;
 
         let id = &recorded(&weft, 1).await[0];
-        shell(&app, Some(&weft), 0, &format!("weft replay {id} --save saved"));
-        assert_eq!(assert_all_same(&app.path().with_file_name("saved")).len(), 1);
+        let replay = format!("KEY={MARKER} weft replay {id} --output json");
+        assert_has(&shell(&app, Some(&weft), 0, &replay), r#""same""#);
     }
 }

@@ -212,7 +212,13 @@ async fn requests_to_a_cloud_have_the_bucket_layout_and_login_of_their_provider(
         } else {
             StatusCode::NOT_FOUND
         };
-        std::future::ready((status, "<ListBucketResult/>"))
+        // With a listing that it cannot read, a provider would fail its health checks and refuse all calls.
+        let listing = if headers.contains_key("x-ms-version") {
+            "<EnumerationResults><Blobs/></EnumerationResults>"
+        } else {
+            "<ListBucketResult/>"
+        };
+        std::future::ready((status, listing))
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
