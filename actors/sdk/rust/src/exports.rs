@@ -1,5 +1,7 @@
 //! The bindings of the exports that only hosts of Weft call.
 
+#![allow(missing_docs, reason = "wit-bindgen generates the items")]
+
 /// The export `weft-start`.
 pub mod start_up {
     wit_bindgen::generate!({
