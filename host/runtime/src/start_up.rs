@@ -1,6 +1,6 @@
 //! Runs the start-up of an actor once, with its real variables and secrets, so that all invocations can begin from the result.
 //!
-//! The start-up is an invocation like any other, in a snapshot of its own. Its imports are [sealed](crate::bindings::sealed), and
+//! The start-up is an ordinary invocation in a separate snapshot. Its imports are [sealed](crate::bindings::sealed), and
 //! [`crate::invocation::start_up`] notes whether its result may be shared. [`crate::artifact::started`] keeps that result.
 
 use std::collections::BTreeMap;

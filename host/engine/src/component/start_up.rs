@@ -113,7 +113,7 @@ impl ImageTemplate {
         })
     }
 
-    /// Puts its machine code into `cache`, unless that code is there already.
+    /// Compiles the template, unless `cache` already contains its machine code.
     ///
     /// # Errors
     /// If the compilation fails.

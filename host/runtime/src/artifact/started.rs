@@ -1,4 +1,4 @@
-//! Keeps the state of actors after their start-up, as images in the host's memory.
+//! Keeps images in the memory of the host. Each image is the state of an actor after its start-up.
 //!
 //! An image is a cache. It belongs to one component with one set of settings, so a rotated secret leads to another image, and never
 //! changes one. A deploy or the first call makes the image. While there is none, calls use the original component, which runs its

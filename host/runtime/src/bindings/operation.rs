@@ -65,7 +65,7 @@ pub(super) fn describe_sql_write(statement: &str) -> Option<String> {
         .take_while(char::is_ascii_alphabetic);
     let verb = String::from_iter(letters.take(VERB_LEN_MAX)).to_ascii_uppercase();
 
-    // The host allows only the pragmas that describe a schema, and settings last no longer than a transaction.
+    // The host allows only the pragmas that describe a schema, and a setting ends with its transaction.
     let is_read = matches!(verb.as_str(), "PRAGMA" | "SHOW" | "SET") || weft_postgres::only_reads(statement);
     (!is_read).then(|| format!("the SQL statement {verb}").trim_end().to_owned())
 }
