@@ -7,7 +7,7 @@ use weft_secrets::Secret;
 /// A shorter part of a secret is too likely to be ordinary text.
 const PART_LEN_MIN: usize = 8;
 
-/// The forms in which secrets may appear, the longest first.
+/// The forms in which secrets may appear.
 #[derive(Default)]
 pub(crate) struct Redaction(Vec<Secret>);
 
@@ -24,36 +24,64 @@ impl Redaction {
             forms.extend(all.filter_map(|form| Secret::new(form.into()).ok()));
         }
 
-        // One secret may contain another.
-        forms.sort_by_key(|form| std::cmp::Reverse(form.reveal().len()));
+        forms.sort_by(|one, other| one.reveal().cmp(other.reveal()));
         forms.dedup_by(|one, other| one.reveal() == other.reveal());
         Self(forms)
     }
 
     /// Replaces each form, and each long enough beginning of one, with three stars.
     pub(crate) fn apply(&self, text: &[u8]) -> Vec<u8> {
-        let hide = |text: Vec<u8>, form: &Secret| without(&text, form.reveal());
-        self.0.iter().fold(text.to_vec(), hide)
+        // Forms can begin alike or overlap, so each is searched for in the original text.
+        let mut is_hidden = vec![false; text.len()];
+        for form in self.0.iter().map(Secret::reveal) {
+            mark(text, form, &mut is_hidden);
+        }
+
+        let mut shown = Vec::new();
+        for (at, byte) in text.iter().enumerate() {
+            if !is_hidden[at] {
+                shown.push(*byte);
+            } else if at == 0 || !is_hidden[at - 1] {
+                shown.extend_from_slice(b"***");
+            }
+        }
+        shown
     }
 }
 
-fn without(mut text: &[u8], form: &[u8]) -> Vec<u8> {
-    let (start, mut shown) = (&form[..form.len().min(PART_LEN_MIN)], Vec::new());
+fn mark(text: &[u8], form: &[u8], is_hidden: &mut [bool]) {
+    let (start, mut from) = (&form[..form.len().min(PART_LEN_MIN)], 0);
 
-    while let Some(at) = text.windows(start.len()).position(|window| window == start) {
-        let pairs = std::iter::zip(&text[at..], form);
-        let len = pairs.take_while(|(one, other)| one == other).count();
-        shown.extend_from_slice(&text[..at]);
-        shown.extend_from_slice(b"***");
-        text = &text[at + len..];
+    while let Some(offset) = text[from..]
+        .windows(start.len())
+        .position(|window| window == start)
+    {
+        let at = from + offset;
+        let len = std::iter::zip(&text[at..], form)
+            .take_while(|(one, other)| one == other)
+            .count();
+        is_hidden[at..at + len].fill(true);
+        // The whole form may begin within a part of itself.
+        from = at + if len == form.len() { len } else { 1 };
     }
-    shown.extend_from_slice(text);
-    shown
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secrets_that_begin_alike_or_overlap_are_all_hidden() {
+        let secrets = [
+            "postgres://shop:first-password@primary",
+            "postgres://shop:second@ro",
+            "@ro and more",
+        ];
+        let redaction = Redaction::of(&secrets.map(|value| Secret::new(value.into()).unwrap()));
+
+        let text = format!("<{}> <{}> <{} and more>", secrets[0], secrets[1], secrets[1]);
+        assert_eq!(redaction.apply(text.as_bytes()), b"<***> <***> <***>");
+    }
 
     #[test]
     fn secret_is_hidden_whole_split_escaped_and_truncated() {

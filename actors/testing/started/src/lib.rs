@@ -42,6 +42,7 @@ fn app() -> Result<Router> {
 fn add_step(mode: &str, key: &str) -> Result<String> {
     match mode {
         "fail" => return Err(std::io::Error::other(format!("{key} is not valid")).into()),
+        "check" if key.starts_with("invalid") => return add_step("fail", key),
         "random" => return Ok(format!("{:?}", random(8))),
         "read" => return Ok(format!("{:?}", sql::query::<String>("SELECT 'a row'", ())?)),
         "set" => kv::open("default")?.set("key", b"value")?,

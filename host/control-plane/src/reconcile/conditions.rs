@@ -216,6 +216,7 @@ impl ConditionSource for LiveConditions {
         conditions.extend(backup_conditions(progress));
         conditions.extend(super::routes::conditions(&state));
         conditions.extend(failed_loads(&state));
+        conditions.extend(failed_start_ups(&state));
         conditions.extend(self.push.failures().map(|PushFailure { app, reason, since }| {
             let reason = format!("push failed within the last minute: {reason}");
             Condition::in_app(ConditionKind::Push, app.clone(), app, reason).since(since)
@@ -362,6 +363,18 @@ fn failed_loads(state: &Snapshot) -> impl Iterator<Item = Condition> {
             of_actor(ConditionKind::ActorUnloadable, &state.actor.info.name, reason)
                 .since(unix_seconds(since)),
         )
+    })
+}
+
+/// Actors whose start-up fails with the settings that they have got since their deploy.
+fn failed_start_ups(state: &Snapshot) -> impl Iterator<Item = Condition> {
+    state.actors().iter().filter_map(|state| {
+        let since = state.component().start_up()?.failed_at()?;
+        // The cause is the guest's own text, which readers of conditions may not see.
+        let reason = "the actor's start-up fails with its present secrets, so calls on this host fail: see the cause in `weft logs`, \
+            and correct the secret that has changed";
+        let condition = of_actor(ConditionKind::ActorUnloadable, &state.actor.info.name, reason.to_owned());
+        Some(condition.since(unix_seconds(since)))
     })
 }
 

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -90,6 +90,8 @@ pub struct Started {
     has_image: Arc<AtomicBool>,
     /// Why the last attempt has made no image.
     refusal: Mutex<Option<NoImage>>,
+    /// When the last attempt has ended.
+    attempted_at: Mutex<SystemTime>,
     /// Held during an attempt.
     attempt: tokio::sync::Mutex<()>,
     /// Whether a task is trying to make the image for calls.
@@ -115,6 +117,11 @@ impl Started {
     /// Why the last attempt has made no image.
     pub fn refusal(&self) -> Option<NoImage> {
         self.refusal.lock().clone()
+    }
+
+    /// When the start-up has failed with these settings, if it has.
+    pub fn failed_at(&self) -> Option<SystemTime> {
+        matches!(*self.refusal.lock(), Some(NoImage::Failed(_))).then(|| *self.attempted_at.lock())
     }
 
     /// Like [`Self::refusal`], but only if another attempt would end in the same way.
@@ -185,6 +192,7 @@ impl Components {
             image: Mutex::default(),
             has_image: Arc::default(),
             refusal: Mutex::default(),
+            attempted_at: Mutex::new(SystemTime::UNIX_EPOCH),
             attempt: tokio::sync::Mutex::default(),
             has_task: AtomicBool::new(false),
         });
@@ -301,6 +309,7 @@ impl Components {
             .flatten();
 
         self.report(actor, &made);
+        *started.attempted_at.lock() = SystemTime::now();
         *started.refusal.lock() = made.as_ref().err().cloned();
         self.keep_image(component, started, made?);
         Ok(())

@@ -138,6 +138,22 @@ async fn start_up_that_fails_or_writes_rejects_the_deploy() {
 }
 
 #[tokio::test]
+async fn secret_that_makes_the_start_up_fail_is_a_condition_until_it_is_corrected() {
+    let app = app("", "");
+    let weft = host(&app, &[]).await;
+    assert!(deploy(&weft, &app, "env.MODE=check").await.0);
+
+    put_secret(&weft, &app, "invalid-key").await;
+    assert_ne!(weft.get("/").await.status, 200);
+    weft.cli_until(&["get", "conditions"], "start-up fails with its present secrets")
+        .await;
+
+    put_secret(&weft, &app, MARKER).await;
+    assert_eq!(text(&weft, "/").await, format!("red {MARKER} small"));
+    assert!(!weft.cli(&["get", "conditions"]).await.contains("start-up"));
+}
+
+#[tokio::test]
 async fn packed_and_standard_handlers_see_the_same_requests() {
     // An actor that reuses instances gets its requests through `wasi:http`.
     for keys in ["", "limits: { reuse: 2 }"] {
