@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use strum::VariantNames;
 
-use crate::release::Release::{self, V0_1, V0_2};
+use crate::release::Release::{self, V0_1, V0_2, V0_5};
 
 /// The kind of service that a provider offers to actors.
 #[derive(
@@ -367,6 +367,16 @@ const STREAM_OPTIONS: &[BackendOption] = &[
     TIMEOUT_MS,
 ];
 
+const SQLITE: &[BackendOption] = &[
+    CACHE,
+    operational(
+        "isolation",
+        V0_5,
+        "Lowest isolation level that the app needs. SQLite is always serializable, so this matters once an overlay chooses `postgres`.",
+        OptionValue::Text,
+    ),
+];
+
 const POSTGRES: &[BackendOption] = &[
     option(
         "url",
@@ -550,7 +560,7 @@ pub const BACKENDS: &[Backend] = &[
         capability: Capability::Sql,
         name: "sqlite",
         is_single_host: true,
-        options: &[CACHE],
+        options: SQLITE,
     },
     Backend {
         capability: Capability::Sql,

@@ -203,6 +203,8 @@ pub const INTERFACES: &[Interface] = &[
     wasi("wasi:sockets/types", V0_2, WASI_0_3, Service::Network),
     wasi("wasi:sockets/udp", V0_1, WASI_0_2, Service::Network),
     wasi("wasi:sockets/udp-create-socket", V0_1, WASI_0_2, Service::Network),
+    // It encrypts streams that the guest already has, so it reaches nothing that the link of `wasi:sockets` denies.
+    exact("wasi:tls/types", V0_5, &["0.2.0-draft"], Service::BuiltIn),
     exact(
         "wasmcloud:bus/lattice",
         V0_1,
@@ -239,6 +241,12 @@ pub const INTERFACES: &[Interface] = &[
     // See `linked_as`.
     exact("weft:sql-batch/batches", V0_4, &["0.1.0"], Service::BuiltIn),
     exact("weft:sql-batch/json-rows", V0_4, &["0.1.0"], Service::BuiltIn),
+    exact(
+        "weft:sql-errors/server-errors",
+        V0_5,
+        &["0.1.0"],
+        Service::BuiltIn,
+    ),
     exact("weft:sql-timeout/timeouts", V0_4, &["0.1.0"], Service::BuiltIn),
 ];
 

@@ -4,4 +4,4 @@ actors:
     component: build/api-postgres.wasm
     build: node .weft-sdk/js/build.js api --condition postgres
 providers:
-  db: { backend: postgres, config: { url: "${secret:database-url}" }, migrations: migrations/postgres }
+  db: { backend: postgres, config: { url: "${secret:database-url}", isolation: read-committed }, migrations: migrations/postgres }

@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod changes;
 pub mod consistency;
+pub mod control;
 pub mod denial;
 pub mod execution;
 pub mod jobs;
@@ -13,7 +14,7 @@ pub mod last_row;
 pub mod lexer;
 pub mod replication;
 pub mod schema;
-pub mod state;
+pub mod server_error;
 pub mod tables;
 
 use std::error::Error;
@@ -191,8 +192,8 @@ pub trait Sql: Send + Sync + 'static {
 /// A transaction. It is rolled back if it is dropped before [`SqlTransaction::commit`].
 ///
 /// After a failed statement, the transaction continues without that statement's effect where the backend supports it
-/// (SQLite does); otherwise (Postgres) all further statements fail. A statement whose future is dropped ends the
-/// transaction.
+/// (SQLite does); otherwise (Postgres) all further statements and the commit fail, unless the caller
+/// [rolls back to a savepoint](control). A statement whose future is dropped ends the transaction.
 pub trait SqlTransaction: Send {
     /// Like [`Sql::query`], within the transaction.
     fn query<'a>(

@@ -16,6 +16,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::TaskTracker;
 use weft_capabilities::error_chain;
@@ -45,6 +46,7 @@ pub(crate) struct Connector {
     extra_roots: Arc<Vec<CertificateDer<'static>>>,
     identity: Option<Identity>,
     tls: Arc<Mutex<Option<Arc<ClientConfig>>>>,
+    tls_of_sockets: Arc<OnceCell<Arc<ClientConfig>>>,
     tasks: TaskTracker,
 }
 
@@ -113,6 +115,7 @@ impl Connector {
             extra_roots: Arc::new(extra_roots),
             identity,
             tls: Arc::default(),
+            tls_of_sockets: Arc::default(),
             tasks,
         }
     }
@@ -229,6 +232,18 @@ impl Connector {
         let made = made.map_err(|error| HttpError::Internal(error.to_string()))??;
         *self.tls.lock() = Some(made.clone());
         Ok(made)
+    }
+
+    /// Like [`Self::tls`], but it announces no protocol, and has no client certificate.
+    pub(crate) async fn tls_of_sockets(&self) -> Result<Arc<ClientConfig>, HttpError> {
+        let create = async || {
+            let extra_roots = self.extra_roots.clone();
+            let made = tokio::task::spawn_blocking(move || config(&extra_roots, None)).await;
+            let mut made = made.map_err(|error| HttpError::Internal(error.to_string()))??;
+            Arc::make_mut(&mut made).alpn_protocols.clear();
+            Ok(made)
+        };
+        self.tls_of_sockets.get_or_try_init(create).await.cloned()
     }
 }
 

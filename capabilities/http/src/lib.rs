@@ -288,6 +288,30 @@ impl HttpClient {
             .await
     }
 
+    /// Makes a TLS handshake with `server_name` on a connection of a guest. It trusts the same authorities as requests do.
+    ///
+    /// # Errors
+    /// Fails if the name is invalid, the certificate is not trusted, or the connection breaks.
+    pub async fn secure<S>(
+        &self,
+        server_name: String,
+        connection: S,
+    ) -> std::io::Result<tokio_rustls::client::TlsStream<S>>
+    where
+        S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
+    {
+        let name = rustls::pki_types::ServerName::try_from(server_name).map_err(std::io::Error::other)?;
+        let config = self
+            .0
+            .connector
+            .tls_of_sockets()
+            .await
+            .map_err(std::io::Error::other)?;
+        tokio_rustls::TlsConnector::from(config)
+            .connect(name, connection)
+            .await
+    }
+
     async fn connect(
         &self,
         key: &Key,

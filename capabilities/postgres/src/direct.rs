@@ -59,7 +59,7 @@ impl From<tokio_postgres::Error> for DirectError {
         error
             .as_db_error()
             .map_or(SqlError::MayHaveCommitted.into(), |error| {
-                weft_capabilities::sql::state::note(error.code().code());
+                crate::error::note(error);
                 Self::Server(error.clone().into())
             })
     }

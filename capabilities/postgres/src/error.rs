@@ -1,6 +1,7 @@
 //! Converts Postgres errors to `SqlError`.
 
 use tokio_postgres::error::{DbError, SqlState};
+use weft_capabilities::sql::server_error::ServerError;
 use weft_capabilities::sql::{ConstraintKind, RESULT_BYTES_MAX, SqlError};
 use weft_capabilities::{error_chain, refusal};
 use weft_tls::TlsError;
@@ -73,6 +74,22 @@ pub(crate) fn of_statement(error: tokio_postgres::Error) -> Option<SqlError> {
     None
 }
 
+/// Keeps the fields of `error` for the span and for the guest of the current operation.
+pub(crate) fn note(error: &DbError) {
+    let owned = |field: Option<&str>| field.map(str::to_owned);
+    let fields = ServerError {
+        code: error.code().code().to_owned(),
+        message: error.message().to_owned(),
+        detail: owned(error.detail()),
+        hint: owned(error.hint()),
+        schema: owned(error.schema()),
+        table: owned(error.table()),
+        column: owned(error.column()),
+        constraint: owned(error.constraint()),
+    };
+    fields.note();
+}
+
 /// `None` for internal errors of the server.
 fn of_server(error: &DbError) -> Option<SqlError> {
     let message = error.message().to_owned();
@@ -81,7 +98,7 @@ fn of_server(error: &DbError) -> Option<SqlError> {
         message: error.message().to_owned(),
     };
     let code = error.code();
-    weft_capabilities::sql::state::note(code.code());
+    note(error);
     let of_code = match *code {
         SqlState::UNIQUE_VIOLATION => constraint(ConstraintKind::Unique),
         SqlState::NOT_NULL_VIOLATION => constraint(ConstraintKind::NotNull),
@@ -118,11 +135,11 @@ fn of_server(error: &DbError) -> Option<SqlError> {
         },
         _ => match code.code().get(..2)? {
             "23" => constraint(ConstraintKind::Other),
-            "0A" | "20" | "21" | "22" | "25" | "26" | "2B" | "2D" | "34" | "3D" | "3F" | "42" | "44"
-            | "54" | "55" => SqlError::Syntax { message },
+            "0A" | "20" | "21" | "22" | "25" | "26" | "2B" | "2D" | "34" | "3B" | "3D" | "3F" | "42"
+            | "44" | "54" | "55" => SqlError::Syntax { message },
             "08" => SqlError::Unavailable { message },
             "01" | "02" | "03" | "09" | "0B" | "0F" | "0L" | "0P" | "0Z" | "10" | "24" | "27" | "28"
-            | "2F" | "38" | "39" | "3B" | "40" | "53" | "57" | "58" | "72" | "F0" | "HV" | "XX" => {
+            | "2F" | "38" | "39" | "40" | "53" | "57" | "58" | "72" | "F0" | "HV" | "XX" => {
                 return None;
             }
             // A function has raised the error with a code of PL/pgSQL or of its own.

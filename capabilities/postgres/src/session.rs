@@ -77,6 +77,8 @@ pub(crate) struct Session {
     has_own_schema: bool,
     /// Whether the present user has altered or dropped an object, which other sessions have yet to learn.
     must_announce: bool,
+    /// Whether the present user may have made its transaction read-only. A refused write is then no sign of a failover.
+    chose_read_only: bool,
     /// Whether `COMMIT` was sent with or after the last statement.
     has_sent_commit: bool,
     /// The time after which the server itself ends a statement or an idle transaction.
@@ -142,6 +144,7 @@ impl Session {
             was_trusted: false,
             has_own_schema: false,
             must_announce: false,
+            chose_read_only: false,
             has_sent_commit: false,
             time_limit: TIME_DEFAULT,
             used: Instant::now(),
@@ -364,7 +367,15 @@ impl Session {
         if self.has_sent_commit && error::may_hide_answers(&error) {
             return Failure::Lost;
         }
-        if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+        if let Some(refusal) = error
+            .as_db_error()
+            .filter(|refusal| *refusal.code() == SqlState::READ_ONLY_SQL_TRANSACTION)
+        {
+            if self.chose_read_only {
+                error::note(refusal);
+                let message = refusal.message().to_owned();
+                return Failure::Reported(SqlError::Syntax { message });
+            }
             self.canceller.fail_over();
         }
         match error::of_statement(error) {
@@ -404,7 +415,8 @@ enum Cleanup {
 }
 
 impl Lease {
-    pub(crate) fn new(session: PooledSession) -> Self {
+    pub(crate) fn new(mut session: PooledSession) -> Self {
+        session.chose_read_only = false;
         Self {
             session: Some(session),
             left: Cleanup::Nothing,
@@ -483,6 +495,18 @@ impl Lease {
     /// Whether the transaction has sent nothing yet.
     pub(crate) fn is_before_begin(&self) -> bool {
         self.unsent_begin.is_some()
+    }
+
+    /// Notes that a statement asks for a read-only transaction.
+    pub(crate) fn note_read_only(&mut self) {
+        if let Some(session) = self.session.as_deref_mut() {
+            session.chose_read_only = true;
+        }
+    }
+
+    /// Whether a transaction is open, and the server is ready for its next statement.
+    pub(crate) fn awaits_statement(&self) -> bool {
+        self.left == Cleanup::Transaction && !self.is_retired()
     }
 
     /// Runs a command of the pool that ends a transaction.

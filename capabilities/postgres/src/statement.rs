@@ -4,6 +4,7 @@
 //! the caller immediately that it would not work. [`crate::plain`] and the session ensure that no state outlives a
 //! statement in other ways.
 
+use weft_capabilities::sql::control::Control;
 use weft_capabilities::sql::lexer::{Piece, PieceKind, pieces};
 use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{SqlError, denial};
@@ -60,7 +61,7 @@ const ANNOUNCED: &[&str] = &[
 pub(crate) enum Kind {
     Reads,
     MayWrite,
-    /// It changes a setting until its transaction ends.
+    /// It changes a setting until its transaction ends, or it uses a savepoint.
     SetsLocally,
     /// It creates an object, which may hide another one from this session.
     Creates,
@@ -90,6 +91,9 @@ pub(crate) fn check(statement: &str, in_transaction: bool) -> Result<Kind, SqlEr
     let second = code.next();
     let is_followed_by = |word| second.is_some_and(|second| second.is(word));
     if in_transaction && is(&"SET") && (is_followed_by("LOCAL") || is_followed_by("CONSTRAINTS")) {
+        return Ok(Kind::SetsLocally);
+    }
+    if in_transaction && Control::of(statement, Dialect::Postgres).is_some() {
         return Ok(Kind::SetsLocally);
     }
     if DENIED.iter().any(is) {

@@ -6,7 +6,9 @@ use std::time::Instant;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 use weft_capabilities::sql::consistency::{Consistency, DatabaseId};
+use weft_capabilities::sql::control::Control;
 use weft_capabilities::sql::execution::{Effect, EndReason, Execute, Output};
+use weft_capabilities::sql::tables::Dialect;
 use weft_capabilities::sql::{SqlError, SqlValue, check_statement};
 
 use crate::PostgresSql;
@@ -14,8 +16,12 @@ use crate::monitor::Monitor;
 use crate::plain::only_reads;
 use crate::session::{Failure, Lease};
 use crate::standby::end_write;
+use crate::statement::Kind;
 
 const LOST: &str = "the connection was lost";
+const FAILED: SqlError = SqlError::RolledBack {
+    reason: EndReason::FAILED,
+};
 
 /// The caller's handle. Dropping it rolls the transaction back.
 pub(crate) struct Transaction {
@@ -28,6 +34,11 @@ pub(crate) struct Transaction {
     /// The request that needs the position of the commit, if a statement may have written.
     request: Option<(DatabaseId, Arc<Consistency>)>,
     may_have_written: bool,
+    /// Whether the transaction can go on after a failed statement.
+    has_savepoint: bool,
+    /// Whether a statement has failed since the last rollback to a savepoint. The server would answer `COMMIT` with a rollback,
+    /// and without an error.
+    has_failed: bool,
 }
 
 impl Transaction {
@@ -59,6 +70,8 @@ impl Transaction {
             monitor: database.monitor.clone(),
             request: database.request(),
             may_have_written: false,
+            has_savepoint: false,
+            has_failed: false,
         })
     }
 
@@ -72,9 +85,14 @@ impl Transaction {
     ) -> Result<Output, SqlError> {
         check_statement(text, &params)?;
         // A statement that is refused here never reaches the server, and so does not fail the transaction.
-        crate::statement::check(text, true)?;
+        let kind = crate::statement::check(text, true)?;
+        let control = Control::of(text, Dialect::Postgres);
+        if self.has_failed && !matches!(control, Some(Control::RollbackTo(_))) {
+            return Err(FAILED);
+        }
+
         self.monitor.note_use_of_primary();
-        self.may_have_written |= self.request.is_some() && !only_reads(text);
+        self.may_have_written |= self.request.is_some() && control.is_none() && !only_reads(text);
         let mut slot = self.lease.lock().await;
         // The slot is empty while the statement runs: if the caller leaves, the transaction ends.
         let mut lease = slot.take().ok_or_else(|| self.ended.error())?;
@@ -83,6 +101,12 @@ impl Transaction {
             self.ended.set(EndReason::TIME_UP);
             return Err(self.ended.error());
         }
+        if control == Some(Control::Modes { is_read_only: true })
+            || kind == Kind::SetsLocally && text.contains("transaction_read_only")
+        {
+            lease.note_read_only();
+        }
+
         let is_first = lease.is_before_begin();
         let ran = async {
             let restore_role = if as_login {
@@ -98,8 +122,15 @@ impl Transaction {
         };
         match ran.await {
             Ok(output) => {
+                self.has_savepoint |= matches!(control, Some(Control::Savepoint(_)));
+                self.has_failed = false;
                 *slot = Some(lease);
                 Ok(output)
+            }
+            Err(Failure::Reported(error)) if self.has_savepoint && lease.awaits_statement() => {
+                self.has_failed = true;
+                *slot = Some(lease);
+                Err(error)
             }
             Err(Failure::Reported(error) | Failure::ResultRefused(error)) => {
                 self.ended.set(EndReason::FAILED);
@@ -132,6 +163,10 @@ impl Execute for Transaction {
     async fn commit(self) -> Result<(), SqlError> {
         let lease = self.lease.lock().await.take();
         let mut lease = lease.ok_or_else(|| self.ended.error())?;
+        if self.has_failed {
+            return Err(FAILED);
+        }
+
         self.monitor.note_use_of_primary();
         let write = self
             .request

@@ -63,6 +63,7 @@ fn is_read(of_type: &Type) -> bool {
     is_text(of_type)
         || [
             Type::BOOL,
+            Type::CHAR,
             Type::INT2,
             Type::INT4,
             Type::INT8,
@@ -194,6 +195,11 @@ fn write_text(of_type: &Type, raw: &[u8], out: &mut String) -> Option<()> {
         _ => {}
     }
     match *of_type {
+        Type::CHAR => match *raw.first()? {
+            0 => {}
+            byte @ 1..0x80 => out.push(byte.into()),
+            byte => write!(out, "\\{byte:03o}").ok()?,
+        },
         Type::BOOL => out.push(if *raw.first()? == 0 { 'f' } else { 't' }),
         Type::INT2 => write!(out, "{}", i16::from_be_bytes(raw.try_into().ok()?)).ok()?,
         Type::INT4 => write!(out, "{}", i32::from_be_bytes(raw.try_into().ok()?)).ok()?,

@@ -3,9 +3,10 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use weft_capabilities::sql::control::Control;
 use weft_capabilities::sql::execution::{Effect, EndReason, Execute, Output};
-use weft_capabilities::sql::tables::{calls, verb};
-use weft_capabilities::sql::{SqlError, SqlValue, check_statement};
+use weft_capabilities::sql::tables::{Dialect, calls, verb};
+use weft_capabilities::sql::{Executed, Rows, SqlError, SqlValue, check_statement};
 
 use crate::connection::Connection;
 use crate::job::{Call, JobState, Reply, Step, StepTask};
@@ -127,6 +128,31 @@ enum End {
     RolledBack(&'static str, Option<Reply<()>>),
 }
 
+/// Runs a savepoint's statement as one of the backend's own, so that it is never cached for use outside a transaction.
+fn run_control(connection: &Connection, control: &Control, effect: Effect) -> Result<Output, SqlError> {
+    let run = |verb: &str, name: &str| {
+        let statement = format!("{verb} \"{}\"", name.replace('"', "\"\""));
+        connection.own(&statement).map_err(error::of_statement)
+    };
+
+    match control {
+        Control::Savepoint(name) => run("SAVEPOINT", name)?,
+        Control::Release(name) => run("RELEASE", name)?,
+        Control::RollbackTo(name) => run("ROLLBACK TO", name)?,
+        // Each transaction is serializable, which satisfies every level.
+        Control::Modes { is_read_only: false } => {}
+        Control::Modes { is_read_only: true } => {
+            let what = "a read-only transaction on SQLite".to_owned();
+            return Err(SqlError::Denied { what });
+        }
+    }
+
+    Ok(match effect {
+        Effect::Rows => Output::Rows(Rows::default()),
+        Effect::Changes => Output::Executed(Executed { rows_affected: 0 }),
+    })
+}
+
 fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: &Receiver<Step>) -> End {
     let mut changes_schema = false;
     loop {
@@ -154,16 +180,19 @@ fn steps_of(connection: &Connection, schema: &Schema, deadline: Instant, steps: 
         }
         match step.task {
             StepTask::Call(call, reply) => {
-                let answer = statement::prepare_and_run(
-                    connection,
-                    &call,
-                    call.deadline,
-                    job_state,
-                    |connection, statement, changes| {
-                        changes_schema |= changes;
-                        statement::run(connection, statement, &call)
-                    },
-                );
+                let answer = match Control::of(&call.statement, Dialect::Sqlite) {
+                    Some(control) => run_control(connection, &control, call.effect),
+                    None => statement::prepare_and_run(
+                        connection,
+                        &call,
+                        call.deadline,
+                        job_state,
+                        |connection, statement, changes| {
+                            changes_schema |= changes;
+                            statement::run(connection, statement, &call)
+                        },
+                    ),
+                };
                 let deadline_exceeded = matches!(answer, Err(SqlError::DeadlineExceeded));
                 if reply.send(answer).is_err() {
                     return End::RolledBack(EndReason::LEFT, None);

@@ -234,6 +234,10 @@ mod tests {
     fn each_key_names_the_first_release_whose_schema_has_it() {
         let mut keys = Vec::new();
         keys_in(&Shape::Object(&MANIFEST), "", &mut keys);
+        // A path names no backend, so a setting of several backends counts from its first release.
+        keys.sort();
+        keys.dedup_by(|later, first| later.0 == first.0);
+
         for (release, commit) in [
             (Release::V0_1, "73a01f6"),
             (Release::V0_2, "fe629c92"),

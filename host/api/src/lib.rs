@@ -100,7 +100,7 @@ pub use sender::describe_sender;
 use serde::{Deserialize, Serialize};
 pub use spy::{SpiedCall, SpyQuery};
 pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample, TimePart};
-pub use store::{StoreOperation, StoreRequest, StoreResult};
+pub use store::{ObjectQuery, StoreOperation, StoreRequest, StoreResult};
 pub use token::{DeleteToken, PutToken, Token, Tokens};
 pub use trace::{ClockCorrection, Span, Trace, TraceQuery, Traces, TracesQuery};
 

@@ -261,6 +261,15 @@ operations! {
         .summary("Reads or changes what a provider stores for an app")
         .about("A token needs the permission `stores`. In a lattice, each request is recorded as an event.")
         .answers("The result.");
+    READ_OBJECT: <ObjectQuery, Empty, Octets> = GET("/v1/stores/object", Stores, AnyHost, Safe)
+        .summary("Returns an object of an app's blob store")
+        .about("A token needs the permission `stores`. In a lattice, each request is recorded as an event.")
+        .answers("The content of the object.");
+    WRITE_OBJECT: <ObjectQuery, Octets, StoreResult> = PUT("/v1/stores/object", Stores, AnyHost, Safe).untraced()
+        .summary("Writes an object of an app's blob store, and creates its container if necessary")
+        .about("A token needs the permission `stores`. In a lattice, each request is recorded as an event.")
+        .takes("The content of the object.")
+        .answers("An empty result.");
     MIGRATE_SCHEMA: <Empty, MigrateSchema, MigratedSchema> = POST("/v1/schema", Admin, AnyHost, Never)
         .summary("Runs schema migrations; the leader sends it to the host that has the database")
         .answers("Which of them ran.");

@@ -79,3 +79,17 @@ pub struct StoreResult {
     /// The rows of a statement's result. Binary values are written as `\x` followed by hexadecimal digits.
     pub rows: Vec<Vec<serde_json::Value>>,
 }
+
+/// Names an object in a blob store of an app.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ObjectQuery {
+    /// Name of the app. A short name works if it is unique.
+    pub app: String,
+    /// Name of the provider. Required if the app uses several blob stores.
+    pub provider: Option<String>,
+    /// The container. It can be omitted if there is only one. A write to an empty store uses `default`.
+    pub container: Option<String>,
+    /// Name of the object.
+    pub name: String,
+}

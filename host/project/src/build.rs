@@ -12,6 +12,7 @@ use std::time::{Instant, SystemTime};
 use serde_json::json;
 use weft_compose::Manifest;
 use weft_compose::manifest::ComponentRef;
+use weft_compose::mount::Mount;
 use weft_engine::digest::Digest;
 
 use crate::build_lock::BuildLock;
@@ -46,6 +47,11 @@ fn settings_for(manifest: &Manifest, command: &str) -> Option<String> {
         "variables": BTreeSet::from_iter(actors().flat_map(|actor| actor.env.keys())),
         "secrets": BTreeSet::from_iter(actors().flat_map(|actor| actor.secrets.keys())),
         "hasFiles": actors().any(|actor| !actor.files.is_empty()),
+        "files": BTreeSet::from_iter(actors().flat_map(|actor| &actor.files).filter_map(|files| match &files.value {
+            Mount::Source { source, .. } => Some(source),
+            _ => None,
+        })),
+        "hasSockets": actors().flat_map(|actor| actor.links.keys()).any(|key| key.to_string().starts_with("wasi:sockets")),
     });
     let names = |language: &str| command.contains(&format!("{}/{language}/", sdk::FOLDER));
     let is_of_sdk = names("js") || names("python") || command.contains("weft-build-js");

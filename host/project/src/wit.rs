@@ -290,14 +290,20 @@ impl Choice {
             return Ok(Some(name.clone()));
         }
         let (name, backend, more) = match (only, generate::embedded(capability)) {
-            (Some(backend), (_, embedded)) if backend != embedded => {
-                (backend, backend, r#", config: { url: "${secret:database-url}" }"#)
-            }
+            (Some(backend), (_, embedded)) if backend != embedded => (
+                backend,
+                backend,
+                r#", config: { url: "${secret:database-url}", isolation: read-committed }"#,
+            ),
             (_, (name, backend)) if capability == Capability::Sql => {
                 if !draft.has("migrations") {
                     draft.provide("migrations/.gitkeep", String::new());
                 }
-                (name, backend, ", migrations: migrations")
+                (
+                    name,
+                    backend,
+                    ", migrations: migrations, config: { isolation: read-committed }",
+                )
             }
             (_, (name, backend)) => (name, backend, ""),
         };

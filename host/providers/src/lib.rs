@@ -690,6 +690,7 @@ pub fn check_options(record: &ProviderRecord) -> Result<(), String> {
         (_, "postgres") => postgres_options(&record)?
             .check_address()
             .map_err(|error| error.to_string()),
+        (_, "sqlite") => options::isolation(&record).map(drop),
         (_, "s3" | "gcs" | "azure") => cloud_options(&record).map(drop),
         (Capability::KeyValue, "nats") => of_nats(Some(&nats::bucket(&record)?.name)),
         (Capability::BlobStore, "nats") => {

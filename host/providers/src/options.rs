@@ -63,17 +63,19 @@ pub(super) fn postgres_options(record: &ProviderRecord) -> Result<PostgresOption
     if let Some(len) = connections_len(record)? {
         options.connections = len;
     }
-    options.isolation = match text(record, "isolation") {
-        None | Some("serializable") => Isolation::Serializable,
-        Some("repeatable-read") => Isolation::RepeatableRead,
-        Some("read-committed") => Isolation::ReadCommitted,
-        Some(other) => {
-            return Err(format!(
-                "isolation is `{other}`, expected serializable, repeatable-read or read-committed"
-            ));
-        }
-    };
+    options.isolation = isolation(record)?;
     Ok(options)
+}
+
+pub(super) fn isolation(record: &ProviderRecord) -> Result<Isolation, String> {
+    match text(record, "isolation") {
+        None | Some("serializable") => Ok(Isolation::Serializable),
+        Some("repeatable-read") => Ok(Isolation::RepeatableRead),
+        Some("read-committed") => Ok(Isolation::ReadCommitted),
+        Some(other) => Err(format!(
+            "isolation is `{other}`, expected serializable, repeatable-read or read-committed"
+        )),
+    }
 }
 
 pub(super) fn cloud_options(record: &ProviderRecord) -> Result<CloudOptions, String> {

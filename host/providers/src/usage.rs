@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use weft_capabilities::sql::replication::AnsweredBy;
-use weft_capabilities::sql::state;
+use weft_capabilities::sql::server_error::ServerError;
 use weft_compose::credentials::first_server;
 use weft_compose::record::ProviderRecord;
 use weft_observability::metrics::CallPath;
@@ -20,7 +20,7 @@ pub struct Note {
     pub peer: Option<Arc<Peer>>,
     pub server: Option<AnsweredBy>,
     pub error: Option<Noted>,
-    pub sql_state: Option<[u8; 5]>,
+    pub server_error: Option<Arc<ServerError>>,
     /// Whether a request to an actor has gone to another region.
     pub is_far: bool,
 }
@@ -41,7 +41,7 @@ pub enum Noted {
     },
 }
 
-thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, server: None, error: None, sql_state: None, is_far: false }) });
+thread_local!(static NOTE: RefCell<Note> = const { RefCell::new(Note { peer: None, server: None, error: None, server_error: None, is_far: false }) });
 
 tokio::task_local!(static FOR_ANOTHER_HOST: ());
 
@@ -59,12 +59,12 @@ pub fn noting<T>(poll: impl FnOnce() -> T) -> (T, Note) {
     // Operations of the host itself, such as migrations, leave notes that nobody collects.
     NOTE.take();
     AnsweredBy::take();
-    state::take();
+    ServerError::take();
     (
         poll(),
         Note {
             server: AnsweredBy::take(),
-            sql_state: state::take(),
+            server_error: ServerError::take(),
             ..NOTE.take()
         },
     )

@@ -28,6 +28,7 @@ mod sockets;
 pub(crate) mod spin;
 pub mod sql;
 pub(crate) mod stdio;
+pub(crate) mod tls;
 mod waits;
 mod without_context;
 
@@ -109,11 +110,13 @@ pub(crate) fn add_imported(
                 key_value::add_batch_of_spin(linker.to_mut(), name, ty)?
             }
             "wasi:otel" => otel::add(&mut linker.to_mut().instance(name)?, interface)?,
+            "wasi:tls" => tls::add_to_linker(linker.to_mut())?,
             "weft:awaited" => awaited::add(&mut linker.to_mut().instance(name)?)?,
             "weft:calls" if interface == "jobs" => jobs::add(&mut linker.to_mut().instance(name)?)?,
             "weft:keyvalue" => key_value::expiry::add(&mut linker.to_mut().instance(name)?)?,
             "weft:passwords" => passwords::add(&mut linker.to_mut().instance(name)?)?,
             "weft:sql-batch" => sql::batch::add(&mut linker.to_mut().instance(name)?, interface)?,
+            "weft:sql-errors" => sql::server_errors::add(&mut linker.to_mut().instance(name)?)?,
             "weft:sql-timeout" => sql::timeout::add(&mut linker.to_mut().instance(name)?)?,
             "wasmcloud:secrets" => secrets::add(&mut linker.to_mut().instance(name)?, interface, version)?,
             "wasmcloud:messaging" if version == "0.3.0" => {

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use weft_capabilities::sql::consistency::Consistency;
 use weft_capabilities::sql::last_row::LastRow;
+use weft_capabilities::sql::server_error::ServerError;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
 use weft_engine::memory::guests::image::WriteMeter;
@@ -131,6 +132,8 @@ pub struct Invocation {
     last_row: OnceLock<LastRow>,
     /// The deadline that its guest has set for the next SQL operation.
     pub(crate) next_sql_deadline: parking_lot::Mutex<Option<Instant>>,
+    /// The database's own errors for the last call of the guest that has failed, by the position of the statement in that call.
+    pub(crate) server_errors: parking_lot::Mutex<Vec<Option<Arc<ServerError>>>>,
     /// The invocation that runs the instance, if this request shares its instance with other requests.
     instance: OnceLock<Arc<Invocation>>,
     /// The calls of other actors that its guest awaits.
@@ -378,6 +381,7 @@ impl Invocation {
             guest_spans: OnceLock::new(),
             last_row: OnceLock::new(),
             next_sql_deadline: parking_lot::Mutex::new(None),
+            server_errors: parking_lot::Mutex::default(),
             instance: OnceLock::new(),
             awaited: OnceLock::new(),
             start_up: StartUp::default(),

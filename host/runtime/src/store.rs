@@ -12,6 +12,7 @@ use wasmtime_wasi::filesystem::Descriptor;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable, Network};
 use wasmtime_wasi::{WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+use wasmtime_wasi_tls::{WasiTlsCtx, WasiTlsCtxView, WasiTlsView};
 use weft_compose::Limits;
 use weft_engine::engine::{CORE_INSTANCES_MAX, TABLE_ELEMENTS_MAX};
 use weft_engine::memory::guests::Share;
@@ -57,6 +58,7 @@ pub struct InstanceState {
     clock: Option<MonotonicClock>,
     table: ResourceTable,
     http: WasiHttpCtx,
+    tls: Option<WasiTlsCtx>,
     /// Counts the bodies of objects that are being read or written.
     blob_bodies: Option<BlobBody>,
     /// Memory and tables of all instances in the store.
@@ -100,6 +102,7 @@ impl InstanceState {
             clock: None,
             table,
             http,
+            tls: None,
             blob_bodies: None,
             host_bytes: HostBytes::default(),
             spare_descriptors: Vec::new(),
@@ -359,6 +362,17 @@ impl WasiView for InstanceState {
         WasiCtxView {
             ctx: &mut wasi.context,
             table,
+        }
+    }
+}
+
+impl WasiTlsView for InstanceState {
+    fn tls(&mut self) -> WasiTlsCtxView<'_> {
+        WasiTlsCtxView {
+            ctx: self
+                .tls
+                .get_or_insert_with(|| crate::bindings::tls::context_for(self.hooks.call())),
+            table: &mut self.table,
         }
     }
 }

@@ -48,7 +48,7 @@ use self::apps::uploads::Uploads;
 use self::apps::{
     artifacts, changes, faults, invoke, links, placements, revisions, rollouts, schedules, views,
 };
-use self::data::{backups, jobs, messages, migrations, replicated, stores};
+use self::data::{backups, jobs, messages, migrations, objects, replicated, stores};
 use self::members::{archive, controller, controllers, hosts};
 use self::observe::{conditions, diagnostics, events, logs, profile, recordings, spy, stats, traces};
 use self::security::access::{Guard, authorize};
@@ -337,6 +337,8 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::RECORD_ACCESS, rights::record),
         route(ops::SAMPLE_PROFILE, profile::sample),
         route(ops::ACCESS_STORE, stores::operate),
+        route(ops::READ_OBJECT, objects::read),
+        route(ops::WRITE_OBJECT, objects::write),
         route(ops::MIGRATE_SCHEMA, changes::migrate_schema),
         route(ops::LIST_DEAD_MESSAGES, messages::list),
         route(ops::RETRY_MESSAGES, messages::retry),

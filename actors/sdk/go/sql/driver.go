@@ -50,14 +50,35 @@ func (c *connection) Begin() (driver.Tx, error) {
 
 // BeginTx makes the host roll the transaction back at the deadline of ctx.
 func (c *connection) BeginTx(ctx context.Context, options driver.TxOptions) (_ driver.Tx, err error) {
-	if options != (driver.TxOptions{}) {
-		return nil, errors.New("sql: a transaction has no options, because the provider sets the isolation level")
+	modes, err := modesOf(options)
+	if err != nil {
+		return nil, err
 	}
 	if err := limit(ctx); err != nil {
 		return nil, err
 	}
 	c.transaction, err = unwrap(database.Begin())
+	if err == nil && modes != "" {
+		if _, err = unwrap(c.transaction.Execute("SET TRANSACTION"+modes, nil)); err != nil {
+			_ = c.Rollback()
+		}
+	}
 	return c, orDeadline(ctx, err)
+}
+
+// modesOf returns the words that follow SET TRANSACTION.
+func modesOf(options driver.TxOptions) (modes string, err error) {
+	switch level := sql.IsolationLevel(options.Isolation); level {
+	case sql.LevelDefault:
+	case sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable:
+		modes = " ISOLATION LEVEL " + level.String()
+	default:
+		return "", errors.New("sql: the database has no isolation level " + level.String())
+	}
+	if options.ReadOnly {
+		modes += " READ ONLY"
+	}
+	return modes, nil
 }
 
 // limit passes the deadline of ctx to the host for the next operation, because no timer fires while a statement runs.

@@ -21,6 +21,7 @@
 //! # Ok::<(), weft_sdk::StoreError>(())
 //! ```
 
+mod array;
 mod json;
 mod params;
 mod rows;
@@ -28,11 +29,14 @@ mod timestamps;
 
 use serde::de::DeserializeOwned;
 
+pub use self::array::Array;
 pub use self::params::{Json, Params};
 use crate::host::weft::sql::database;
 pub use crate::host::weft::sql::types::Value;
 use crate::host::weft::sql::types::{self, ResultSet};
 use crate::host::weft::sql_batch::{batches, json_rows};
+pub use crate::host::weft::sql_errors::server_errors::ServerError;
+use crate::host::weft::sql_errors::server_errors::last_failure;
 use crate::{ErrorKind, StoreError, host};
 
 /// Runs a statement, and returns its rows.
@@ -65,6 +69,36 @@ pub fn execute(statement: &str, params: impl Params) -> Result<u64, StoreError> 
 pub fn begin() -> Result<Transaction, StoreError> {
     host::require()?;
     database::begin().map(Transaction).map_err(failed)
+}
+
+/// An isolation level. SQLite is always serializable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    /// Each statement sees what is committed when it starts.
+    ReadCommitted,
+    /// All statements see the same snapshot.
+    RepeatableRead,
+    /// Transactions behave as if they ran one after the other.
+    Serializable,
+}
+
+/// Like [`begin`], with another level than the provider's `isolation`.
+pub fn begin_with(isolation: Isolation) -> Result<Transaction, StoreError> {
+    let level = match isolation {
+        Isolation::ReadCommitted => "READ COMMITTED",
+        Isolation::RepeatableRead => "REPEATABLE READ",
+        Isolation::Serializable => "SERIALIZABLE",
+    };
+
+    let transaction = begin()?;
+    transaction.execute(&format!("SET TRANSACTION ISOLATION LEVEL {level}"), ())?;
+    Ok(transaction)
+}
+
+/// Returns the code and the details with which Postgres has rejected the last statement that failed. They can quote the values of
+/// rows. An actor that calls this function needs hosts of Weft 0.5.
+pub fn server_error() -> Option<ServerError> {
+    host::IS_PRESENT.then(|| last_failure(0)).flatten()
 }
 
 /// Statements that take effect together. Dropping the transaction rolls it back.
@@ -104,6 +138,24 @@ impl Transaction {
     /// Like [`execute`], within the transaction.
     pub fn execute(&self, statement: &str, params: impl Params) -> Result<u64, StoreError> {
         self.0.execute(statement, &params.into_values()?).map_err(failed)
+    }
+
+    /// Runs `work` after a savepoint. If `work` fails, only its own changes are undone, and the transaction can go on.
+    ///
+    /// The outer result is the failure of the savepoint itself, after which the transaction must not be committed.
+    pub fn savepoint<T, E>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, E>,
+    ) -> Result<Result<T, E>, StoreError> {
+        // A name refers to its newest savepoint, so nested calls can share it.
+        self.execute("SAVEPOINT weft", ())?;
+        let outcome = work(self);
+
+        if outcome.is_err() {
+            self.execute("ROLLBACK TO SAVEPOINT weft", ())?;
+        }
+        self.execute("RELEASE SAVEPOINT weft", ())?;
+        Ok(outcome)
     }
 
     /// Makes the changes durable and visible.

@@ -52,6 +52,7 @@ pub async fn sql(open: impl Fn() -> Arc<dyn Sql>, dialect: SqlDialect) {
     a_dropped_query_stops(&*open()).await;
     a_transaction_ends_at_its_deadline(&*open()).await;
     statements_can_not_begin_transactions_by_themselves(&*open()).await;
+    a_savepoint_undoes_only_later_statements(&*open()).await;
     batch::check(&*open()).await;
     refuses_all_but_closing_once_closed(&*open()).await;
 }
@@ -484,6 +485,30 @@ async fn statements_can_not_begin_transactions_by_themselves(database: &dyn Sql)
 
     let mut transaction = database.begin(None).await.unwrap();
     assert!(transaction.execute("COMMIT", Vec::new()).await.is_err());
+}
+
+async fn a_savepoint_undoes_only_later_statements(database: &dyn Sql) {
+    run(database, "CREATE TABLE t (i INTEGER PRIMARY KEY)").await;
+    let mut transaction = database.begin(None).await.unwrap();
+
+    for (statement, succeeds) in [
+        ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", true),
+        ("INSERT INTO t VALUES (1)", true),
+        ("SAVEPOINT \"a-1\"", true),
+        ("INSERT INTO t VALUES (2)", true),
+        ("INSERT INTO t VALUES (1)", false),
+        ("ROLLBACK TO SAVEPOINT unknown", false),
+        ("ROLLBACK TO SAVEPOINT \"a-1\"", true),
+        ("INSERT INTO t VALUES (4)", true),
+        ("RELEASE SAVEPOINT \"a-1\"", true),
+    ] {
+        let ran = transaction.execute(statement, Vec::new()).await;
+        assert_eq!(ran.is_ok(), succeeds, "{statement}: {ran:?}");
+    }
+    assert_eq!(number(database, "SELECT count(*) FROM t").await, 0);
+
+    transaction.commit().await.unwrap();
+    assert_eq!(number(database, "SELECT sum(i) FROM t").await, 5);
 }
 
 async fn refuses_all_but_closing_once_closed(database: &dyn Sql) {

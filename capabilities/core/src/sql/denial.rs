@@ -9,7 +9,7 @@ pub fn of_command(command: &str) -> SqlError {
         "ABORT" | "BEGIN" | "COMMIT" | "END" | "ROLLBACK" | "START" => {
             "use a transaction or a batch of `weft:sql`"
         }
-        "RELEASE" | "SAVEPOINT" => "use `ON CONFLICT`, or repeat the whole transaction",
+        "RELEASE" | "SAVEPOINT" => "use it in a transaction",
         "DISCARD" | "RESET" | "SET" => "use `SET LOCAL` in a transaction",
         "DEALLOCATE" | "EXECUTE" | "PREPARE" => {
             "send the statement with its parameters, which the host prepares"

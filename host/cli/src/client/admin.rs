@@ -407,6 +407,32 @@ impl AdminClient {
         })
     }
 
+    /// Sends a request, and passes each piece of the response's body to `write`.
+    pub(crate) fn download<R>(
+        &self,
+        request: &ApiRequest<R>,
+        mut write: impl FnMut(&[u8]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.exchange(request, async |response| {
+            let status = response.status();
+            if !status.is_success() {
+                return Err(refused(status, &read_body(response).await?));
+            }
+
+            let mut body = response.into_body();
+            while let Some(frame) = tokio::time::timeout(READ_TIMEOUT, body.frame())
+                .await
+                .map_err(|late| incomplete_response(axum::Error::new(late)))?
+            {
+                frame
+                    .map_err(incomplete_response)?
+                    .data_ref()
+                    .map_or(Ok(()), |piece| write(piece))?;
+            }
+            Ok(())
+        })
+    }
+
     /// Whether the resource that a `HEAD` names exists.
     pub(crate) fn has(&self, request: &ApiRequest<Empty>) -> Result<bool, Failure> {
         self.exchange(request, async |response| match response.status() {

@@ -3,6 +3,7 @@
 mod backend_health;
 mod backup_origins;
 pub(crate) mod backups;
+mod blob_files;
 mod blob_store;
 mod crash;
 mod expiry;
@@ -13,6 +14,7 @@ mod model;
 mod objects;
 mod postgres;
 mod provider_options;
+mod savepoints;
 mod servers;
 mod sql;
 mod sql_batch;

@@ -77,6 +77,7 @@ pub(crate) mod guests {
     pub(crate) const REPORTING: &str = "reporting";
     pub(crate) const RESILIENT: &str = "resilient";
     pub(crate) const RUST_SDK: &str = "rust-sdk";
+    pub(crate) const SAVEPOINTS: &str = "savepoints";
     pub(crate) const SCRIPTED: &str = "scripted";
     pub(crate) const STARTED: &str = "started";
     pub(crate) const SECRET: &str = "secret";

@@ -119,3 +119,18 @@ pub(super) fn resized_caches(manifest: &Manifest, desired: &Desired) -> Vec<Stri
         })
         .collect()
 }
+
+/// Warnings about Postgres providers that leave their isolation level to the default, which differs from that of Postgres.
+pub(super) fn default_isolation_levels(manifest: &Manifest) -> impl Iterator<Item = String> {
+    let providers = manifest.providers.iter();
+    let with_default = providers.filter(|(_, provider)| {
+        provider.backend.value == "postgres" && !provider.config.contains_key("isolation")
+    });
+
+    with_default.map(|(name, _)| {
+        format!(
+            "provider {name} has no `isolation`, so its transactions are serializable, and concurrent ones often fail as `busy`: \
+             set `isolation: read-committed`, which is the default of Postgres, or `serializable` to keep this level"
+        )
+    })
+}

@@ -137,6 +137,7 @@ impl Deployer {
         warnings.extend(manifest.route_warnings());
         warnings.extend(stores::backups_beside_their_data(manifest, homes, desired));
         warnings.extend(stores::resized_caches(manifest, desired));
+        warnings.extend(stores::default_isolation_levels(manifest));
         if let Some(mesh) = &self.mesh {
             warnings.extend(order::warnings(manifest));
             warnings.extend(

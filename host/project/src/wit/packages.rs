@@ -125,6 +125,13 @@ pub const PACKAGES: &[Package] = &[
         about: "batches of statements, through the link of weft:sql",
     },
     Package {
+        name: "weft:sql-errors",
+        version: "0.1.0",
+        interfaces: &["server-errors"],
+        files: files!("weft-sql-errors"),
+        about: "the codes and details of the errors of Postgres",
+    },
+    Package {
         name: "weft:sql-timeout",
         version: "0.1.0",
         interfaces: &["timeouts"],
@@ -193,6 +200,13 @@ pub const PACKAGES: &[Package] = &[
         ],
         files: files!("sockets"),
         about: "the TCP and UDP servers in its link's `allow`",
+    },
+    Package {
+        name: "wasi:tls",
+        version: "0.2.0-draft",
+        interfaces: &["types"],
+        files: files!("tls", "io"),
+        about: "TLS for the connections of wasi:sockets",
     },
     Package {
         name: "wasi:otel",

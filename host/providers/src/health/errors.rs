@@ -1,7 +1,7 @@
 //! Derives the health of a backend from its errors, and removes the details that guests must not see.
 
 use weft_capabilities::refusal::REFUSES_WRITES;
-use weft_capabilities::sql::state;
+use weft_capabilities::sql::server_error::ServerError;
 use weft_capabilities::{BlobError, KeyValueError, MessagingError, SqlError, error_chain};
 use weft_sqlite::DISK_FULL;
 
@@ -252,7 +252,7 @@ impl BackendError for SqlError {
     }
 
     fn is_conflict(&self) -> bool {
-        matches!(self, Self::Busy) && state::is_conflict()
+        matches!(self, Self::Busy) && ServerError::is_conflict_noted()
     }
 
     fn refuses_writes(&self) -> bool {

@@ -65,8 +65,11 @@ pub(super) fn describe_sql_write(statement: &str) -> Option<String> {
         .take_while(char::is_ascii_alphabetic);
     let verb = String::from_iter(letters.take(VERB_LEN_MAX)).to_ascii_uppercase();
 
-    // The host allows only the pragmas that describe a schema, and a setting ends with its transaction.
-    let is_read = matches!(verb.as_str(), "PRAGMA" | "SHOW" | "SET") || weft_postgres::only_reads(statement);
+    // The host allows only the pragmas that describe a schema. Settings and savepoints end with their transaction.
+    let is_read = matches!(
+        verb.as_str(),
+        "PRAGMA" | "SHOW" | "SET" | "SAVEPOINT" | "RELEASE" | "ROLLBACK"
+    ) || weft_postgres::only_reads(statement);
     (!is_read).then(|| format!("the SQL statement {verb}").trim_end().to_owned())
 }
 
@@ -240,7 +243,7 @@ impl<'a> Running<'a> {
             is_invalid: false,
             outcomes: None,
         };
-        let (mut noted, mut server, mut sql_state) = (None, None, None);
+        let (mut noted, mut server, mut server_error) = (None, None, None);
         let result = std::future::poll_fn(|cx| {
             let _entered = self.span.enter();
             let (polled, note) =
@@ -250,7 +253,7 @@ impl<'a> Running<'a> {
             }
             measured.is_far |= note.is_far;
             server = note.server.or(server);
-            sql_state = note.sql_state.or(sql_state);
+            server_error = note.server_error.or(server_error.take());
             noted = note.error.or(noted.take());
             polled
         })
@@ -260,14 +263,18 @@ impl<'a> Running<'a> {
         {
             *provider = Arc::new(peer_answering(provider, server));
         }
+        let sql_state = server_error.as_ref().map(|error| error.code.as_str());
         // The class 22 is about the data of a statement that the database has understood.
         measured.is_invalid = result.is_err()
             && matches!(noted, Some(Noted::OfDatabase { is_invalid: true, .. }))
-            && !sql_state.is_some_and(|code| code.starts_with(b"22"));
+            && !sql_state.is_some_and(|code| code.starts_with("22"));
         measured.outcomes = Some(match &result {
             Ok(_) => (Outcome::Ok, OperationOutcome::Ok),
             Err(error) => self.judge(error, noted, sql_state),
         });
+        if result.is_err() {
+            *self.call.server_errors.lock() = vec![server_error];
+        }
         result
     }
 
@@ -277,11 +284,11 @@ impl<'a> Running<'a> {
         &self,
         error: &dyn Display,
         noted: Option<Noted>,
-        sql_state: Option<[u8; 5]>,
+        sql_state: Option<&str>,
     ) -> (Outcome, OperationOutcome) {
         if let Some(code) = sql_state {
-            let code = Value::from(&*String::from_utf8_lossy(&code));
-            self.span.set_attributes([("db.response.status_code", code)]);
+            self.span
+                .set_attributes([("db.response.status_code", Value::from(code))]);
         }
         let summary = self
             .statement

@@ -5,6 +5,7 @@
 
 pub(super) mod batch;
 mod json;
+pub(super) mod server_errors;
 pub(super) mod timeout;
 
 use std::sync::Arc;

@@ -4,5 +4,6 @@ pub(super) mod backups;
 pub(super) mod jobs;
 pub(super) mod messages;
 pub(super) mod migrations;
+pub(super) mod objects;
 pub(super) mod replicated;
 pub(super) mod stores;

@@ -10,7 +10,7 @@ use crate::StoreError;
 /// The parameters of a statement: `()`, a tuple of up to 16 values, or an array, a slice or a `Vec` of values of one type.
 ///
 /// A value is anything that serde writes as a boolean, a number, a string or bytes, or an `Option` of such a value. That
-/// includes an enum without fields, a UUID and the times of chrono and jiff. Wrap other values in [`Json`].
+/// includes an enum without fields, a UUID and the times of chrono and jiff. Wrap other values in [`Json`] or [`Array`](super::Array).
 pub trait Params {
     /// Converts the parameters. Fails if SQL has no type for one of them.
     fn into_values(self) -> Result<Vec<Value>, StoreError>;
@@ -94,11 +94,11 @@ macro_rules! tuples {
 tuples!(A a, B b, C c, D d, E e, F f, G g, H h, I i, J j, K k, L l, M m, N n, O o, P p);
 
 /// Serializes one parameter.
-struct Param;
+pub(super) struct Param;
 
 fn compound<T>() -> Result<T, Error> {
     Err(Error::custom(
-        "SQL has no type for a list, a map or a struct: wrap the value in `sql::Json`",
+        "SQL has no type for a list, a map or a struct: wrap the value in `sql::Json` or `sql::Array`",
     ))
 }
 
@@ -225,7 +225,7 @@ impl Serializer for Param {
 }
 
 /// Collects a blob, because serde writes a `Vec<u8>` or an array of bytes like any other list.
-struct Bytes(Vec<u8>);
+pub(super) struct Bytes(Vec<u8>);
 
 impl SerializeSeq for Bytes {
     type Ok = Value;

@@ -5,12 +5,12 @@ use std::marker::PhantomData;
 
 use serde::de::value::{Error, SeqDeserializer, StrDeserializer};
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer as _, MapAccess, SeqAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor,
 };
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
 use super::params::JSON_NAME;
-use super::{Json, ResultSet, Value, timestamps};
+use super::{Json, ResultSet, Value, array, timestamps};
 use crate::StoreError;
 
 pub(super) fn convert<T: DeserializeOwned>(
@@ -125,6 +125,14 @@ impl<'de> SeqAccess<'de> for Row<'_> {
 /// One value of a row.
 struct Field(Value);
 
+impl IntoDeserializer<'_, Error> for Field {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
 /// Defines the methods for numbers. Postgres returns a `numeric`, such as a sum, as text.
 macro_rules! numbers {
     ($visit:ident as $kind:ty: $($method:ident)*) => {$(
@@ -153,10 +161,11 @@ impl<'de> Deserializer<'de> for Field {
         }
     }
 
-    /// SQLite stores a boolean as 0 or 1.
+    /// SQLite stores a boolean as 0 or 1, and an array of Postgres has `t` or `f`.
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
             Value::Integer(number @ 0..=1) => visitor.visit_bool(number == 1),
+            Value::Text(text) if text == "t" || text == "f" => visitor.visit_bool(text == "t"),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -204,6 +213,9 @@ impl<'de> Deserializer<'de> for Field {
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
             Value::Blob(bytes) => SeqDeserializer::new(bytes.into_iter()).deserialize_any(visitor),
+            Value::Text(ref text) if let Some(elements) = array::elements(text) => {
+                SeqDeserializer::new(elements.into_iter().map(Field)).deserialize_any(visitor)
+            }
             _ => self.deserialize_any(visitor),
         }
     }
@@ -319,6 +331,15 @@ mod tests {
         assert_eq!(row(&pair), Ok(serde_json::json!({ "a": 1, "b": "x" })));
         assert_eq!(row(&pair[..1]), Ok(Some(1)));
         assert_eq!(row(&[("max", Value::Null)]), Ok(None::<u8>));
+    }
+
+    #[test]
+    fn an_array_is_a_vec() {
+        assert_eq!(
+            row(&[("a", text("{{1,NULL},{3,4}}"))]),
+            Ok(vec![[Some(1), None], [Some(3), Some(4)]])
+        );
+        assert_eq!(row(&[("a", text("{t,f}"))]), Ok(vec![true, false]));
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! `weft kv`, `weft sql` and `weft blob`: read and change the stores of an app.
 
+mod objects;
+mod r2;
+
 use std::io::{IsTerminal as _, Read as _};
 
 use base64::Engine as _;
@@ -33,8 +36,11 @@ pub(crate) enum Command {
         /// A single SQL statement.
         statement: String,
     },
-    /// List the objects in an app's blob store.
-    #[command(subcommand, after_help = "Example:\n  weft blob ls shop --container pictures")]
+    /// List, upload and download the objects in an app's blob store.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  weft blob ls shop --container pictures\n  weft blob put shop ./pictures --container pictures\n  weft blob get shop rug.jpg --container pictures"
+    )]
     Blob(Blob),
 }
 
@@ -62,6 +68,14 @@ pub(crate) enum Blob {
     /// List the objects.
     #[command(alias = "list")]
     Ls(Listing),
+    /// Upload a file, or all files in a folder.
+    ///
+    /// An object with the same name is replaced. A file is limited to 1 GiB.
+    Put(objects::Put),
+    /// Download an object, or all objects in a folder.
+    ///
+    /// A file with the same name is replaced.
+    Get(objects::Get),
 }
 
 #[derive(Debug, clap::Args)]
@@ -129,6 +143,8 @@ pub(crate) fn run(command: Command, output: Output) -> Result<(), Failure> {
                 output,
             );
         }
+        Command::Blob(Blob::Put(put)) => return put.run(output),
+        Command::Blob(Blob::Get(get)) => return get.run(output),
         Command::Sql { store, statement } => {
             return print_rows(store.operate(None, Operation::Sql { statement })?, output);
         }

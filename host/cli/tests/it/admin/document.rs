@@ -108,6 +108,8 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "POST /v1/rehearse",
             "GET /v1/profile",
             "POST /v1/stores",
+            "GET /v1/stores/object",
+            "PUT /v1/stores/object",
             "GET /v1/messages/dead",
             "POST /v1/messages/retry",
             "GET /v1/jobs",

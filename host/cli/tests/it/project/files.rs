@@ -84,10 +84,10 @@ fn bash_completes_names_with_a_colon() {
         $(complete -p weft | grep -o '_weft[a-z_]*') weft "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#,
     );
     for (words, expected) in [
-        ("wit add weft : s", "sql sql-batch sql-timeout"),
+        ("wit add weft : s", "sql sql-batch sql-errors sql-timeout"),
         (
             "wit add weft :",
-            "sql calls keyvalue sql-batch sql-timeout passwords awaited",
+            "sql calls keyvalue sql-batch sql-errors sql-timeout passwords awaited",
         ),
         ("wit li", "list"),
     ] {

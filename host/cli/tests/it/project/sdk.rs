@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weft_servers::Postgres;
+use weft_servers::{Certificate, Postgres, Redis};
 
 use super::Folder;
 use crate::support::{assert_has, full, get, request, send};
@@ -55,6 +55,30 @@ fn servers_answer_as_on_node() {
         postgres.url()
     ));
     assert_has(&output, "better-auth signs users up");
+}
+
+#[test]
+#[ignore = "takes minutes: `cargo xtask soak --only sdk` runs it"]
+fn services_with_orms_answer_as_on_node_and_cpython() {
+    let (project, postgres, redis) = (Folder::empty(), Postgres::start(), Redis::start());
+    let keys = tempfile::tempdir().unwrap();
+    let tls = Certificate::make(keys.path());
+    project.write(".env", &format!("POSTGRES='{}'", postgres.url()));
+    project.run(&format!(
+        "cp -r '{ROOT}/actors/sdk/services/.' .; python3 -m venv .original; \
+         .original/bin/pip install --quiet --requirement requirements.txt; weft build"
+    ));
+
+    let output = project.run(&format!(
+        "export POSTGRES='{}' REDIS_PORT={} SSL_CERT_FILE={:?} TLS_CERT={:?} TLS_KEY={:?}; \
+         weft test --keep postgres -- node --test-reporter=spec compare.mjs",
+        postgres.url(),
+        redis.port(),
+        tls.authority,
+        tls.certificate,
+        tls.key
+    ));
+    assert_has(&output, "no component contains the address");
 }
 
 #[test]

@@ -8,6 +8,9 @@ use wasmtime::component::{ComponentType, Lift};
 
 use crate::bindings::function::HeapLen;
 
+pub(super) const BCRYPT_PASSWORD_LEN_MAX: usize = 72;
+const BCRYPT_HASH_LEN: usize = 23;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ComponentType, Lift)]
 #[component(variant)]
 pub(super) enum Algorithm {
@@ -109,16 +112,8 @@ impl Algorithm {
     pub(super) fn derive(self, password: &[u8], salt: &[u8], len: usize) -> Result<Vec<u8>, String> {
         let mut key = vec![0; len];
         match self {
-            Self::Argon2id(cost) => argon2::Argon2::new(
-                argon2::Algorithm::Argon2id,
-                argon2::Version::V0x13,
-                cost.params()?,
-            )
-            .hash_password_into(password, salt, &mut key)
-            .map_err(|error| format!("Argon2id rejects its input: {error}"))?,
-            Self::Bcrypt(_) => {
-                return Err("bcrypt cannot derive keys: use Argon2id, PBKDF2 or scrypt".to_owned());
-            }
+            Self::Argon2id(cost) => return cost.derive(argon2::Algorithm::Argon2id, password, salt, len),
+            Self::Bcrypt(cost) => return raw_bcrypt(cost, password, salt, len),
             Self::Pbkdf2(cost) => {
                 pbkdf2::derive(cost.digest.traits().0, cost.rounds()?, salt, password, &mut key)
             }
@@ -129,7 +124,35 @@ impl Algorithm {
     }
 }
 
+/// Returns the bytes that a bcrypt hash encodes, for libraries whose callers choose the salt.
+fn raw_bcrypt(cost: u32, password: &[u8], salt: &[u8], len: usize) -> Result<Vec<u8>, String> {
+    let fits = len == BCRYPT_HASH_LEN && password.len() <= BCRYPT_PASSWORD_LEN_MAX;
+    let Some(salt) = salt.try_into().ok().filter(|_| fits) else {
+        return Err(format!(
+            "bcrypt cannot derive keys, except for {BCRYPT_HASH_LEN} bytes from a salt of 16 bytes and a password of at most \
+             {BCRYPT_PASSWORD_LEN_MAX} bytes: use Argon2id, PBKDF2 or scrypt"
+        ));
+    };
+
+    let terminated = Vec::from_iter(password.iter().copied().chain([0]).take(BCRYPT_PASSWORD_LEN_MAX));
+    Ok(bcrypt::bcrypt(cost, salt, &terminated)[..len].to_vec())
+}
+
 impl Argon2 {
+    pub(super) fn derive(
+        self,
+        variant: argon2::Algorithm,
+        password: &[u8],
+        salt: &[u8],
+        len: usize,
+    ) -> Result<Vec<u8>, String> {
+        let mut key = vec![0; len];
+        argon2::Argon2::new(variant, argon2::Version::V0x13, self.params()?)
+            .hash_password_into(password, salt, &mut key)
+            .map_err(|error| format!("Argon2id rejects its input: {error}"))?;
+        Ok(key)
+    }
+
     fn params(self) -> Result<argon2::Params, String> {
         // The library multiplies the number of lanes before it checks that number.
         let lanes = self.lanes.min(argon2::Params::MAX_P_COST + 1);
@@ -189,6 +212,26 @@ mod tests {
             hex(&scrypt.derive(b"", b"", 16).unwrap()),
             "77d6576238657b203b19ca42c18a0497"
         );
+    }
+
+    #[test]
+    fn bcrypt_with_a_given_salt_equals_the_hash_in_its_usual_format() {
+        use base64::Engine as _;
+        use base64::engine::{GeneralPurpose, general_purpose::NO_PAD};
+
+        let encoding = GeneralPurpose::new(&base64::alphabet::BCRYPT, NO_PAD);
+        for password in [&b""[..], b"secret", &[b'a'; 72]] {
+            let raw = Algorithm::Bcrypt(4).derive(password, &[7; 16], 23).unwrap();
+            let usual = bcrypt::hash_with_salt(password, 4, [7; 16]).unwrap().to_string();
+            assert_eq!(encoding.encode(raw), usual[29..]);
+        }
+        for (password_len, salt_len, len) in [(73, 16, 23), (1, 15, 23), (1, 16, 32)] {
+            assert!(
+                Algorithm::Bcrypt(4)
+                    .derive(&vec![1; password_len], &vec![7; salt_len], len)
+                    .is_err()
+            );
+        }
     }
 
     proptest! {

@@ -4,12 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use subtle::ConstantTimeEq as _;
 
-use super::algorithm::{Algorithm, Argon2, Cost, Digest, Pbkdf2, Scrypt};
+use super::algorithm::{Algorithm, Argon2, BCRYPT_PASSWORD_LEN_MAX, Cost, Digest, Pbkdf2, Scrypt};
 
 pub(super) const HASH_LEN: usize = 32;
 /// A shorter hash would match wrong passwords too often.
 const HASH_LENS: std::ops::RangeInclusive<usize> = 16..=128;
-const BCRYPT_PASSWORD_LEN_MAX: usize = 72;
 const PBKDF2_NAMES: [(&str, Digest); 4] = [
     ("pbkdf2", Digest::Sha1),
     ("pbkdf2-sha256", Digest::Sha256),
@@ -54,6 +53,8 @@ pub(super) enum StoredHash {
     },
     Phc {
         algorithm: Algorithm,
+        /// Argon2i or Argon2d, which were the defaults of older libraries. They have the costs of Argon2id.
+        older_variant: Option<argon2::Algorithm>,
         salt: Vec<u8>,
         hash: Vec<u8>,
     },
@@ -65,8 +66,17 @@ impl StoredHash {
             ["", "2a" | "2b" | "2y", cost, rest] if rest.len() == 53 && rest.is_ascii() => {
                 cost.parse().ok().map(|cost| Self::Bcrypt { cost, text })
             }
-            ["", name @ "argon2id", "v=19", costs, salt, hash] => Self::phc(name, costs, salt, hash),
-            ["", name, costs, salt, hash] if name != "argon2id" => Self::phc(name, costs, salt, hash),
+            [
+                "",
+                name @ ("argon2id" | "argon2i" | "argon2d"),
+                "v=19",
+                costs,
+                salt,
+                hash,
+            ] => Self::phc(name, costs, salt, hash),
+            ["", name, costs, salt, hash] if !name.starts_with("argon2") => {
+                Self::phc(name, costs, salt, hash)
+            }
             _ => None,
         };
         parsed.ok_or_else(|| {
@@ -82,7 +92,7 @@ impl StoredHash {
                 .find_map(|cost| cost.strip_prefix(key)?.strip_prefix('=')?.parse::<u32>().ok())
         };
         let algorithm = match name {
-            "argon2id" => Algorithm::Argon2id(Argon2 {
+            "argon2id" | "argon2i" | "argon2d" => Algorithm::Argon2id(Argon2 {
                 memory_kib: cost("m")?,
                 iterations: cost("t")?,
                 lanes: cost("p")?,
@@ -107,6 +117,10 @@ impl StoredHash {
         let hash = decode(hash).filter(|hash| HASH_LENS.contains(&hash.len()))?;
         Some(Self::Phc {
             algorithm,
+            older_variant: name
+                .parse()
+                .ok()
+                .filter(|variant| *variant != argon2::Algorithm::Argon2id),
             salt: decode(salt)?,
             hash,
         })
@@ -126,9 +140,19 @@ impl StoredHash {
                 bcrypt::verify(password, text).map_err(|_| "the stored bcrypt hash is damaged".to_owned())
             }
             Self::Phc {
+                algorithm: Algorithm::Argon2id(cost),
+                older_variant: Some(variant),
+                salt,
+                hash,
+            } => Ok(cost
+                .derive(*variant, password, salt, hash.len())?
+                .ct_eq(hash)
+                .into()),
+            Self::Phc {
                 algorithm,
                 salt,
                 hash,
+                ..
             } => Ok(algorithm.derive(password, salt, hash.len())?.ct_eq(hash).into()),
         }
     }

@@ -162,9 +162,14 @@ fn overlap(
     Box::new(async move {
         let call = &*call;
         let running = queries.into_iter().map(|(text, params, as_objects)| async move {
-            let rows = rows_of(call, database(call, DATABASE), &text, params).await?;
-            Ok(Outcomes::of(&[Output::Rows(rows)], as_objects))
+            match rows_of(call, database(call, DATABASE), &text, params).await {
+                Ok(rows) => (Ok(Outcomes::of(&[Output::Rows(rows)], as_objects)), None),
+                Err(error) => (Err(error.into()), call.server_errors.lock().pop().flatten()),
+            }
         });
-        Ok((join_all(running).await,))
+
+        let (outcomes, server_errors) = join_all(running).await.into_iter().unzip();
+        *call.server_errors.lock() = server_errors;
+        Ok((outcomes,))
     })
 }

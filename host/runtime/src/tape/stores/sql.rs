@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use weft_capabilities::sql::ConstraintKind;
 use weft_capabilities::sql::batch::{BatchError, BatchResult, Statement};
 use weft_capabilities::sql::execution::{self, Output};
+use weft_capabilities::sql::server_error::ServerError;
 use weft_capabilities::{Executed, Rows, Sql, SqlError, SqlTransaction, SqlValue};
 
 use super::{Taped, through};
@@ -16,6 +17,16 @@ use crate::tape::{Effect, Exchange};
 
 structs!(Rows { columns, types, rows } Executed { rows_affected });
 structs!(Statement { text, params, effect } BatchError { statement, error });
+structs!(ServerError {
+    code,
+    message,
+    detail,
+    hint,
+    schema,
+    table,
+    column,
+    constraint
+});
 enums! {
     execution::Effect { Rows, Changes };
     Output { Rows(rows), Executed(executed) };

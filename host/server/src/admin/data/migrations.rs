@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use weft_api::{BeginMoves, CancelMove, CancelledMove, MoveToHost, Moves};
 use weft_capabilities::error_chain;
 use weft_compose::HostName;
-use weft_compose::manifest::parse;
+use weft_compose::manifest::{Manifest, parse};
 use weft_control_plane::deploy::DeployOptions;
 use weft_lattice::control::CommitError;
 use weft_operations::moves::{BeginError, MoveOptions};
@@ -59,12 +59,13 @@ pub(crate) async fn begin(
         force: request.force,
         leave_behind: request.leave_behind,
     };
+    let notes = weaker_isolation_levels(&admin, &manifest);
     let begun = admin
         .services
         .mover
         .begin(&manifest, deploy.transpose()?, options, &by)
         .await;
-    let begun = begun.map_err(|error| match error {
+    let mut begun = begun.map_err(|error| match error {
         BeginError::Deploy(error) => Problem::of_change(&error, &request.manifest),
         error => problem(&error),
     })?;
@@ -76,7 +77,26 @@ pub(crate) async fn begin(
             "data move started"
         );
     }
+    begun.notes.extend(notes);
     Ok(Json(begun))
+}
+
+/// Notes about the providers that leave SQLite for an isolation level which is weaker than SQLite's.
+fn weaker_isolation_levels(admin: &Admin, manifest: &Manifest) -> Vec<String> {
+    let desired = admin.services.deployer.progress().desired;
+    let notes = manifest.providers.iter().filter_map(|(name, provider)| {
+        let (level, deployed) = (provider.config.get("isolation")?, desired.providers.get(&provider.name.value)?);
+        let is_weaker = deployed.backend == "sqlite" && provider.backend.value == "postgres" && level != "serializable";
+
+        is_weaker.then(|| {
+            format!(
+                "provider {name} leaves SQLite, which ran one transaction at a time. With `isolation: {level}`, a transaction that \
+                 reads rows and then writes can miss a concurrent change: lock those rows with `SELECT ... FOR UPDATE`, or run \
+                 that transaction as serializable"
+            )
+        })
+    });
+    notes.collect()
 }
 
 /// Moves the data of a provider to another host.

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::Value;
 use weft_api::{DataAccess, DataKind, StoreOperation as Operation, StoreRequest, StoreResult};
-use weft_capabilities::blob_store::{CHUNK_LEN_MAX, Listing};
+use weft_capabilities::blob_store::Listing;
 use weft_capabilities::key_value::PAGE_LEN_MAX;
 use weft_capabilities::sql::lexer::first_word;
 use weft_capabilities::sql::tables::Dialect;
@@ -30,20 +30,33 @@ use crate::admin::transport::names;
 use crate::admin::transport::problem::{JsonBody, Problem};
 
 /// This equals the time limit for an actor's SQL statement.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of candidates that an error lists.
 const LISTED_MAX: usize = 20;
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub(super) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// How the links of an app reach a provider: the bucket that each names, and whether it is shared.
 type Links<'a> = Vec<(Option<&'a str>, bool)>;
 
 /// The part of a provider that a request is about.
-struct Place<'a> {
-    /// The namespace and app, or `None` for data that apps share.
-    scope: Option<(&'a str, &'a str)>,
-    bucket: Option<&'a str>,
+pub(super) struct Place {
+    pub(super) provider: ProviderName,
+    pub(super) backend: Backend,
+    /// The app that owns the data, or `None` for data that apps share.
+    owner: Option<AppName>,
+    bucket: Option<String>,
+}
+
+/// What a request wants to do, and with which store.
+pub(super) struct Wanted<'a> {
+    pub(super) app: &'a str,
+    pub(super) provider: Option<&'a str>,
+    pub(super) bucket: Option<&'a str>,
+    pub(super) capability: Capability,
+    pub(super) is_allowed: bool,
+    /// The description for the event. Readers can see events, so it contains neither keys nor values.
+    pub(super) act: &'a str,
 }
 
 pub(crate) async fn operate(
@@ -53,7 +66,6 @@ pub(crate) async fn operate(
     rights: Rights,
     JsonBody(request): JsonBody<StoreRequest>,
 ) -> Result<Json<StoreResult>, Problem> {
-    // Readers can see events, so these descriptions contain neither keys nor values.
     let (capability, is_allowed, act) = match &request.operation {
         Operation::Get { .. } => (Capability::KeyValue, rights.reads_stores, "read a key".to_owned()),
         Operation::ListKeys { .. } => (
@@ -86,17 +98,38 @@ pub(crate) async fn operate(
             "wrote an object".to_owned(),
         ),
     };
-    if !is_allowed {
+    let wanted = Wanted {
+        app: &request.app,
+        provider: request.provider.as_deref(),
+        bucket: request.bucket.as_deref(),
+        capability,
+        is_allowed,
+        act: &act,
+    };
+
+    let place = find_place(&admin, &scope, &sender, wanted).await?;
+    place.in_time(place.operate(request.operation)).await.map(Json)
+}
+
+/// Finds the store of a request, and records the access as an event.
+pub(super) async fn find_place(
+    admin: &Admin,
+    scope: &Scope,
+    sender: &Sender,
+    request: Wanted<'_>,
+) -> Result<Place, Problem> {
+    let Wanted { capability, act, .. } = request;
+    if !request.is_allowed {
         return Err(denied(
             "access to stores requires the permissions of a host, or a token from \
             `weft token create --stores`; writes and SQL also require the role `deployer`"
                 .to_owned(),
         ));
     }
-    let progress = admin.progress(&scope);
-    let app = scope.complete("app", &request.app, progress.desired.apps.keys())?;
+    let progress = admin.progress(scope);
+    let app = scope.complete("app", request.app, progress.desired.apps.keys())?;
     let used = providers_of(&progress.desired, &app, capability);
-    let provider = match &request.provider {
+    let provider = match request.provider {
         Some(name) => names::complete("provider", name, used.keys())?,
         None => only("provider", used.keys().cloned().collect())
             .map_err(refused)?
@@ -119,20 +152,28 @@ pub(crate) async fn operate(
             app: app.clone(),
             message: format!("{act} in {provider}"),
         };
-        rights::report(&admin, &sender, &access).await?;
+        rights::report(admin, sender, &access).await?;
     }
-    let place = Place::of(
-        &app,
-        used.get(&provider).map_or(&[], Vec::as_slice),
-        request.bucket.as_deref(),
-    );
-    let done = tokio::time::timeout(TIMEOUT, place.operate(&backend, request.operation)).await;
-    let done = done.unwrap_or_else(|late| Err(late.into()));
-    done.map(Json)
-        .map_err(|error| refused(format!("{provider}: {}", error_chain(&*error))))
+
+    let links = used.get(&provider).map_or(&[][..], Vec::as_slice);
+    let first = links.first().and_then(|(bucket, _)| *bucket);
+    let bucket = request
+        .bucket
+        .or(first.filter(|_| links.iter().all(|(bucket, _)| *bucket == first)));
+    let link = |bucket| links.iter().find(|(linked, _)| *linked == bucket);
+    let is_shared = link(bucket)
+        .or_else(|| link(None))
+        .is_some_and(|(_, shared)| *shared);
+
+    Ok(Place {
+        provider,
+        backend,
+        owner: (!is_shared).then_some(app),
+        bucket: bucket.map(str::to_owned),
+    })
 }
 
-fn refused(detail: String) -> Problem {
+pub(super) fn refused(detail: String) -> Problem {
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "store", detail)
 }
 
@@ -179,23 +220,21 @@ fn only<N: ToString>(kind: &str, mut names: Vec<N>) -> Result<Option<N>, String>
     ))
 }
 
-impl<'a> Place<'a> {
-    fn of(app: &'a AppName, links: &[(Option<&'a str>, bool)], named: Option<&'a str>) -> Self {
-        let first = links.first().and_then(|(bucket, _)| *bucket);
-        let bucket = named.or(first.filter(|_| links.iter().all(|(bucket, _)| *bucket == first)));
-        let link = |bucket| links.iter().find(|(linked, _)| *linked == bucket);
-        let is_shared = link(bucket)
-            .or_else(|| link(None))
-            .is_some_and(|(_, shared)| *shared);
-        Self {
-            scope: (!is_shared).then(|| (app.namespace(), app.app())),
-            bucket,
-        }
+impl Place {
+    /// Awaits one step of a request, and names the provider in its error.
+    pub(super) async fn in_time<T>(&self, step: impl Future<Output = Outcome<T>>) -> Result<T, Problem> {
+        let done = tokio::time::timeout(TIMEOUT, step).await;
+        let done = done.unwrap_or_else(|late| Err(late.into()));
+        done.map_err(|error| refused(format!("{}: {}", self.provider, error_chain(&*error))))
     }
 
-    async fn operate(&self, backend: &Backend, operation: Operation) -> Outcome<StoreResult> {
+    fn scope(&self) -> Option<(&str, &str)> {
+        self.owner.as_ref().map(|app| (app.namespace(), app.app()))
+    }
+
+    async fn operate(&self, operation: Operation) -> Outcome<StoreResult> {
         let mut result = StoreResult::default();
-        match (backend, operation) {
+        match (&self.backend, operation) {
             (Backend::KeyValue(store), Operation::Get { key }) => {
                 let value = store.get(&self.bucket(&**store).await?, &key).await?;
                 result.value = value.map(|value| STANDARD.encode(value));
@@ -243,19 +282,9 @@ impl<'a> Place<'a> {
                 (result.names, result.cursor) = (page.names, page.cursor);
             }
             (Backend::BlobStore(store), Operation::PutObject { name, value }) => {
-                let (container, content) = (
-                    self.container(&**store).await?,
-                    Bytes::from(STANDARD.decode(value)?),
-                );
-                match store.create_container(&container).await {
-                    Err(BlobError::ContainerExists) => {}
-                    created => created?,
-                }
-                let mut writer = store.write(None).await?;
-                for chunk in content.chunks(CHUNK_LEN_MAX) {
-                    writer.write(content.slice_ref(chunk)).await?;
-                }
-                writer.commit(&container.object(&name)?).await?;
+                let content = futures::stream::iter([Ok(Bytes::from(STANDARD.decode(value)?))]);
+                super::objects::store(&**store, &self.container(&**store).await?.object(&name)?, content)
+                    .await?;
             }
             _ => return Err(
                 "the provider does not currently offer the capability that this operation needs: see `weft \
@@ -267,11 +296,11 @@ impl<'a> Place<'a> {
     }
 
     async fn bucket(&self, store: &dyn KeyValue) -> Outcome<Bucket> {
-        let name = match self.bucket {
-            Some(name) => Some(name.to_owned()),
+        let name = match &self.bucket {
+            Some(name) => Some(name.clone()),
             None => {
                 let all = store
-                    .buckets(self.scope)
+                    .buckets(self.scope())
                     .await
                     .map_err(|error| format!("{error}: choose a bucket with --bucket"))?;
                 only(
@@ -281,18 +310,18 @@ impl<'a> Place<'a> {
             }
         };
         let name = name.as_deref().unwrap_or("default");
-        Ok(self.scope.map_or_else(
+        Ok(self.scope().map_or_else(
             || Bucket::shared(name),
             |(namespace, app)| Bucket::scoped(namespace, app, name),
         ))
     }
 
-    async fn container(&self, store: &dyn BlobStore) -> Outcome<Container> {
-        let name = match self.bucket {
-            Some(name) => Some(name.to_owned()),
+    pub(super) async fn container(&self, store: &dyn BlobStore) -> Outcome<Container> {
+        let name = match &self.bucket {
+            Some(name) => Some(name.clone()),
             None => {
                 let all = store
-                    .containers(self.scope)
+                    .containers(self.scope())
                     .await
                     .map_err(|error| format!("{error}: choose a container with --container"))?;
                 only(
@@ -302,7 +331,7 @@ impl<'a> Place<'a> {
             }
         };
         let name = name.as_deref().unwrap_or("default");
-        Ok(self.scope.map_or_else(
+        Ok(self.scope().map_or_else(
             || Container::shared(name),
             |(namespace, app)| Container::scoped(namespace, app, name),
         )?)

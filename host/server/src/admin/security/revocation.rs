@@ -23,13 +23,14 @@ const TOKEN: &str = "weft-token";
 /// How often the token of a streamed response is looked up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The routes that exist to return an app's payloads or stored data.
-fn data_routes() -> [&'static str; 6] {
+fn data_routes() -> [&'static str; 7] {
     [
         ops::CALL.path,
         ops::GET_RECORDING.path,
         ops::GET_RECORDED_ARTIFACT.path,
         ops::SPY.path,
         ops::ACCESS_STORE.path,
+        ops::READ_OBJECT.path,
         ops::READ_TRANSFER.path,
     ]
 }
