@@ -15,7 +15,7 @@ import { BuildError } from "./tools/project.js";
 /** @param {import("./tools/options.js").Target} target */
 async function build(target) {
   const { actor, conditions, isPortable } = target;
-  installPackages();
+  installPackages(target);
   // These modules need the packages that were just installed.
   const { bundle } = await import("./tools/bundle.js");
   const { engineFor } = await import("./tools/engine.js");

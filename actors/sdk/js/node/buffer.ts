@@ -64,4 +64,7 @@ export const bufferOf = (bytes: ArrayBufferView): Buffer =>
 const constants = { MAX_LENGTH: 2 ** 31 - 1, MAX_STRING_LENGTH: 2 ** 30 - 2 };
 
 export { Buffer };
-export default { Buffer, Blob, File, atob, btoa, constants, isUtf8, kMaxLength: constants.MAX_LENGTH };
+/** Older packages extend the prototype of this class while they load. */
+const SlowBuffer = Buffer;
+
+export default { Buffer, SlowBuffer, Blob, File, atob, btoa, constants, isUtf8, kMaxLength: constants.MAX_LENGTH };

@@ -135,7 +135,18 @@ export function scryptSync(password: Input, salt: Input, len: number, options: S
 export const pbkdf2 = withCallback(pbkdf2Sync);
 export const scrypt = withCallback(scryptSync);
 
+/** Packages for tokens read these numbers while they load, also if they only use HMAC. */
+export const constants = {
+  RSA_PKCS1_PADDING: 1,
+  RSA_PKCS1_OAEP_PADDING: 4,
+  RSA_PKCS1_PSS_PADDING: 6,
+  RSA_PSS_SALTLEN_DIGEST: -1,
+  RSA_PSS_SALTLEN_MAX_SIGN: -2,
+  RSA_PSS_SALTLEN_AUTO: -2,
+};
+
 export default {
+  constants,
   ...{
     KeyObject,
     createHash,

@@ -30,5 +30,6 @@ const members: Record<string, unknown> = { ...constants, constants, promises, St
 members.existsSync = (path: string): boolean => find(path) !== undefined;
 for (const [name, action] of Object.entries(functions))
   Object.assign(members, { [name]: withCallback(action), [`${name}Sync`]: action });
+for (const name of ["realpath", "realpathSync"]) Object.assign(members[name] as object, { native: members[name] });
 
 export default members;

@@ -4,7 +4,12 @@ type Members = Record<string, unknown>;
 
 function stubOf(module: string, name: string): unknown {
   function missing(): never {
-    throw Object.assign(new Error(`Weft does not provide ${name} of node:${module}`), {
+    const needsLink =
+      /^(net|tls)$/.test(module) && /^(connect|createConnection|Socket|createSecureContext)$/.test(name);
+    const message = needsLink
+      ? `${name} of node:${module} needs the link \`wasi:sockets: { allow: ["tcp://HOST:PORT"] }\` in the manifest of the build`
+      : `Weft does not provide ${name} of node:${module}`;
+    throw Object.assign(new Error(message), {
       code: "ERR_METHOD_NOT_IMPLEMENTED",
     });
   }

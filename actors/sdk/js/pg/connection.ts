@@ -75,7 +75,7 @@ abstract class Connection extends EventEmitter {
   }
 
   async #run(statements: Statement[], params: Parameter[]): Promise<Result[]> {
-    if (hooks.isBuilding) throw this.#tooEarly;
+    if (hooks.isBuilding) throw (hooks.awaitHost?.("from a database"), this.#tooEarly);
     const results = await this.#session.runAll(statements, params);
     // A timer that has become due meanwhile fires first, such as the timer of `query_timeout`.
     if (nextForegroundTimer()) await new Promise((resolve) => setTimeout(resolve));

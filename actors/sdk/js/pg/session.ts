@@ -2,6 +2,7 @@
 import { whenQuiet } from "../runtime/wasi/loop.ts";
 import type { Database, Parameter, Table, Transaction } from "../src/sql.ts";
 import type { Statement } from "../src/sql/statements.ts";
+import { type Change, changeOf } from "./settings.ts";
 
 export interface Result {
   /** The server's name for what was done, such as `UPDATE 1`. */
@@ -20,11 +21,13 @@ const TIMEOUTS = ["statement_timeout", "lock_timeout"];
 /** A transaction that waits for a timer of up to this length is expected to go on. */
 const PAUSE_MS_MAX = 250;
 
+const coded = (code: string, message: string): Error => Object.assign(new Error(message), { code });
+
 /** The end of each open transaction of this invocation. */
 const open = new Map<Session, PromiseWithResolvers<true>>();
 
 /** The host resets a connection after each transaction, so later statements would silently miss such a lock or table. */
-function refuseSessionState(text: string, tokens: Statement["tokens"], isInTransaction: boolean): void {
+function refuseSessionState({ text, tokens }: Statement, isInTransaction: boolean): void {
   if (/\bpg_(try_)?advisory_lock(_shared)?\s*\(/i.test(text))
     throw new Error("this lock would not last: take it with pg_advisory_xact_lock in a transaction");
   if (!/\b(pg_)?temp/i.test(text)) return;
@@ -39,7 +42,10 @@ function refuseSessionState(text: string, tokens: Statement["tokens"], isInTrans
 export class Session {
   #transaction: Transaction | undefined;
   #hasFailed = false;
-  #isReadOnly = false;
+  /** The statements that apply the client's settings to a transaction, by the names of the settings. */
+  #locals = new Map<string, string>();
+  /** The same, as they were before the open transaction. */
+  #committedLocals = this.#locals;
   /** Whether the client has not asked for the transaction. */
   #isImplicit = false;
   #isChecked = false;
@@ -47,7 +53,10 @@ export class Session {
   constructor(
     readonly database: Database,
     readonly settings: Settings,
-  ) {}
+  ) {
+    for (const name of TIMEOUTS)
+      if (settings[name]) this.#locals.set(name, `SET LOCAL ${name} = ${Number(settings[name])}`);
+  }
 
   /** The letter with which a server reports the state of the transaction. */
   get status(): string {
@@ -73,8 +82,21 @@ export class Session {
     if (this.#transaction) return;
     this.#transaction = this.database.begin();
     open.set(this, Promise.withResolvers());
-    for (const name of TIMEOUTS)
-      if (this.settings[name]) this.#transaction.execute(`SET LOCAL ${name} = ${Number(this.settings[name])}`);
+    for (const local of this.#locals.values()) this.#transaction.execute(local);
+  }
+
+  #change({ name, local }: Change): void {
+    // The server checks the value now. A default for transactions does not affect the open transaction.
+    const now = local ?? (this.#locals.has(name) && `SET LOCAL ${name} TO DEFAULT`);
+    if (now && !name.startsWith("default_")) {
+      if (!this.#transaction) this.#begin(true);
+      this.#transaction?.execute(now);
+    }
+
+    this.#locals = new Map(this.#locals);
+    if (local) this.#locals.set(name, local);
+    else this.#locals.delete(name);
+    if (!this.#transaction) this.#committedLocals = this.#locals;
   }
 
   /** Runs the statements of one query. As on the server, they form one transaction unless they say otherwise. */
@@ -88,12 +110,23 @@ export class Session {
       if (!(await Promise.race([whenQuiet(PAUSE_MS_MAX), ...Array.from(open.values(), ({ promise }) => promise)])))
         break;
     }
-    const needsTransaction = statements.length > 1 || TIMEOUTS.some((name) => this.settings[name]);
+    const changes = statements.map(changeOf);
+    const needsTransaction = statements.length > 1 || this.#locals.size > 0;
+    // Sequelize creates a temporary function, and drops it in the same query.
+    const cleansUp = statements.some(({ text }) => /^DROP FUNCTION (IF EXISTS )?pg_temp\./i.test(text));
     const results = [];
     try {
-      this.#checkLogin();
-      for (const statement of statements) {
+      for (const [at, statement] of statements.entries()) {
+        const change = this.#hasFailed ? undefined : changes[at];
+        if (change) {
+          this.#change(change);
+          results.push({ tag: statement.verb });
+          continue;
+        }
+
+        this.#checkLogin();
         if (needsTransaction && !this.#transaction) this.#begin(true);
+        if (!cleansUp) refuseSessionState(statement, !!this.#transaction && !this.#isImplicit);
         results.push(this.#control(statement) ?? (await this.#run(statement, params)));
       }
       if (this.#isImplicit) this.end(true);
@@ -101,9 +134,7 @@ export class Session {
     } catch (error) {
       if (this.#isImplicit) this.end(false);
       this.#hasFailed = !!this.#transaction;
-      const isLock =
-        Object(error).code === "busy" && statements[results.length]?.tokens.some(({ text }) => text === "NOWAIT");
-      throw isLock ? new Error("could not obtain lock") : error;
+      throw error;
     }
   }
 
@@ -111,10 +142,17 @@ export class Session {
   end(wantsCommit: boolean): string {
     const [transaction, commits] = [this.#transaction, wantsCommit && !this.#hasFailed];
     this.#transaction = undefined;
-    this.#hasFailed = this.#isImplicit = this.#isReadOnly = false;
+    this.#hasFailed = this.#isImplicit = false;
     open.get(this)?.resolve(true);
     open.delete(this);
-    if (commits) return (transaction?.commit(), "COMMIT");
+    const locals = this.#locals;
+    this.#locals = this.#committedLocals;
+    if (commits) {
+      transaction?.commit();
+      this.#locals = this.#committedLocals = locals;
+      return "COMMIT";
+    }
+
     try {
       transaction?.rollback();
     } catch {
@@ -124,21 +162,28 @@ export class Session {
   }
 
   /** Runs a statement that controls the transaction. Returns `undefined` for any other statement. */
-  #control({ tokens, verb }: Statement): Result | undefined {
+  #control({ text, tokens, verb }: Statement): Result | undefined {
     const words = tokens
       .slice(0, 12)
       .map((token) => token.text)
       .join(" ");
     if (ENDS.test(words)) return { tag: this.end(verb === "COMMIT" || verb === "END") };
-    if (this.#hasFailed)
-      throw new Error("current transaction is aborted, commands ignored until end of transaction block");
+    const undoesPart = /^ROLLBACK( WORK| TRANSACTION)? TO /.test(words);
+    if (this.#hasFailed && !undoesPart)
+      throw coded("25P02", "current transaction is aborted, commands ignored until end of transaction block");
+
+    if (undoesPart || verb === "SAVEPOINT" || verb === "RELEASE") {
+      if (!this.#transaction || this.#isImplicit)
+        throw coded("25P01", `${verb} can only be used in transaction blocks`);
+      this.#transaction.execute(text);
+      this.#hasFailed = false;
+      return { tag: verb };
+    }
+
     if (BEGINS.test(words)) this.#begin(false);
     else if (!/^SET TRANSACTION (?!SNAPSHOT)/.test(words)) return undefined;
-    const [, level] = /ISOLATION LEVEL (SERIALIZABLE|\w+ \w+)/.exec(words) ?? [];
-    if (level) this.#transaction?.execute(`SET LOCAL transaction_isolation = '${level.toLowerCase()}'`);
-    this.#isReadOnly ||= !!this.#transaction && words.includes("READ ONLY");
-    if (this.#isReadOnly) this.#transaction?.execute("SET LOCAL transaction_read_only = on");
-    if (/(?<!NOT )DEFERRABLE/.test(words)) this.#transaction?.execute("SET LOCAL transaction_deferrable = on");
+    const modes = words.replace(/^(BEGIN( WORK| TRANSACTION)?|(START|SET) TRANSACTION) ?/, "");
+    if (modes) this.#transaction?.execute(`SET TRANSACTION ${modes}`);
     return { tag: verb };
   }
 
@@ -146,9 +191,6 @@ export class Session {
     const [target, isWrite] = [this.#transaction ?? this.database, WRITES.includes(verb)];
     const has = (word: string) =>
       tokens.some(({ text }, at) => text === word && !["AS", "."].includes(tokens[at - 1]?.text));
-    // The host would take the server's own error for a sign of a failover.
-    if (isWrite && this.#isReadOnly) throw new Error(`cannot execute ${verb} in a read-only transaction`);
-    refuseSessionState(text, tokens, !!this.#transaction && !this.#isImplicit);
     const isQuery = QUERIES.includes(verb) && !has("INTO");
     const tagOf = (count: number) => (isQuery ? `SELECT ${count}` : isWrite ? `${verb} ${count}` : verb);
     const hasRows = isWrite ? has("RETURNING") : isQuery || ["CALL", "EXPLAIN", "SHOW"].includes(verb);

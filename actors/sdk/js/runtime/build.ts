@@ -35,14 +35,15 @@ hooks.refuseImport = (name) => {
   const kind = name.includes("wasi_cli_env")
     ? "environment variables"
     : "stores, configuration, secrets, files or actors";
+  hooks.awaitHost?.("from the host");
   return tooEarly(kind);
 };
 
 /** Replaces a function until the build ends. A reference that top-level code keeps calls the real function later. */
-function guard(owner: object, name: string, early: () => unknown): void {
+function guard(owner: object, name: string, early: (argument: unknown) => unknown): void {
   const [real, wasOwn] = [Reflect.get(owner, name), Object.hasOwn(owner, name)];
   const guarded = (...args: unknown[]) =>
-    hooks.isBuilding ? early() : Reflect.apply(hooks.standIns?.[name] ?? real, owner, args);
+    hooks.isBuilding ? early(args[0]) : Reflect.apply(hooks.standIns?.[name] ?? real, owner, args);
   define(owner, name, guarded);
   hooks.finishers.push(() => {
     if (Reflect.get(owner, name) !== guarded) return;
@@ -52,16 +53,41 @@ function guard(owner: object, name: string, early: () => unknown): void {
 }
 
 const refuse = (what: string) => () => {
+  hooks.awaitHost?.("from the network");
   throw tooEarly(what);
 };
-guard(crypto, "getRandomValues", refuse("secure random numbers, which would be the same in every call"));
-guard(crypto, "randomUUID", refuse("secure random numbers, which would be the same in every call"));
+
+/** Users cannot move the code of a package, so a host runs that code. The build discards the run that gets `placeholder`. */
+const secureRandom = (placeholder: (argument: unknown) => unknown) => (argument: unknown) => {
+  // Some packages only test for these functions, so the first run refuses them all. The app begins when `handle` is set.
+  const mayPause = hooks.pausesAtRandom && "handle" in hooks && caller().isPackage;
+  if (!mayPause) throw tooEarly("secure random numbers, which would be the same in every call");
+  hooks.readEarly("secure random numbers");
+  return placeholder(argument);
+};
+guard(
+  crypto,
+  "getRandomValues",
+  secureRandom((array) => (array as Uint8Array).fill(1)),
+);
+guard(
+  crypto,
+  "randomUUID",
+  secureRandom(() => `${nextSharedRandom()}`),
+);
 guard(globalThis, "fetch", refuse("fetch"));
 
 // The engine's clock starts with each instance, and traps before that.
 guard(performance, "now", () => 0);
-define(performance, "timeOrigin", Date.now());
-hooks.finishers.push(() => Reflect.deleteProperty(performance, "timeOrigin"));
+
+// The engine's own origin does not count from 1970. The start-up and each invocation have different origins.
+const [wallClock, steadyClock] = [Date.now, performance.now];
+let origin: number | undefined;
+function timeOrigin(): number {
+  if (hooks.isBuilding) return wallClock();
+  return hooks.isStarting ? wallClock() - steadyClock() : (origin ??= wallClock() - steadyClock());
+}
+Object.defineProperty(performance, "timeOrigin", { configurable: true, get: timeOrigin });
 
 // Many packages take a random number for a unique name.
 const warned = new Set<string>();
@@ -71,5 +97,6 @@ guard(Math, "random", () => {
     console.warn(`warning: ${place}: this random number is the same in every call: move the code into a handler`);
   }
   warned.add(place);
+  hooks.trace?.noteRandomNumber();
   return nextSharedRandom();
 });

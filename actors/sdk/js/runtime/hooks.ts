@@ -62,12 +62,25 @@ interface Hooks {
   settings?: Settings;
   /** Reports that top-level code reads a setting, and returns a placeholder. */
   readEarly(what: string): string;
+  /** Whether a package that takes secure random numbers counts as a read of a setting. */
+  pausesAtRandom: boolean;
+  /** Like `readEarly`, for any use of the host. Only a server for Node.js has it, because other actors must move such code. */
+  awaitHost?(what: string): void;
+  /** Returns the function `require` of the modules in a folder, for names that the bundler cannot see. */
+  requireFrom(folder: string): (name: string) => unknown;
+  /** The paths of the project's modules that `require` can load by such a name. */
+  modulePaths?: string[];
   /** The number of changes that code has made to the variables. */
   assignedVariables: number;
   /** Throws if top-level code has missed a variable that the actor has now. */
   checkVariables?: () => void;
-  startTrace(): void;
-  trace: { reached(statement: number): void; loader(name: string, load: () => unknown): () => unknown };
+  /** With `looksAhead`, the build may also load the packages that the code requires after its first read. */
+  startTrace(looksAhead: boolean): void;
+  trace?: {
+    reached(statement: number): void;
+    noteRandomNumber(): void;
+    loader(name: string, load: () => unknown): () => unknown;
+  };
   /** Called before the app's first statement. */
   begin(): void;
   /** Ends the top-level code of the build, with room for a memory of `memoryLen` bytes. The result resolves on a host. */

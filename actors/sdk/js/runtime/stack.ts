@@ -68,12 +68,47 @@ export function tooEarly(what: string): Error {
 /** Whether no JavaScript has called the function that calls this one. */
 export const isCalledByEngine = (): boolean => ofEngine.call(new Error()).trim().split("\n").length === 2;
 
+/** Packages for Node.js set `Error.prepareStackTrace` to such a function, to find the file of their caller. */
+type Prepare = (error: object, sites: object[]) => unknown;
+
+function callSiteOf({ name, place }: Frame): object {
+  const [, file, line] = /^(.*):(\d+)$/.exec(place) ?? [];
+  const answers = {
+    ...{
+      getFileName: `/${file}`,
+      getScriptNameOrSourceURL: `/${file}`,
+      getLineNumber: Number(line),
+      getColumnNumber: 1,
+    },
+    ...{
+      getFunctionName: name || null,
+      getMethodName: null,
+      getTypeName: null,
+      getThis: undefined,
+      getEvalOrigin: undefined,
+    },
+    ...{
+      getFunction: undefined,
+      isToplevel: true,
+      isEval: false,
+      isNative: false,
+      isConstructor: false,
+      isAsync: false,
+    },
+    toString: name ? `${name} (${place})` : place,
+  };
+  return Object.fromEntries(Object.entries(answers).map(([method, answer]) => [method, () => answer]));
+}
+
 /** Below this depth, a stack shows only the app's own code. */
 const PACKAGE_FRAMES_MAX = 10;
 
 Object.defineProperty(Error.prototype, "stack", {
   configurable: true,
-  get(this: Error): string {
+  get(this: Error): unknown {
+    const prepare = Reflect.get(Error, "prepareStackTrace") as Prepare | undefined;
+    if (typeof prepare === "function") return prepare(this, framesOf(this).map(callSiteOf));
+
     const frames = framesOf(this).filter(
       ({ place }, at) => at < PACKAGE_FRAMES_MAX || !place.includes("node_modules/"),
     );
@@ -90,7 +125,9 @@ Object.defineProperty(Error.prototype, "stack", {
 
 // The engine's version stores a stack that the getter above would not see.
 define(Error, "captureStackTrace", (target: object) => {
-  if (!(target instanceof Error)) define(target, "stack", new Error().stack);
+  const prepare = Reflect.get(Error, "prepareStackTrace") as Prepare | undefined;
+  if (typeof prepare === "function") define(target, "stack", prepare(target, framesOf(new Error()).map(callSiteOf)));
+  else if (!(target instanceof Error)) define(target, "stack", new Error().stack);
 });
 
 /** The most causes of an error that are shown. */

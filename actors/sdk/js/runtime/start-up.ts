@@ -10,7 +10,7 @@ import { send } from "./wasi/reports.ts";
 
 /** The start-up includes the timers that are due within this time. Later timers start again in each invocation. */
 const SETTLING_MS = 1000;
-/** A package that takes more random numbers is probably filling a pool for ids. */
+/** Code that takes more random numbers is probably filling a pool for ids, which not even `--start-once` may share. */
 const RANDOM_NUMBERS_MAX = 64;
 
 let freezesValues = false;
@@ -30,10 +30,14 @@ function repeat(reason: string): void {
   mustRepeat = true;
 }
 
-function noteValue(what: string): void {
+/** dotenv chooses a tip for its log, and Fastify's avvio names the nodes of its tree of plugins. */
+const HARMLESS_RANDOM = /node_modules\/(dotenv|avvio)\//;
+
+/** Packages take the time for their caches and logs, but a random number may be the seed of their ids. */
+function noteValue(what: "the time" | "a random number"): void {
   if (!hooks.isStarting || freezesValues || mustRepeat) return;
   const from = caller();
-  if (!from.isPackage)
+  if (!from.isPackage || (what === "a random number" && !HARMLESS_RANDOM.test(from.place)))
     repeat(`${from.place} takes ${what} (build with --start-once if all requests may share that value)`);
 }
 
@@ -43,10 +47,17 @@ function random(): number {
   return nextSharedRandom();
 }
 
+/** A UUID is only a value. The bytes that a package takes may be a seed, however few they are. */
+function takeSecureBytes(real: () => unknown): unknown {
+  const from = caller();
+  if (from.isPackage) repeat(`${from.place} takes secure random bytes, from which it may derive ids`);
+  return real();
+}
+
 /** Replaces a method during the start-up, and returns a function that undoes this. A kept reference later calls the real method. */
 function replace(owner: object, name: string, standIn: (real: () => unknown) => unknown): () => void {
   const [real, wasOwn] = [Reflect.get(owner, name).bind(owner), Object.getOwnPropertyDescriptor(owner, name)];
-  const replaced = () => (hooks.isStarting ? standIn(real) : real());
+  const replaced = (...args: unknown[]) => (hooks.isStarting ? standIn(() => real(...args)) : real(...args));
   define(owner, name, replaced);
 
   return () => {
@@ -66,11 +77,12 @@ hooks.expectStartUp = (freezes) => {
   define(Date.prototype, "constructor", Date);
 };
 
-/** Watches the clocks and `Math.random`. The host watches secure random numbers. Returns a function that ends this. */
+/** Watches the clocks and random numbers. The host also counts the secure ones. Returns a function that ends this. */
 function watch(): () => void {
   const takeTime = (real: () => unknown) => (noteValue("the time"), real());
   const undos = [
     replace(Math, "random", random),
+    replace(crypto, "getRandomValues", takeSecureBytes),
     replace(Date, "now", takeTime),
     replace(performance, "now", takeTime),
   ];
@@ -79,7 +91,7 @@ function watch(): () => void {
     if (args.length === 0) noteValue("the time");
     return Reflect.construct(real, args, kind);
   };
-  hooks.standIns = { random };
+  hooks.standIns = { random, getRandomValues: crypto.getRandomValues as () => unknown };
   hooks.isStarting = true;
 
   return () => {

@@ -17,15 +17,14 @@ export const tellBuild = (message: object): void => write(`\x01${JSON.stringify(
 let statement = 0;
 /** The CommonJS packages that have been loaded since `statement`, and that the build can load before the pause. */
 let loaders: string[] = [];
-let hasRead = false;
+let reads = 0;
 
 hooks.readEarly = (what) => {
-  if (!hasRead) tellBuild({ read: { what, place: caller().place, statement, loaders } });
-  hasRead = true;
+  if (reads++ === 0) tellBuild({ read: { what, place: caller().place, statement, loaders } });
   return PLACEHOLDER;
 };
 
-hooks.startTrace = () => {
+hooks.startTrace = (looksAhead) => {
   let pendingJobs = 0;
   const finishJob = () => void pendingJobs--;
   const [{ then }, queueJob] = [Promise.prototype, queueMicrotask];
@@ -38,16 +37,29 @@ hooks.startTrace = () => {
 
   // A package may depend on a global or a variable that the app sets before it loads the package.
   const surroundings = () => Reflect.ownKeys(globalThis).length + hooks.assignedVariables;
-  let [expected, depth] = [0, 0];
+  let [expected, depth, randomNumbers] = [0, 0, 0];
+  const ahead = new Set<string>();
   hooks.trace = {
     reached(index) {
-      if (pendingJobs === 0) [statement, loaders, expected] = [index, [], surroundings()];
+      if (pendingJobs === 0 && reads === 0) [statement, loaders, expected] = [index, [], surroundings()];
     },
+    noteRandomNumber: () => void randomNumbers++,
     loader: (name, load) => () => {
-      const isIndependent = depth++ === 0 && surroundings() === expected;
+      const [isIndependent, readsBefore, jobsBefore] = [
+        depth++ === 0 && surroundings() === expected,
+        reads,
+        pendingJobs,
+      ];
+      const randomBefore = randomNumbers;
       try {
         const exported = load();
-        if (isIndependent && pendingJobs === 0) [loaders, expected] = [[...loaders, name], surroundings()];
+        if (!isIndependent || reads > readsBefore) return exported;
+
+        if (reads === 0 && pendingJobs === 0) [loaders, expected] = [[...loaders, name], surroundings()];
+        else if (looksAhead && pendingJobs === jobsBefore && randomNumbers === randomBefore && !ahead.has(name)) {
+          tellBuild({ ahead: [...ahead.add(name)] });
+          expected = surroundings();
+        }
         return exported;
       } finally {
         depth--;

@@ -1,6 +1,7 @@
 import * as kysely from "kysely";
 import type { Link } from "./links.ts";
 import { type Database, type Parameter, type Transaction, open } from "./sql.ts";
+import { optionsOf } from "./sql/options.ts";
 
 class Connection implements kysely.DatabaseConnection {
   readonly database: Database;
@@ -32,6 +33,9 @@ class Connection implements kysely.DatabaseConnection {
   }
 }
 
+const onSavepoint = (command: string) => async (connection: kysely.DatabaseConnection, name: string) =>
+  void (await connection.executeQuery(kysely.CompiledQuery.raw(`${command} "${name.replaceAll('"', '""')}"`)));
+
 function driver(database: Database): kysely.Driver {
   return {
     async init() {},
@@ -39,13 +43,13 @@ function driver(database: Database): kysely.Driver {
     async releaseConnection() {},
     acquireConnection: async () => new Connection(database),
     async beginTransaction(connection: Connection, settings) {
-      if (settings.isolationLevel || settings.accessMode) {
-        throw new TypeError("a transaction takes no options, because the provider's `config` sets its isolation level");
-      }
-      connection.transaction = database.begin();
+      connection.transaction = database.begin(optionsOf(settings));
     },
     commitTransaction: async (connection: Connection) => connection.end("commit"),
     rollbackTransaction: async (connection: Connection) => connection.end("rollback"),
+    savepoint: onSavepoint("SAVEPOINT"),
+    rollbackToSavepoint: onSavepoint("ROLLBACK TO SAVEPOINT"),
+    releaseSavepoint: onSavepoint("RELEASE SAVEPOINT"),
   };
 }
 

@@ -1,9 +1,10 @@
 import * as database from "weft:sql/database@0.1.0";
 import { StoreError } from "./errors.ts";
-import { call, warm } from "./host.ts";
+import { checkOptions, warm } from "./host.ts";
 import type { Link } from "./links.ts";
+import { callSql } from "./sql/failures.ts";
 import * as rows from "./sql/rows.ts";
-import { INTERFACES, start } from "./sql/started.ts";
+import { start } from "./sql/started.ts";
 import { type Parameter, type Query, type Row, type Table, tagged } from "./sql/values.ts";
 
 export type { Parameter, Row, Table, Value } from "./sql/values.ts";
@@ -11,6 +12,47 @@ export type { Parameter, Row, Table, Value } from "./sql/values.ts";
 /** A statement of a batch. The outcome of a `query` is its rows, and that of an `execute` is the number of changed rows. */
 export type Statement = ({ query: string } | { execute: string }) & { params?: readonly Parameter[] };
 type Outcome<Of> = Of extends { query: string } ? Row[] : number;
+
+const LEVELS = ["serializable", "repeatable-read", "read-committed"] as const;
+
+export interface TransactionOptions {
+  /** The default is the provider's `isolation`. SQLite is always serializable. */
+  isolation?: (typeof LEVELS)[number];
+  /** Only Postgres supports this option. */
+  readOnly?: boolean;
+}
+
+/** Returns the statement that applies `options`, unless they are empty. */
+function modesOf(options: TransactionOptions): string | undefined {
+  checkOptions(options, ["isolation", "readOnly"]);
+  const { isolation, readOnly } = options;
+  if (isolation && !LEVELS.includes(isolation))
+    throw new TypeError(`the isolation must be one of ${LEVELS.join(", ")}`);
+
+  const modes = [isolation && `ISOLATION LEVEL ${isolation.replace("-", " ")}`, readOnly && "READ ONLY"];
+  return isolation || readOnly ? `SET TRANSACTION ${modes.filter(Boolean).join(", ")}` : undefined;
+}
+
+/** Calls `keep` when `work` returns, and `undo` if either throws. `work` may be async. */
+function allOrNothing<T>(work: () => T, keep: () => void, undo: () => void): T {
+  const kept = <R>(result: R): R => (keep(), result);
+  const undone = (error: unknown): never => {
+    try {
+      undo();
+    } catch {
+      // The database has ended the transaction already, and `error` says why.
+    }
+    throw error;
+  };
+
+  try {
+    const result = work();
+    const isAsync = typeof (result as PromiseLike<unknown> | undefined)?.then === "function";
+    return isAsync ? (Promise.resolve(result).then(kept).catch(undone) as T) : kept(result);
+  } catch (error) {
+    return undone(error);
+  }
+}
 
 /** Other statements never wait for company. The host decides which of these only read. */
 const MAY_BE_READ = /^[\s(]*(select|with)\b/i;
@@ -52,6 +94,7 @@ export abstract class Statements {
 /** A transaction that is not committed by the end of the invocation is rolled back. */
 export class Transaction extends Statements {
   #handle: database.Transaction | undefined;
+  #savepoints = 0;
 
   constructor(handle: database.Transaction) {
     super();
@@ -61,7 +104,28 @@ export class Transaction extends Statements {
   protected run<T>(action: (target: database.Transaction) => T): T {
     const handle = this.#handle;
     if (!handle) throw new StoreError("the transaction has ended");
-    return call(() => action(handle));
+    return callSql(() => action(handle));
+  }
+
+  /** Runs `work` after a savepoint. If `work` throws, only its own changes are undone, and this transaction can go on. */
+  transaction<T>(work: (transaction: this) => T): T {
+    const name = `weft_${++this.#savepoints}`;
+    const release = () => this.execute(`RELEASE SAVEPOINT ${name}`);
+    this.execute(`SAVEPOINT ${name}`);
+
+    return allOrNothing(
+      () => work(this),
+      release,
+      () => {
+        try {
+          this.execute(`ROLLBACK TO SAVEPOINT ${name}`);
+          release();
+        } catch {
+          // A later commit must not keep the changes of `work`.
+          this.rollback();
+        }
+      },
+    );
   }
 
   commit(): void {
@@ -83,7 +147,7 @@ export class Database extends Statements {
   }
 
   protected run<T>(action: () => T): T {
-    return call(action, this.link, INTERFACES);
+    return callSql(action, this.link);
   }
 
   protected override start(query: Query): Row[] | Table | Promise<Row[] | Table> {
@@ -106,29 +170,27 @@ export class Database extends Statements {
     return this.run(() => rows.batch(converted)) as never;
   }
 
-  begin(): Transaction {
-    return new Transaction(this.run(() => database.begin()));
+  begin(options?: TransactionOptions): Transaction {
+    const modes = options && modesOf(options);
+    const transaction = new Transaction(this.run(() => database.begin()));
+
+    if (modes)
+      allOrNothing(
+        () => transaction.execute(modes),
+        () => {},
+        () => transaction.rollback(),
+      );
+    return transaction;
   }
 
   /** Commits when `work` returns, and rolls back if it throws. `work` may be async. */
-  transaction<T>(work: (transaction: Transaction) => T): T {
-    const transaction = this.begin();
-    const commit = <R>(result: R): R => (transaction.commit(), result);
-    const rollBack = (error: unknown): never => {
-      try {
-        transaction.rollback();
-      } catch {
-        // The database has ended the transaction already, and `error` says why.
-      }
-      throw error;
-    };
-    try {
-      const result = work(transaction);
-      const isAsync = typeof (result as PromiseLike<unknown> | undefined)?.then === "function";
-      return isAsync ? (Promise.resolve(result).then(commit, rollBack) as T) : commit(result);
-    } catch (error) {
-      return rollBack(error);
-    }
+  transaction<T>(work: (transaction: Transaction) => T, options?: TransactionOptions): T {
+    const transaction = this.begin(options);
+    return allOrNothing(
+      () => work(transaction),
+      () => transaction.commit(),
+      () => transaction.rollback(),
+    );
   }
 }
 
@@ -140,7 +202,7 @@ export const query: Database["query"] = (statement, params) => main.query(statem
 export const execute: Database["execute"] = (statement, params) => main.execute(statement, params);
 export const queryAsync: Database["queryAsync"] = (statement, params) => main.queryAsync(statement, params);
 export const batch: Database["batch"] = (statements) => main.batch(statements);
-export const transaction: Database["transaction"] = (work) => main.transaction(work);
+export const transaction: Database["transaction"] = (work, options) => main.transaction(work, options);
 
 warm(() => {
   query("statement", ["text", 1, null]);

@@ -20,6 +20,7 @@ function $checkedExport(owner, name, signature) {
 const $signed = (value) => (typeof value === "bigint" ? BigInt.asIntN(64, value) : value);
 // componentize-js generates no class for a resource without methods.
 globalThis.import_store_0_1_0_draft$Secret ??= class Secret {};
+globalThis.import_network_0_2_10$Network ??= class Network {};
 `;
 
 /**
@@ -129,7 +130,10 @@ const withChecks = (code, { imports, exports }) =>
  * @param {import("./engine.js").Engine} engine
  * @param {import("./bundle.js").Script} script
  */
-export function corrected({ bindings, signatures }, { map, hasOwnHandler, settings, imports: interfaces }) {
+export function corrected(
+  { bindings, signatures },
+  { map, hasOwnHandler, pausesAtRandom, settings, imports: interfaces },
+) {
   const hasSpans = interfaces.some((name) => name.startsWith("wasi:otel/"));
   const beforeImport = `$weft.sendStarted?.();${hasSpans ? " if (!$weft.tracing?.isChosen) $weft.tracing?.tell();" : ""}`;
   const natives = bindings.match(/^let \[(.*)\] = \$bindings;/m)?.[1].split(", ") ?? [];
@@ -175,7 +179,7 @@ export function corrected({ bindings, signatures }, { map, hasOwnHandler, settin
   const imports = natives.filter((name) => /^\$(resource_)?import/.test(name));
   return [
     HEAD,
-    `$weft.lines = ${JSON.stringify(map.compact())}; $weft.settings = ${settings};`,
+    `$weft.lines = ${JSON.stringify(map.compact())}; $weft.settings = ${settings}; $weft.pausesAtRandom = ${pausesAtRandom};`,
     code,
     tail(imports),
     ...logged,

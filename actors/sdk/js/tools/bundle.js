@@ -1,14 +1,17 @@
 // Bundles an actor with the SDK's runtime, and with the polyfills that its code needs.
 import { writeFileSync } from "node:fs";
-import { posix } from "node:path";
+import { posix, relative } from "node:path";
 import { build } from "esbuild";
+import { UNRESOLVED, candidatesFor, tableOf } from "./computed.js";
 import { polyfillsFor, reportGaps } from "./gaps.js";
 import { nodeModules } from "./node-modules.js";
+import { reportObstacles } from "./obstacles.js";
 import { weft } from "./plugins.js";
 import { BuildError, SDK, generated } from "./project.js";
 import { packages } from "./resolution.js";
 import { SourceMap } from "./source-map.js";
 import { BEGIN } from "./top-level.js";
+import { compile } from "./typescript.js";
 import { EXPOSE_BINDINGS, bindingsModule, workerExports } from "./worker.js";
 
 /** @typedef {import("./options.js").Target} Target */
@@ -20,6 +23,8 @@ import { EXPOSE_BINDINGS, bindingsModule, workerExports } from "./worker.js";
  * @property {string[]} imports The WIT interfaces that the code imports.
  * @property {boolean} hasOwnHandler Whether the app exports the handler of wasi:http itself.
  * @property {boolean} tracksContext Whether the app uses `AsyncLocalStorage`.
+ * @property {boolean} isServer Whether the app is a server for Node.js.
+ * @property {boolean} [pausesAtRandom] Whether a host runs the code from where a package takes secure random numbers.
  * @property {string | undefined} settings
  * @property {import("./top-level.js").Statement[]} [statements] The statements of `code`, once it has been parsed.
  */
@@ -33,22 +38,28 @@ const DEFINITIONS = {
   "import.meta": "$weftOwn",
 };
 
-/** @type {(target: Target, entry: string[], options: import("esbuild").BuildOptions) => Promise<import("./gaps.js").Bundle>} */
-async function run(target, entry, options) {
-  const { actor, alias, conditions, define } = target;
+/** @typedef {import("esbuild").BuildOptions & { compiled?: import("./typescript.js").Compiled }} Options */
+
+/** @type {(target: Target, entry: string[], options: Options) => Promise<import("./gaps.js").Bundle>} */
+async function run(target, entry, { compiled = () => undefined, ...options }) {
+  const { actor, alias, conditions, define, isServer } = target;
   try {
     const { outputFiles, metafile } = await build({
       stdin: { contents: entry.join("\n"), resolveDir: process.cwd(), sourcefile: "(entry)" },
       outfile: `build/${actor}.js`,
       bundle: true,
       format: "esm",
-      conditions: ["workerd", "worker", "module", ...conditions],
-      plugins: [nodeModules(alias), weft(target), packages],
+      platform: isServer ? "node" : "browser",
+      // A package's build for Workers is meant for servers too, and needs less of Node.js.
+      conditions: ["workerd", "worker", ...(isServer ? [] : ["module"]), ...conditions],
+      plugins: [nodeModules(target), weft(target, compiled), packages],
       alias,
       sourcemap: "external",
       sourcesContent: false,
       ...options,
       define: { ...DEFINITIONS, ...define, ...options.define },
+      // An `import()` with a computed name then becomes a `require`.
+      supported: { ...options.supported, ...(isServer && { "dynamic-import": false }) },
       metafile: true,
       write: false,
     });
@@ -56,19 +67,56 @@ async function run(target, entry, options) {
     return { code, map: SourceMap.of(map), metafile, output: metafile.outputs[`build/${actor}.js`] };
   } catch (error) {
     // esbuild has printed its errors.
-    throw error instanceof Error && "errors" in error ? new BuildError(`failed to bundle ${actor}`) : error;
+    throw error instanceof Error && "errors" in error
+      ? new BuildError(`failed to bundle ${actor}`, { cause: error })
+      : error;
   }
 }
 
 /**
- * Gives each module its own `import.meta`. The project's folder is the root, as it is for the actor's `files`.
+ * Gives each module its own `import.meta` and `require`. The project's folder is the root, as it is for the actor's `files`.
  * @type {(code: string, map: SourceMap) => string}
  */
 const withOwnPaths = (code, map) =>
-  code.replace(/\$weftOwn\b/g, (_, offset) => {
-    const filename = posix.join("/", map.placeAt(code, offset)?.replace(/:\d+$/, "") ?? "");
-    return `(${JSON.stringify({ filename, dirname: posix.dirname(filename), url: `file://${encodeURI(filename)}` })})`;
+  code.replace(new RegExp(`\\$weftOwn\\b|${UNRESOLVED.source}`, "g"), (name, ...rest) => {
+    const filename = posix.join("/", map.placeAt(code, rest.at(-2))?.replace(/:\d+$/, "") ?? "");
+    const dirname = posix.dirname(filename);
+    if (name === "__require") return `$weft.requireFrom(${JSON.stringify(dirname)})`;
+    return `(${JSON.stringify({ filename, dirname, url: `file://${encodeURI(filename)}` })})`;
   });
+
+/** A module that is found by a computed name may load further modules in that way. */
+const ROUNDS_MAX = 4;
+
+/**
+ * Bundles `entry` with the modules that it may load by a computed name, except for those that cannot be bundled.
+ * The result shows which features remain after unused code is removed.
+ * @type {(target: Target, entry: string[]) => Promise<{ plain: import("./gaps.js").Bundle, computed: string[] }>}
+ */
+async function firstPass(target, entry) {
+  // The bundle's own comments are removed, but those of a license could name a feature.
+  const options = /** @type {const} */ ({ legalComments: "none" });
+  // esbuild's warnings would describe code that tsc compiles in another way.
+  let plain = await run(target, entry, { ...options, logLevel: target.isServer ? "error" : "warning" });
+  let [computed, broken] = [/** @type {string[]} */ ([]), new Set()];
+
+  for (let round = 0; round < ROUNDS_MAX; round++) {
+    const wanted = candidatesFor(target, plain).filter((name) => !broken.has(name));
+    if (wanted.every((name) => computed.includes(name))) break;
+
+    try {
+      plain = await run(target, [importOf(tableOf(target, wanted)), ...entry], { ...options, logLevel: "silent" });
+      computed = wanted;
+    } catch (error) {
+      const places = JSON.stringify(Object(error).cause?.errors?.map((/** @type {any} */ { location }) => location));
+      const isBlamed = (/** @type {string} */ name) =>
+        places?.includes(name[0] === "/" ? relative(".", name) : `${name}/`) || places?.includes(`${name}\\"`);
+      const added = wanted.filter((name) => !computed.includes(name));
+      broken = new Set([...broken, ...(added.some(isBlamed) ? added.filter(isBlamed) : added)]);
+    }
+  }
+  return { plain, computed };
+}
 
 /**
  * Names no format, because a conversion would give each CommonJS script a default export.
@@ -89,25 +137,27 @@ const importOf = (file) => `import ${JSON.stringify(file)};`;
 
 /** @type {(target: Target) => Promise<Script>} */
 export async function bundle(target) {
-  const { actor, main, isWorker, isForeign, settings } = target;
+  const { actor, main, isWorker, isForeign, isServer, settings } = target;
   const bindings = isWorker ? [importOf(generated(actor, "bindings", bindingsModule(target)))] : [];
   const app = [
     main ? `import * as app from ${JSON.stringify(main)};` : "const app = {};",
     isWorker ? workerExports(target) : `export * from ${JSON.stringify(main)}; const served = undefined;`,
   ];
-  // The first pass shows which features remain after unused code is removed. The bundle's own comments are removed, but those
-  // of a license could name a feature.
-  const plain = await run(target, [...bindings, ...app, "use(app);"], { legalComments: "none" });
-  reportGaps(actor, plain);
+  const { plain, computed } = await firstPass(target, [...bindings, ...app, "use(app);"]);
+  reportObstacles(target, plain);
+  reportGaps(target, plain);
+
   const { imports, tracksContext, ...options } = polyfillsFor(actor, plain);
   const hasOwnHandler = plain.output.exports.some((name) =>
     /^(incomingHandler$|wasi:http\/incoming-handler@)/.test(name),
   );
   if (isForeign) imports.push(`${SDK}polyfills/function-text.ts`);
+  if (isServer) imports.push(`${SDK}polyfills/node-server.ts`);
   const entry = [
     ...[`${SDK}runtime/build.ts`, ...imports].map(importOf),
     `import { finish } from ${JSON.stringify(`${SDK}runtime/serve.ts`)};`,
     ...bindings,
+    plain.code.match(UNRESOLVED) ? importOf(tableOf(target, computed)) : "",
     importOf(generated(actor, "begin", (isWorker && !(await hasDefaultExport(main)) ? EXPOSE_BINDINGS : "") + BEGIN)),
     ...app,
     // The bindings check that these exports exist, and then call the SDK instead.
@@ -116,8 +166,9 @@ export async function bundle(target) {
     "finish(app, served);",
   ];
   // Without `keepNames`, a class can get another name than it has on Node.js or under Wrangler.
-  const { code, map, output } = await run(target, entry, { ...options, keepNames: isForeign, logLevel: "error" });
+  const final = { ...options, compiled: compile(target, computed), keepNames: isForeign };
+  const { code, map, output } = await run(target, entry, { ...final, logLevel: "error" });
   writeFileSync(isForeign ? `build/.cache/${actor}/bundle.js` : `build/${actor}.js`, code);
   const interfaces = output.imports.map(({ path }) => path);
-  return { code: withOwnPaths(code, map), map, imports: interfaces, hasOwnHandler, tracksContext, settings };
+  return { code: withOwnPaths(code, map), map, imports: interfaces, hasOwnHandler, tracksContext, isServer, settings };
 }

@@ -8,6 +8,17 @@ import { ADAPTERS } from "./timers.js";
 import { withMemory, withoutExports } from "./wasm.js";
 import { WORLD, additionsIn, worldFiles, writeWorld } from "./world.js";
 
+/** With sockets, the engine's own world adds this unstable function, which hosts do not provide. An adapter replaces it. */
+const UNSTABLE = {
+  name: "weft_no_network_error_codes",
+  text: '(module (func (export "network-error-code") (param i32 i32) unreachable))',
+  /** @type {[string, string]} */
+  redirection: [
+    "wasi:sockets/network@0.2.10\x12network-error-code",
+    "weft_no_network_error_codes\x12network-error-code",
+  ],
+};
+
 /**
  * @typedef {object} Engine
  * @property {Uint8Array} module The core module that runs the top-level code.
@@ -49,12 +60,12 @@ export async function engineFor(target, world, imports) {
 }
 
 /**
- * Renames an import. Both names must have the same length.
+ * Renames an import, if the module has it. Both names must have the same length.
  * @type {(module: Uint8Array, from: string, to: string) => Uint8Array}
  */
 function renamed(module, from, to) {
   const copy = Buffer.from(module);
-  copy.write(to, copy.indexOf(from));
+  if (copy.includes(from)) copy.write(to, copy.indexOf(from));
   return copy;
 }
 
@@ -73,10 +84,13 @@ async function splice(wit, features) {
     // This step would make `random_get` trap, although the engine's signatures need it. Another name hides it.
     const hidden = renamed(initialized, "random_get", "random-get");
     const stubbed = renamed(splicer.stubWasi(hidden, features, undefined, wit, WORLD), "random-get", "random_get");
-    const component = await componentNew(stubbed, [
+    const stable = renamed(stubbed, ...UNSTABLE.redirection);
+    const component = await componentNew(stable, [
       ["wasi_snapshot_preview1", readFileSync(preview1AdapterReactorPath())],
       ...(await Promise.all(
-        ADAPTERS.map(async ({ name, text }) => /** @type {[string, Uint8Array]} */ ([name, await parse(text)])),
+        [...ADAPTERS, UNSTABLE].map(
+          async ({ name, text }) => /** @type {[string, Uint8Array]} */ ([name, await parse(text)]),
+        ),
       )),
     ]);
     const labelled = await metadataAdd(component, [["language", [["JavaScript", ""]]]]);

@@ -61,7 +61,7 @@ const POLYFILLS = [
 
 /** @type {[RegExp, string][]} */
 const GAPS = [
-  [/\.localeCompare\(/g, "localeCompare compares code points, so B sorts before a, and it throws if it gets a locale"],
+  [/\.localeCompare\(/g, "localeCompare compares code points, so B sorts before a, and it throws for most locales"],
   [/\bIntl\.(Collator|Segmenter|DisplayNames|DurationFormat)\b/g, "$& is not available"],
   [/\.toLocale(Lower|Upper)Case\([^)]/g, "the conversion of letter case ignores the locale"],
   [/(?<![\w$.])WebAssembly\.\w+\(|new WebAssembly\./g, "WebAssembly is not available: deploy that module as an actor"],
@@ -87,10 +87,10 @@ const ownerOf = (place) => place.match(/.*node_modules\/(@[^/]+\/)?[^/]+/)?.[0] 
 /**
  * Warns about each use in the app's own code. The user cannot change a package, so only its first use of a feature is
  * reported, and only once.
- * @param {string} actor
+ * @param {import("./options.js").Target} target
  * @param {Bundle} bundle
  */
-export function reportGaps(actor, { code, map, metafile, output }) {
+export function reportGaps({ actor, hasSockets }, { code, map, metafile, output }) {
   const file = `build/.cache/${actor}/warnings.txt`;
   const reported = new Set(
     read(file)
@@ -116,7 +116,7 @@ export function reportGaps(actor, { code, map, metafile, output }) {
   for (const [file, { imports }] of Object.entries(metafile.inputs)) {
     for (const { path, original = "" } of imports) {
       const [, name] = /^node(?:-require)?:(.*)/.exec(path) ?? [];
-      if (!name || !isMissing(name) || !output.inputs[file]?.bytesInOutput) continue;
+      if (!name || !isMissing(name, hasSockets) || !output.inputs[file]?.bytesInOutput) continue;
       const line = read(file)
         .split("\n")
         .findIndex((line) => ["'", '"'].some((quote) => line.includes(quote + original + quote)));

@@ -24,8 +24,14 @@ const REPLACEMENTS = {
   "util/types": ["util/support/types.js"],
 };
 
+/**
+ * The replacements for an actor with a link of wasi:sockets. Other actors must not import that interface.
+ * @type {Record<string, [string]>}
+ */
+const WITH_SOCKETS = { dns: ["./node/net/dns.ts"], net: ["./node/net/connected.ts"], tls: ["./node/net/tls.ts"] };
+
 /** Packages take members of these modules while they load, so each missing member is a stub. Elsewhere they test for members. */
-const WITH_STUBS = ["dns", "fs", "fs/promises", "http", "https", "net", "perf_hooks"];
+const WITH_STUBS = ["dns", "fs", "fs/promises", "http", "https", "net", "perf_hooks", "tls"];
 
 /** The constants that are the same on every machine. A stub in their place would end up in the app's output. */
 const CONSTANTS = /^(http2\.constants|worker_threads\.(isMainThread|parentPort|threadId|workerData))$/;
@@ -35,10 +41,11 @@ const ofNode = (name) => (/^(punycode|sys)$/.test(name) ? {} : createRequire(imp
 
 /**
  * Returns the code of a module whose default export is the replacement, and which exports each name that Node exports.
- * @type {(name: string) => string}
+ * @type {(name: string, hasSockets: boolean) => string}
  */
-function moduleOf(name) {
-  const [file, part] = REPLACEMENTS[name] ?? [];
+function moduleOf(name, hasSockets) {
+  /** @type {[string?, string?]} */
+  const [file, part] = (hasSockets && WITH_SOCKETS[name]) || (REPLACEMENTS[name] ?? []);
   if (OF_UNENV.includes(name)) return `export * from "${file}"; export { default } from "${file}";`;
   const members = Object.keys(ofNode(name)).filter((key) => /^[a-z]\w*$/i.test(key) && key !== "default");
   const constants = members.filter((key) => CONSTANTS.test(`${name}.${key}`)).map((key) => [key, ofNode(name)[key]]);
@@ -50,8 +57,8 @@ function moduleOf(name) {
     ${members.map((key) => `const $${key} = /* @__PURE__ */ memberOf("${name}", all, "${key}"); export { $${key} as ${key} };`).join("\n")}`;
 }
 
-/** @type {(alias: Record<string, string>) => import("esbuild").Plugin} */
-export const nodeModules = (alias) => ({
+/** @type {(target: import("./options.js").Target) => import("esbuild").Plugin} */
+export const nodeModules = ({ alias, hasSockets, isServer }) => ({
   name: "node-modules",
   setup(esbuild) {
     esbuild.onResolve(
@@ -64,7 +71,7 @@ export const nodeModules = (alias) => ({
         // The Node.js that runs the build may be older than this module.
         if (!isBuiltin(path.replace(/\/$/, "")))
           return path.startsWith("node:") ? { path: name, namespace: "unknown" } : null;
-        if (!path.startsWith("node:") && !importer.startsWith(SDK) && name !== "buffer") {
+        if (!isServer && !path.startsWith("node:") && !importer.startsWith(SDK) && name !== "buffer") {
           // A package may map the module to its own file, or to nothing, in the `browser` field.
           const own = await esbuild.resolve(path, { kind, resolveDir, importer, pluginData: true });
           const isNamesake = own.path.includes(`/node_modules/${name}/`) && !path.endsWith("/") && name in REPLACEMENTS;
@@ -73,7 +80,10 @@ export const nodeModules = (alias) => ({
         return { path: name, namespace: kind === "require-call" ? "node-require" : "node" };
       },
     );
-    esbuild.onLoad({ filter: /^/, namespace: "node" }, ({ path }) => ({ contents: moduleOf(path), resolveDir: SDK }));
+    esbuild.onLoad({ filter: /^/, namespace: "node" }, ({ path }) => ({
+      contents: moduleOf(path, hasSockets),
+      resolveDir: SDK,
+    }));
     esbuild.onLoad({ filter: /^/, namespace: "node-require" }, ({ path }) => ({
       contents: `import all from "node:${path}"; module.exports = all;`,
     }));
@@ -83,8 +93,9 @@ export const nodeModules = (alias) => ({
   },
 });
 
-/** @type {(name: string) => boolean} */
-export const isMissing = (name) => !Object.hasOwn(REPLACEMENTS, name);
+/** @type {(name: string, hasSockets?: boolean) => boolean} */
+export const isMissing = (name, hasSockets) =>
+  !Object.hasOwn({ ...REPLACEMENTS, ...(hasSockets && WITH_SOCKETS) }, name);
 
 /**
  * Returns a module that defines `process.getBuiltinModule`, for the modules that `code` passes to it as literals.

@@ -58,12 +58,16 @@ export function targetOf(args) {
   if (!/^[\w-]*$/.test(condition.join())) throw new BuildError("a build accepts one `--condition NAME`");
   if (!worker && (assets || bind || consume || cron))
     throw new BuildError("--assets, --bind, --consume and --cron require --worker");
+  const settings = JSON.parse(process.env.WEFT_SETTINGS ?? "{}");
+
   return {
     actor: positionals[0],
     /** The first module. Only a Worker with static assets can do without it. */
     main: assets && !values.main ? undefined : mainOf(positionals[0], values.main),
     /** Whether the project was not made for Weft. It then needs no WIT, and gets no generated files among its sources. */
     isForeign: worker || values.main !== undefined,
+    /** Whether the project is a server for Node.js, whose packages get their builds for Node.js. */
+    isServer: !worker && values.main !== undefined,
     isPortable: values.portable ?? false,
     startsOnce: values["start-once"] ?? false,
     isWorker: worker,
@@ -77,5 +81,8 @@ export function targetOf(args) {
     crons: cron ?? [],
     /** The `Settings` of runtime/hooks.ts as JSON, unless the build runs without a manifest. */
     settings: process.env.WEFT_SETTINGS,
+    hasSockets: Boolean(settings.hasSockets),
+    /** The paths of the actor's `files`. */
+    files: /** @type {string[]} */ (settings.files ?? []),
   };
 }

@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join, relative, resolve } from "node:path";
+import { listOf, ofPackages } from "./obstacles.js";
 import { BuildError, SDK, digest, read, readJson, withParents } from "./project.js";
 
 // No package needs its install scripts here, and some of those scripts would download programs.
@@ -19,6 +20,9 @@ const LOCK_FILES = {
   "pnpm-workspace.yaml": "pnpm",
   "yarn.lock": "yarn",
   "package-lock.json": "npm",
+  "bun.lock": "bun",
+  "bun.lockb": "bun",
+  "deno.lock": "deno",
 };
 
 /** @type {(folder: string, command: string[], what: string) => void} */
@@ -47,7 +51,7 @@ function workspace() {
     const { packageManager, workspaces } = readJson(join(root, "package.json"));
     if (depth > 0 && !workspaces && !existsSync(join(root, "pnpm-workspace.yaml"))) continue;
     const locked = Object.entries(LOCK_FILES).find(([file]) => existsSync(join(root, file)))?.[1];
-    const manager = /^(npm|pnpm|yarn)@/.exec(packageManager)?.[1] ?? locked;
+    const manager = /^([\w-]+)@/.exec(packageManager)?.[1] ?? locked;
     if (manager) return { root, manager };
   }
   return { root: resolve("."), manager: "npm" };
@@ -57,6 +61,7 @@ function workspace() {
 function installCommand(manager) {
   if (manager === "npm") return ["npm", "install", ...NPM_FLAGS];
   if (manager === "pnpm") return ["pnpm", "install", "--prod=false", "--ignore-scripts", "--prefer-offline"];
+  if (manager === "bun") return ["bun", "install", "--ignore-scripts"];
   const isClassic = spawnSync("yarn", ["--version"], { encoding: "utf8" }).stdout?.startsWith("1.");
   return ["yarn", "install", ...(isClassic ? ["--production=false", "--ignore-scripts"] : ["--mode=skip-build"])];
 }
@@ -66,6 +71,7 @@ function installCommand(manager) {
  * @type {(root: string, manager: string) => boolean}
  */
 function hasNewLocks(root, manager) {
+  if (!["npm", "pnpm", "yarn"].includes(manager)) return false;
   if (manager === "npm") {
     const [locked = {}, installed = {}] = ["package-lock.json", "node_modules/.package-lock.json"].map(
       (file) => readJson(join(root, file)).packages,
@@ -102,9 +108,28 @@ function hasDependencies(root, { omitsDev } = { omitsDev: false }) {
   });
 }
 
-function installProject() {
-  const { root, manager } = workspace();
-  if (hasDependencies(root) && !hasNewLocks(root, manager)) return;
+/**
+ * Returns the manager that installs the project's packages. npm can stand in, unless the packages refer to a workspace.
+ * @type {(target: import("./options.js").Target, named: string) => string}
+ */
+function usableManager(target, named) {
+  if (["npm", "pnpm", "yarn"].includes(named) || (named === "bun" && !spawnSync("bun", ["--version"]).error))
+    return named;
+  if (!/"(workspace|catalog|jsr):/.test(read("package.json"))) {
+    console.error(
+      `warning: the build cannot run ${named}, so npm installs the packages, without the versions that ${named} has locked`,
+    );
+    return "npm";
+  }
+
+  const all = [`the build cannot run ${named}: run \`${named} install\` first`, ...ofPackages(target, () => true)];
+  throw new BuildError(`these parts of the project keep ${target.actor} from running:${listOf(all)}`);
+}
+
+/** @param {import("./options.js").Target} target */
+function installProject(target) {
+  const { root, manager: named } = workspace();
+  if (hasDependencies(root) && !hasNewLocks(root, named)) return;
   // Overrides can install a version that package.json does not allow, and another run would not change that.
   const state = () =>
     digest(
@@ -113,6 +138,7 @@ function installProject() {
     );
   const stamp = "node_modules/.installed";
   if (read(stamp) === state()) return;
+  const manager = usableManager(target, named);
   try {
     run(".", installCommand(manager), "the packages of package.json");
   } catch (error) {
@@ -123,11 +149,12 @@ function installProject() {
   writeFileSync(stamp, hasDependencies(root) ? "" : state());
 }
 
-export function installPackages() {
+/** @param {import("./options.js").Target} target */
+export function installPackages(target) {
   // A copy that a package manager has installed has its packages already.
   const isCopy = !SDK.includes("/node_modules/");
   if (isCopy) installLocked(SDK, "the build tools of the SDK");
-  if (existsSync("package.json")) installProject();
+  if (existsSync("package.json")) installProject(target);
   // With these links, tsc and editors find the SDK like any other package. A link to the whole folder would make
   // `npm install` delete the SDK's own packages.
   const folder = "node_modules/@weft/sdk";

@@ -1,22 +1,12 @@
 // The plugins of esbuild that resolve the host's interfaces and Cloudflare's modules, and that adapt a few packages.
 import { readFileSync, realpathSync } from "node:fs";
-import { dirname, extname } from "node:path";
+import { basename, dirname, extname } from "node:path";
 import { parse } from "acorn";
 import { withFastRows } from "./drizzle.js";
 import { SDK, readJson } from "./project.js";
 import { withVersion } from "./world.js";
 
 /** @typedef {import("./options.js").Target} Target */
-
-/**
- * Express loads a view engine by a name that no bundler can see.
- * @type {(text: string) => string}
- */
-function withViewEngines(text) {
-  const engines = ["ejs", "hbs", "jade", "pug", "twig"].filter((name) => readJson("package.json").dependencies?.[name]);
-  const loaded = engines.map((name) => `${name}: require("${name}")`);
-  return `${text.replace("require(mod)", "(weftEngines[mod] ?? require(mod))")}\nvar weftEngines = { ${loaded} };`;
-}
 
 /**
  * Replaces `from` in the text of a module with `to`, which uses the export `name` of the SDK's `file`. No line moves.
@@ -78,7 +68,6 @@ const PATCHES = [
   ],
   // The engine has no `Atomics`, whose functions this package collects and never calls.
   [/node_modules\/node-inspect-extracted\/dist\/inspect\.js$/, (text) => text.replace('"Atomics",', "")],
-  [/node_modules\/express\/lib\/view\.js$/, withViewEngines],
   // The engine's URLs have no properties of their own, so all of them would count as equal.
   [
     /node_modules\/assert\/build\/internal\/util\/comparisons\.js$/,
@@ -91,6 +80,12 @@ const PATCHES = [
   // The timer of an idle connection would keep each invocation of a server alive.
   [/node_modules\/pg-pool\/index\.js$/, (text) => text.replace("this.options.allowExitOnIdle || false", "true")],
 ];
+
+/**
+ * The packages that the host's hashing replaces.
+ * @type {Record<string, string>}
+ */
+export const REPLACED = { argon2: "packages/argon2.ts", bcrypt: "packages/bcrypt.ts", bcryptjs: "packages/bcrypt.ts" };
 
 /** Many servers listen only if their file is the program's first module. */
 const IS_FIRST_MODULE = /\b(require\.main ===? module|module ===? require\.main|import\.meta\.main)\b/g;
@@ -142,8 +137,8 @@ async function textOf({ esbuild }, path) {
   return outputFiles[0].text;
 }
 
-/** @type {(target: Target) => import("esbuild").Plugin} */
-export const weft = ({ actor, main, isPortable, rules }) => ({
+/** @type {(target: Target, compiled: import("./typescript.js").Compiled) => import("esbuild").Plugin} */
+export const weft = ({ actor, alias, main, isPortable, isServer, rules }, compiled) => ({
   name: "weft",
   setup(esbuild) {
     // The host resolves imports such as wasi:keyvalue/store.
@@ -156,6 +151,12 @@ export const weft = ({ actor, main, isPortable, rules }) => ({
       const file = exports[path.replace("@weft/sdk", ".")];
       return file && { path: SDK + file.slice(2) };
     });
+    esbuild.onResolve({ filter: new RegExp(`^(${Object.keys(REPLACED).join("|")})$`) }, ({ path }) =>
+      isPortable || Object.hasOwn(alias, path) ? null : { path: SDK + REPLACED[path] },
+    );
+    esbuild.onLoad({ filter: /\.node$/ }, ({ path }) => ({
+      contents: `throw new Error(${JSON.stringify(`an actor cannot load the native code of ${basename(path)}`)}); module.exports = {};`,
+    }));
     esbuild.onResolve({ filter: /^cloudflare:(node|sockets|workers)$/ }, ({ path }) => ({
       path: `${SDK}workers/modules/${path.split(":")[1]}.ts`,
     }));
@@ -188,9 +189,20 @@ export const weft = ({ actor, main, isPortable, rules }) => ({
           : { contents: `export default Uint8Array.fromBase64("${readFileSync(path, "base64")}").buffer;` },
       );
     }
+    // A package's own source map can name files outside node_modules, which would then count as the app's code.
+    if (isServer)
+      esbuild.onLoad({ filter: /node_modules\/.*\.[cm]?js$/, namespace: "file" }, ({ path }) =>
+        path.includes(".zip/")
+          ? null
+          : { contents: readFileSync(path, "utf8").replace(/^\/\/# sourceMappingURL=.*/m, "") },
+      );
     const first = main && realpathSync(main);
     esbuild.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {
       if (path.startsWith(SDK) || path.includes("/node_modules/")) return null;
+      const ofCompiler = compiled(path);
+      if (ofCompiler)
+        return { contents: path === first ? ofCompiler.replace(IS_FIRST_MODULE, "true") : ofCompiler, loader: "jsx" };
+
       const text = readFileSync(path, "utf8");
       const contents = withFunctionTexts(path === first ? text.replace(IS_FIRST_MODULE, "true") : text);
       const loader = /** @type {import("esbuild").Loader} */ (extname(path).replace(/^\.[cm]?/, ""));

@@ -1,6 +1,6 @@
 // Resolves the imports of packages for which esbuild's own rules do not fit.
 import { existsSync } from "node:fs";
-import { isBuiltin } from "node:module";
+import { createRequire, isBuiltin } from "node:module";
 import { SDK, withParents } from "./project.js";
 
 const PACKAGE = /^[@\w][^:]*$/;
@@ -25,21 +25,30 @@ async function bypassYarn(outer) {
   );
 }
 
+/**
+ * The SDK's packages implement the modules of Node.js, so they need their builds for browsers also in a server.
+ * @type {Record<string, string>}
+ */
+const OF_SDK = { inherits: "inherits/inherits_browser.js", "readable-stream": "readable-stream/lib/ours/browser.js" };
+
 /** @type {import("esbuild").Plugin} */
 export const packages = {
   name: "packages",
   async setup(esbuild) {
+    esbuild.onResolve({ filter: new RegExp(`^(${Object.keys(OF_SDK).join("|")})$`) }, ({ path, importer }) =>
+      importer.startsWith(SDK) ? { path: createRequire(importer).resolve(OF_SDK[path]) } : null,
+    );
     if (withParents(process.cwd()).some((folder) => existsSync(`${folder}/.pnp.cjs`))) await bypassYarn(esbuild);
     esbuild.onResolve({ filter: PACKAGE }, async ({ path, kind, resolveDir, importer, pluginData }) => {
       if (
         pluginData ||
-        kind !== "require-call" ||
+        !["require-call", "dynamic-import"].includes(kind) ||
         isBuiltin(path) ||
         importer.startsWith(SDK) ||
         !importer.includes("/node_modules/")
       )
         return null;
-      // Knex declares that browsers have no pg.
+      // Knex declares that browsers have no pg, which matters unless the actor is a server for Node.js.
       const isHidden = path === "pg" && importer.includes("/node_modules/knex/");
       const found = await esbuild.resolve(path, {
         kind,

@@ -63,7 +63,7 @@ const tracedLoaders = (code) =>
 
 /** @type {(script: Script) => Script} */
 function traced(script) {
-  const start = `$weft.startTrace();${tracedLoaders(script.code.split(BEGIN)[0])}`;
+  const start = `$weft.startTrace(${script.isServer});${tracedLoaders(script.code.split(BEGIN)[0])}`;
   return wrapped(
     script,
     (index, text) => `${text === BEGIN ? start : tracedLoaders(text)}$weft.trace.reached(${index});`,
@@ -77,9 +77,12 @@ function traced(script) {
  */
 export function initialize(engine, script, startsOnce) {
   const whole = run(engine, script.tracksContext ? wrapped(script, () => "", true) : script);
+  if (whole.hasFailedOnRandom && !script.pausesAtRandom)
+    return initialize(engine, { ...script, pausesAtRandom: true }, startsOnce);
   if (!whole.read || (whole.hasFailedOnRandom && !startsOnce)) return { memory: whole.finish(), hasPaused: false };
-  const { read } = run(engine, traced(script));
-  const pause = `${read?.loaders.map((name) => `${name}();`).join("")}await $weft.pause(${whole.memoryLen});`;
+  const { read, ahead } = run(engine, traced(script));
+  // A package whose statement follows the pause has no loader yet.
+  const pause = `${[...(read?.loaders ?? []), ...ahead].map((name) => `${name}?.();`).join("")}await $weft.pause(${whole.memoryLen});`;
   /** @type {(index: number, text: string) => string} */
   const after = (index, text) =>
     (text === BEGIN ? `$weft.expectStartUp(${startsOnce});` : "") + (index === read?.statement ? pause : "");

@@ -51,6 +51,17 @@ const OF_TELEMETRY = ["wasi:otel/metrics@0.2.0-rc.2", "wasi:otel/tracing@0.2.0-r
 /** Only an actor that awaits calls imports this interface, so that other actors also run on hosts of Weft 0.4. */
 const AWAITED = "weft:awaited/awaited-calls@0.1.0";
 
+const SQL_ERRORS = "weft:sql-errors/server-errors@0.1.0";
+
+/** Only an actor that uses them imports these interfaces, because they need a link or hosts of Weft 0.5. */
+const ON_DEMAND = [
+  "wasi:sockets/instance-network@0.2.10",
+  "wasi:sockets/ip-name-lookup@0.2.10",
+  "wasi:sockets/tcp-create-socket@0.2.10",
+  "wasi:tls/types@0.2.0-draft",
+  SQL_ERRORS,
+];
+
 /** The export that takes a small request in one call. */
 const PACKED_HANDLER = "weft:http/packed-handler@0.1.0";
 /** The export that runs the top-level code which the build has left. */
@@ -167,7 +178,7 @@ export function worldFiles(target, imports) {
   const added = witFiles(join(SDK, "wit/deps")).filter(([, text]) => !packages.has(packageOf(text)));
   const lines = [
     ...OF_RUNTIME,
-    ...[...INTERFACES, ...OF_TELEMETRY, AWAITED].filter((name) => imports.includes(name)),
+    ...[...INTERFACES, ...OF_TELEMETRY, ...ON_DEMAND, AWAITED].filter((name) => imports.includes(name)),
   ].map((name) => `import ${name};`);
   if (imports.includes(RESUME)) lines.push(`export ${RESUME}: func();`);
   if (imports.includes(PACKED_HANDLER)) lines.push(`export ${PACKED_HANDLER};`);
@@ -281,7 +292,7 @@ function generateTypes(wit, types, actor) {
  */
 function writeTypes(target, world) {
   const { actor } = target;
-  const [files, types] = [worldFiles(target, [...INTERFACES, AWAITED]), `types/${actor}`];
+  const [files, types] = [worldFiles(target, [...INTERFACES, AWAITED, SQL_ERRORS]), `types/${actor}`];
   if (read(`${types}/.digest`) === digest(files) && existsSync(`${types}/aliases.d.ts`)) return;
   rmSync(types, { recursive: true, force: true });
   const wit = writeWorld(`build/.cache/${actor}/all-wit`, files);

@@ -6,7 +6,8 @@ import { StoreError } from "../src/errors.ts";
 import { call, release } from "../src/host.ts";
 import { type Link, link } from "../src/links.ts";
 import * as rows from "../src/sql/rows.ts";
-import { INTERFACES, start } from "../src/sql/started.ts";
+import { INTERFACES } from "../src/sql/failures.ts";
+import { start } from "../src/sql/started.ts";
 import type { Row, Table } from "../src/sql/values.ts";
 import { converted } from "./d1/dialect.ts";
 

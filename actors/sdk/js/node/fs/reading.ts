@@ -37,10 +37,23 @@ export class Stats {
   isFile = (): boolean => this.mode >= 0o100000;
   isDirectory = (): boolean => !this.isFile();
   isSymbolicLink = (): boolean => false;
+  isBlockDevice = this.isSymbolicLink;
+  isCharacterDevice = this.isSymbolicLink;
+  isFIFO = this.isSymbolicLink;
+  isSocket = this.isSymbolicLink;
+}
+
+/** Code lists a folder to find the modules that it then requires, so the bundled modules appear as files. */
+function modulesIn(folder: string): string[] {
+  const prefix = folder.replace(/\/?$/, "/");
+  const inside = hooks.modulePaths?.filter((path) => path.startsWith(prefix)) ?? [];
+  return inside.map((path) => path.slice(prefix.length).split("/")[0]);
 }
 
 export function find(given: Path): Stats | undefined {
   const path = absolute(given);
+  if (hooks.modulePaths?.includes(path)) return new Stats(0, 0o100444);
+  if (modulesIn(path).length > 0) return new Stats(0, 0o40555);
   if (hooks.isBuilding && hooks.settings) {
     // A mounted folder never has the file that dotenv looks for.
     if (hooks.settings.hasFiles && !/\/\.env(\.[^/]*)?$/.test(path)) hooks.readEarly(`the file ${path}`);
@@ -66,7 +79,11 @@ function readFile(path: Path, options?: string | Options | null): Buffer | strin
 
 function readdir(path: Path, options?: Options): unknown[] {
   if (existing(path, "scandir").isFile()) fail("ENOTDIR", "scandir", path);
-  return (list(absolute(path)) ?? []).flatMap((name) => {
+  // The build has no other files, and the start-up would find them.
+  if (hooks.isBuilding && hooks.settings?.hasFiles) hooks.readEarly(`the folder ${absolute(path)}`);
+  const names = new Set([...((!hooks.isBuilding && list(absolute(path))) || []), ...modulesIn(absolute(path))]);
+
+  return [...names].sort().flatMap((name) => {
     const inner = `${absolute(path)}/${name}`;
     const stats = existing(inner, "stat");
     const below = options?.recursive && stats.isDirectory() ? readdir(inner, options) : [];

@@ -13,6 +13,8 @@ import { type Body, type HeaderValue, OutgoingMessage, coded } from "./outgoing.
 
 /** A handler on Node.js may go on after its response, so the invocation waits for the timers that are due within this time. */
 const AFTER_RESPONSE_MS = 30_000;
+/** A request that repeats the start-up waits for its timers that are due within this time. */
+const SETTLING_MS = 10;
 const FIRST_FREE_PORT = 49_152;
 
 /** The package @hono/node-server replaces the global. */
@@ -20,6 +22,7 @@ const OwnResponse = Own as unknown as typeof Response;
 
 const listening = new Map<number, Server>();
 const firstListener = Promise.withResolvers<void>();
+let settled: Promise<void> | undefined;
 
 export class ServerResponse extends OutgoingMessage {
   statusCode = 200;
@@ -170,6 +173,9 @@ function onlyPort(): number {
 /** Passes a request to the server on `port`, or else to the only server. */
 export async function respond(request: Request, port?: number): Promise<Response> {
   if (listening.size === 0) await Promise.race([firstListener.promise, whenQuiet(AFTER_RESPONSE_MS)]);
+  // Many apps connect to their database after `listen`, and on Node.js that is long done when a request arrives.
+  if (hooks.resume) await (settled ??= whenQuiet(SETTLING_MS));
+
   const server = listening.get(port ?? onlyPort());
   if (!server)
     throw new Error(

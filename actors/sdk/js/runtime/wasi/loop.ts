@@ -26,6 +26,8 @@ let hasTurn = false;
 
 /** The timers for which `whenQuiet` does not wait, such as intervals. */
 export const background = new Set<number>();
+/** The pollables for which `whenQuiet` does not wait, such as that of an idle connection. */
+export const backgroundWaits = new Set<number>();
 let quietWaits: { until: number; resolve: Task }[] = [];
 /** The callbacks of `process.nextTick`. They run at the end of the current task, or else after the pending promise jobs. */
 const ticks: Task[] = [];
@@ -41,7 +43,8 @@ export function whenQuiet(limitMs: number): Promise<void> {
 /** Ends only the shortest wait, because its code may start new work. */
 function checkQuiet(): void {
   const [first, ...others] = quietWaits.sort((a, b) => a.until - b.until);
-  if (waiting.size > 0 || (nextForegroundTimer()?.due ?? Infinity) <= first.until) return;
+  const isWaiting = waiting.size > 0 && [...waiting.keys()].some((pollable) => !backgroundWaits.has(pollable));
+  if (isWaiting || (nextForegroundTimer()?.due ?? Infinity) <= first.until) return;
   quietWaits = others;
   ready.push(first.resolve);
 }

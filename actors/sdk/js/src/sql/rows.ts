@@ -3,6 +3,7 @@ import * as host from "weft:sql-batch/json-rows@0.1.0";
 import type { Transaction } from "weft:sql/database@0.1.0";
 import type { StoreError } from "../errors.ts";
 import { errorOf, warm } from "../host.ts";
+import { described } from "./failures.ts";
 import { type Query, type Row, type Table, type Value, objectsOf } from "./values.ts";
 
 interface Encoded {
@@ -40,7 +41,9 @@ export function query({ 0: text, 1: params, 2: asObjects }: Query, within?: Tran
 export function overlap(queries: Query[]): (Row[] | Table | StoreError)[] {
   return host
     .overlap(queries)
-    .map(({ tag, val }, at) => (tag === "ok" ? (decoded(val, queries[at][2])[0] as Row[] | Table) : errorOf(val)));
+    .map(({ tag, val }, at) =>
+      tag === "ok" ? (decoded(val, queries[at][2])[0] as Row[] | Table) : described(errorOf(val), at),
+    );
 }
 
 export function batch(statements: host.Statement[]): (Row[] | number)[] {

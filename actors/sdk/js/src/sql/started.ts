@@ -4,12 +4,11 @@
 // or before the actor calls any other import, so that everything takes effect in its order.
 import { hooks } from "../../runtime/hooks.ts";
 import { hasTimers, reactions } from "../../runtime/wasi/loop.ts";
-import { call } from "../host.ts";
 import type { Link } from "../links.ts";
+import { callSql } from "./failures.ts";
 import { overlap, query } from "./rows.ts";
 import type { Query, Row, Table } from "./values.ts";
 
-export const INTERFACES = ["weft:sql/database"];
 /** The branches of a `Promise.all` reach their queries after different numbers of promise jobs. */
 const QUIET_JOBS = 4;
 /** The host runs no more queries at once. */
@@ -43,7 +42,7 @@ function send(): void {
         tracing.tell(all.slice(next, next + queries.length).map(({ span }) => span ?? tracing.active()));
         tracing.isChosen = true;
       }
-      const outcomes = call(() => (queries.length > 1 ? overlap(queries) : [query(queries[0])]), link, INTERFACES);
+      const outcomes = callSql(() => (queries.length > 1 ? overlap(queries) : [query(queries[0])]), link);
       for (const outcome of outcomes) {
         if (outcome instanceof Error) all[next++].reject(outcome);
         else all[next++].resolve(outcome);

@@ -23,7 +23,8 @@ export function tagged(value: Parameter, at: number): Tagged {
   if (value === null) return { tag: "null" };
   if (value instanceof Date) return { tag: "text", val: value.toISOString() };
   if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return { tag: "blob", val: toBytes(value) };
-  const remedy = value === undefined ? "pass null" : "convert it, for example with JSON.stringify";
+  const remedy =
+    value === undefined ? "pass null" : "convert it, for example with JSON.stringify, or use @weft/sdk/postgres";
   throw new TypeError(`parameter ${at + 1} has the type ${typeof value}, which SQL does not have: ${remedy}`);
 }
 

@@ -1,0 +1,125 @@
+// Lists what keeps a project from running as an actor, with an alternative for each. It uses only Node's own modules.
+import { existsSync, readdirSync } from "node:fs";
+import { dirname, extname, join, relative } from "node:path";
+import { read, readJson } from "./project.js";
+import { compilerOptions, configFor, readLenientJson } from "./typescript.js";
+
+/** @typedef {import("./options.js").Target} Target */
+
+const SOCKETS = 'opens connections: add the link `wasi:sockets: { allow: ["tcp://HOST:PORT"] }`';
+
+/**
+ * The same list is in docs/languages/node.md.
+ * @type {[string, string][]}
+ */
+const KNOWN = [
+  [
+    "@prisma/client sql.js satori @resvg/resvg-wasm",
+    "needs WebAssembly: use Drizzle or Kysely, or deploy that module as an actor",
+  ],
+  ["sqlite3 better-sqlite3", "contains native code: use @weft/sdk/sql with a `sqlite` provider, or pg"],
+  ["@node-rs/bcrypt @node-rs/argon2", "contains native code: use bcrypt or argon2, which Weft replaces"],
+  ["sharp canvas", "contains native code: process images in an actor in Rust"],
+  ["ws socket.io", "keeps connections in memory: use @weft/sdk/push"],
+  [
+    "node-cron cron node-schedule @nestjs/schedule",
+    "needs a process that keeps running: use the manifest's `schedules`",
+  ],
+  ["bull bullmq agenda", "needs a process that keeps running: use jobs"],
+  ["puppeteer playwright", "starts processes: use a custom provider"],
+  ["mongodb mongoose", "needs connections that outlast a request: use Postgres, or a custom provider"],
+];
+const NEED_SOCKETS = "ioredis mysql mysql2 nodemailer postgres redis".split(" ");
+/** The build replaces these packages, and their callers work without the others. */
+const HARMLESS = "argon2 bcrypt bufferutil fsevents pg-native utf-8-validate".split(" ");
+
+/** @type {(name: string) => boolean} */
+function isNative(name) {
+  const folder = `node_modules/${name}`;
+  const { gypfile, napi, binary, optionalDependencies = {} } = readJson(`${folder}/package.json`);
+  const hasBuilds = Object.keys(optionalDependencies).some((other) => /linux-(x64|arm64)/.test(other));
+  return (
+    Boolean(gypfile || napi || binary || hasBuilds) ||
+    ["binding.gyp", "prebuilds"].some((file) => existsSync(`${folder}/${file}`))
+  );
+}
+
+/**
+ * Describes those of the project's dependencies that `isUsed` accepts.
+ * @type {(target: Target, isUsed: (name: string) => boolean) => string[]}
+ */
+export function ofPackages({ hasSockets }, isUsed) {
+  const names = Object.keys(readJson("package.json").dependencies ?? {}).filter(
+    (name) => isUsed(name) && !HARMLESS.includes(name),
+  );
+  return names.flatMap((name) => {
+    const reason =
+      KNOWN.find(([list]) => list.split(" ").includes(name))?.[1] ??
+      (!hasSockets && NEED_SOCKETS.includes(name)
+        ? SOCKETS
+        : isNative(name) && "contains native code: use a package in plain JavaScript");
+    return reason ? [`${name} ${reason}`] : [];
+  });
+}
+
+/** Files with these endings are not read at run time, except for the scripts of a page. */
+const NOT_DATA = ["", ...".js .cjs .mjs .ts .mts .cts .map .md .json .txt .yml .flow .stub".split(" ")];
+
+/**
+ * Describes the packages that look for their own folder, and have data in it.
+ * @type {(target: Target, bundle: import("./gaps.js").Bundle) => string[]}
+ */
+function ofDataFiles({ files }, { code, map }) {
+  const places = Array.from(code.matchAll(/\$weftOwn\.(dirname|url)/g), ({ index }) => map.placeAt(code, index) ?? "");
+  const ofPackage = places.filter((place) => place.includes("node_modules/") && !place.includes(".weft-sdk/"));
+  const folders = new Set(ofPackage.map((place) => dirname(place)));
+
+  return [...folders].flatMap((folder) => {
+    const names = existsSync(folder) ? readdirSync(folder, { recursive: true, encoding: "utf8" }) : [];
+    const data = names.find(
+      (name) => !NOT_DATA.includes(extname(name)) && !/(^|\/)(\.|node_modules|tests?\/)/.test(name),
+    );
+    const isListed = files.some((listed) => !relative(listed, folder).startsWith(".."));
+    return data && !isListed ? [`${folder} has data, such as ${data}: add that folder to the actor's \`files\``] : [];
+  });
+}
+
+/**
+ * Describes the options of the project's compilers that would change the code, and that the build ignores.
+ * @type {(target: Target) => string[]}
+ */
+function ofCompilers({ main }) {
+  const config = configFor(main);
+  if (!config) return [];
+  const { plugins = [], rootDirs, moduleSuffixes, emitDecoratorMetadata } = compilerOptions(config);
+  const beside = (/** @type {string} */ name) => join(dirname(config), name);
+  const babel = [".babelrc", "babel.config.js", "babel.config.json"].map((name) => read(beside(name))).join();
+
+  const ignored = {
+    "a plugin in tsconfig.json that transforms code": plugins.some((/** @type {any} */ plugin) => plugin.transform),
+    "`rootDirs` in tsconfig.json": rootDirs,
+    "`moduleSuffixes` in tsconfig.json": moduleSuffixes,
+    "each plugin in nest-cli.json": readLenientJson(beside("nest-cli.json")).compilerOptions?.plugins?.length,
+    "`decoratorMetadata` in .swcrc":
+      !emitDecoratorMetadata && readLenientJson(beside(".swcrc")).jsc?.transform?.decoratorMetadata,
+    "Babel's plugin for metadata": !emitDecoratorMetadata && babel.includes("typescript-metadata"),
+  };
+  const remedy = "run the project's own build first, and pass its output to --main";
+  return Object.entries(ignored).flatMap(([what, isSet]) => (isSet ? [`the build ignores ${what}: ${remedy}`] : []));
+}
+
+/** @type {(obstacles: string[]) => string} */
+export const listOf = (obstacles) => obstacles.map((obstacle) => `\n  - ${obstacle}`).join("");
+
+/**
+ * The build goes on, because the app may never reach that code.
+ * @type {(target: Target, bundle: import("./gaps.js").Bundle) => void}
+ */
+export function reportObstacles(target, bundle) {
+  const inputs = Object.keys(bundle.metafile.inputs);
+  const isUsed = (/** @type {string} */ name) => inputs.some((file) => file.includes(`node_modules/${name}/`));
+
+  const all = [...ofPackages(target, isUsed), ...ofDataFiles(target, bundle), ...ofCompilers(target)];
+  if (all.length > 0)
+    console.error(`warning: these parts of ${target.actor} will not work as they do on Node.js:${listOf(all)}`);
+}
