@@ -1,10 +1,12 @@
-"""Usage: `python3 .weft-sdk/python/build.py ACTOR`, in the project's folder.
+"""Usage: `python3 .weft-sdk/python/build.py ACTOR [--main MODULE:APP]`, in the project's folder.
 
 Builds build/ACTOR.wasm from ACTOR/app.py in two steps. componentize-py first builds an interpreter with the actor's
 packages, which is slow, so the interpreter is kept in build/.cache. `weft preinitialize` then loads the actor's own
 files into that interpreter. If their top-level code needs a setting, it is left for the actor's start-up on a host.
+With `--main`, the actor is an existing project with its own layout and its own list of dependencies.
 """
 
+import argparse
 import ast
 import hashlib
 import json
@@ -16,16 +18,15 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple
 
 import stubs
+from weft_build import fail, layout, requirements, run
+from weft_build.layout import Layout, files_in
+from weft_build.packages import Environment
 
 SDK = Path(__file__).resolve().parent
-VENV = Path(".venv").resolve()
-PYTHON = str(VENV / "bin/python")
 WORLD = "weft-actor"
-# Larger data belongs in the actor's `files`, which a host reads from disk.
-FILES_LEN_MAX = 32 << 20
 # The second step fails with these lines if top-level code needs a setting, or if the first step has missed one.
 NEEDS_SETTINGS = "weft: the top-level code needs settings"
 MISSED_EARLY = "weft: a package has read these variables too early: "
@@ -46,6 +47,7 @@ NAMES = {
     "weft:calls/jobs@0.1.0": "weft_jobs",
     "weft:sql-batch/batches@0.1.0": "sql_batches",
     "weft:sql-batch/json-rows@0.1.0": "sql_json_rows",
+    "weft:sql-errors/server-errors@0.1.0": "sql_server_errors",
     "weft:sql/types@0.1.0": "sql_types",
 }
 SQL = ["weft:sql/database@0.1.0", "weft:sql-batch/json-rows@0.1.0"]
@@ -62,13 +64,17 @@ INTERFACES = {
     "links": ["wasmcloud:bus/lattice@2.0.1"],
     "messages": ["wasmcloud:messaging/consumer@0.2.0"],
     "passwords": ["weft:passwords/hashing@0.1.0"],
+    "postgres": [*SQL, "weft:sql-errors/server-errors@0.1.0", "wasmcloud:bus/lattice@2.0.1"],
     "secrets": ["wasmcloud:secrets/store@0.1.0-draft", "wasmcloud:secrets/reveal@0.1.0-draft"],
     "sql": SQL,
     "sql_batch": [*SQL, "weft:sql-batch/batches@0.1.0"],
     "sqlalchemy": [*SQL, "wasi:config/store@0.2.0-rc.1"],
 }
 # Code with these words needs the host's password hashes, which hashlib then uses.
-HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib|django\.contrib\.auth")
+HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib|django\.contrib\.auth|bcrypt|argon2|pwdlib")
+# The modules that weft_replacements/ implements on the SQL link.
+DRIVERS = {"psycopg", "psycopg2", "psycopg_pool"}
+USUAL_ADDRESS = re.compile(rb"postgresql(\+(?!weft)\w+)?://")
 
 
 class Import(NamedTuple):
@@ -77,51 +83,6 @@ class Import(NamedTuple):
     # A name after `from MODULE import`, which is a module or an attribute.
     is_guess: bool
     is_in_function: bool
-
-
-def fail(text: str) -> NoReturn:
-    sys.exit(f"error: {text}")
-
-
-def run(*command: str) -> None:
-    if subprocess.call(command) != 0:
-        sys.exit(1)
-
-
-def install() -> bytes:
-    """Installs the packages into .venv, and returns their list."""
-    lists = [file for file in [Path("requirements.txt"), SDK / "requirements.txt"] if file.exists()]
-    wanted, stamp = b"".join(file.read_bytes() for file in lists), VENV / ".installed"
-    if not stamp.exists() or stamp.read_bytes() != wanted:
-        print("installing the packages of requirements.txt into .venv", file=sys.stderr)
-        if not VENV.exists():
-            run(sys.executable, "-m", "venv", str(VENV))
-        if not (VENV / "bin/pip3").exists():
-            run(PYTHON, "-m", "ensurepip")
-        pip = [PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-        run(*pip, *(f"--requirement={file}" for file in lists))
-        stamp.write_bytes(wanted)
-    # The names of these folders contain the installed versions.
-    return wanted + str(sorted(folder.name for folder in site_packages().glob("*.dist-info"))).encode()
-
-
-def site_packages() -> Path:
-    return next(VENV.glob("lib/*/site-packages"))
-
-
-def files_in(*folders: Path) -> dict[Path, bytes]:
-    """Reads the files in `folders`, except for hidden files and folders, caches and the backups of editors."""
-
-    def is_wanted(name: str) -> bool:
-        return name not in ("__pycache__", "node_modules") and not name.startswith(".") and not name.endswith("~")
-
-    files: dict[Path, bytes] = {}
-    for folder in folders:
-        for parent, inner, names in os.walk(folder, followlinks=True):
-            inner[:] = sorted(filter(is_wanted, inner))
-            found = (Path(parent, name) for name in sorted(filter(is_wanted, names)))
-            files |= {file: file.read_bytes() for file in found if file.is_file()}
-    return files
 
 
 def imports_of(file: Path, source: bytes) -> list[Import]:
@@ -144,7 +105,7 @@ def imports_of(file: Path, source: bytes) -> list[Import]:
     return found
 
 
-def world_files(actor: str, modules: list[str], has_own_handler: bool) -> dict[str, bytes]:
+def world_files(actor: str, modules: list[str], has_own_handler: bool, needs_own_world: bool) -> dict[str, bytes]:
     """Returns the project's WIT files, the SDK's files for other packages, and a world for both."""
 
     def package_of(text: bytes) -> bytes:
@@ -153,7 +114,11 @@ def world_files(actor: str, modules: list[str], has_own_handler: bool) -> dict[s
 
     own = {str(file.relative_to("wit")): text for file, text in files_in(Path("wit")).items()}
     if not any(f"world {actor}-actor".encode() in text for text in own.values()):
-        fail(f"no file in wit/ defines `world {actor}-actor`: add that world to wit/{actor}.wit")
+        if needs_own_world:
+            fail(f"no file in wit/ defines `world {actor}-actor`: add that world to wit/{actor}.wit")
+        world = f"package app:actors; world {actor}-actor {{ export wasi:http/incoming-handler@0.2.10; }}"
+        own = {"actor.wit": world.encode()}
+
     packages = set(map(package_of, own.values()))
     added = files_in(SDK / "wit/deps").items()
     used = {name for module, names in INTERFACES.items() for name in names if f"weft_sdk.{module}" in modules}
@@ -167,23 +132,6 @@ def world_files(actor: str, modules: list[str], has_own_handler: bool) -> dict[s
         **{f"deps/weft-sdk-{file.name}": text for file, text in added if package_of(text) not in packages},
         "weft-sdk.wit": f"world {WORLD} {{ include {actor}-actor; {imports}{load} }}".encode(),
     }
-
-
-def files_of_packages(names: set[str]) -> list[str]:
-    """Returns the files and folders in site-packages that the packages with these modules, or their needs, install."""
-    from importlib.metadata import distributions
-
-    def plain(name: str) -> str:
-        return re.split(r"[^\w.-]", name)[0].lower().replace("-", "_").replace(".", "_")
-
-    installed = {plain(found.name): found for found in distributions(path=[str(site_packages())])}
-    roots = {name: {file.parts[0] for file in found.files or []} - {".."} for name, found in installed.items()}
-    needed = [name for name in installed if any(root.removesuffix(".py") in names for root in roots[name])]
-    for name in needed:
-        # The extras for development would pull in pytest.
-        needs = (need for need in installed[name].requires or [] if not re.search(r"extra *== *.(dev|test|doc)", need))
-        needed += {plain(need) for need in needs} & set(installed) - set(needed)
-    return sorted({root for name in needed for root in roots[name]} - {"__pycache__"})
 
 
 def write_files(folder: Path, files: dict[str, bytes]) -> None:
@@ -201,40 +149,45 @@ def resolved(program: str, wit: dict[str, bytes]) -> Any:
     return json.loads(done.stdout) if done.returncode == 0 else sys.exit(1)
 
 
-def build_interpreter(
-    actor: str, cache: Path, wit: dict[str, bytes], world: Any, modules: list[str], imports_packages: bool
-) -> None:
-    print(f"preparing the interpreter with the packages of {actor}; later builds reuse it", file=sys.stderr)
-    shutil.rmtree(cache, ignore_errors=True)
-    packages = files_of_packages({module.split(".")[0] for module in modules} | {"tzdata"})
-    early = [module for module in modules if imports_packages or module.startswith(("weft_sdk", "wit_world"))]
-    config = f"MODULES = {early!r}\nPACKAGES = {packages!r}\nNAMES = {NAMES!r}\nWORLD = {world!r}\n"
-    write_files(cache / "config", {"weft_config.py": config.encode()})
-    write_files(cache / "wit", wit)
-    os.environ["VIRTUAL_ENV"] = str(VENV)
-    tool = [PYTHON, str(VENV / "bin/componentize-py"), "--quiet", "--wit-path", str(cache / "wit"), "--world", WORLD]
-    tool += [f"--import-interface-name={interface}={name}" for interface, name in NAMES.items()]
-    # Editors and type checkers find the SDK and the types of the actor's imports.
-    (site_packages() / "weft-sdk.pth").write_text(f"{SDK}\n")
+class Interpreter(NamedTuple):
+    """Everything that the first step depends on, besides the packages and the SDK."""
+
+    wit: dict[str, bytes]
+    world: Any
+    modules: list[str]
+    imports_packages: bool
+
+
+def write_types(tool: list[str], actor: str, environment: Environment) -> None:
+    """Lets editors and type checkers find the SDK and the types of the actor's imports."""
+    (environment.site_packages / "weft-sdk.pth").write_text(f"{SDK}\n")
     shutil.rmtree(f"types/{actor}", ignore_errors=True)
     run(*tool, "bindings", f"types/{actor}")
     stubs.adapt(Path("types", actor, "wit_world"))
+
+
+def build_interpreter(actor: str, cache: Path, environment: Environment, wanted: Interpreter) -> None:
+    print(f"preparing the interpreter with the packages of {actor}; later builds reuse it", file=sys.stderr)
+    shutil.rmtree(cache, ignore_errors=True)
+    packages = environment.files_for({module.split(".")[0] for module in wanted.modules} | {"tzdata"})
+    early = [name for name in wanted.modules if wanted.imports_packages or name.startswith(("weft_sdk", "wit_world"))]
+    config = f"MODULES = {early!r}\nPACKAGES = {packages!r}\nNAMES = {NAMES!r}\nWORLD = {wanted.world!r}\n"
+    write_files(cache / "config", {"weft_config.py": config.encode()})
+    write_files(cache / "wit", wanted.wit)
+
+    os.environ["VIRTUAL_ENV"] = str(environment.folder)
+    tool = [environment.python, str(environment.folder / "bin/componentize-py"), "--quiet"]
+    tool += ["--wit-path", str(cache / "wit"), "--world", WORLD]
+    tool += [f"--import-interface-name={interface}={name}" for interface, name in NAMES.items()]
+    if Path("wit").exists():
+        write_types(tool, actor, environment)
+
     paths = ["-p", str(cache / "config"), "-p", str(SDK)]
     run(*tool, "componentize", *paths, "weft_boot", "--output", str(cache / "interpreter.wasm"))
     # Wizer removes every export with the name of the function that it calls, but the core module's export must stay.
     # Only the component's export therefore gets that name.
     before, _, after = (cache / "interpreter.wasm").read_bytes().rpartition(b"\x00\x09weft-boot\x01")
     (cache / "interpreter.wasm").write_bytes(before + b"\x00\x09weft-load\x01" + after)
-
-
-def main_module(actor: str) -> str:
-    """Returns `app`, or else the WSGI module of a Django project."""
-    if Path(actor, "app.py").exists():
-        return "app"
-    found = list(Path(actor).glob("*/wsgi.py"))
-    if len(found) != 1:
-        fail(f"{actor}/app.py is missing")
-    return f"{found[0].parent.name}.wsgi"
 
 
 def with_unused_start(component: bytes) -> bytes:
@@ -262,51 +215,81 @@ def load(program: str, cache: Path, app: dict[str, Any]) -> str | None:
     return None
 
 
-def build(actor: str) -> None:
-    program = os.environ.get("WEFT_PROGRAM") or shutil.which("weft") or fail("`weft` is missing: run `weft build`")
-    main = main_module(actor)
-    installed, files = install(), files_in(Path(actor), Path("lib"))
-    if sum(map(len, files.values())) > FILES_LEN_MAX:
-        fail(f"{actor}/ and lib/ have more than {FILES_LEN_MAX >> 20} MiB: list large data in the actor's `files`")
-    sources = {file: text for file, text in files.items() if file.suffix == ".py"}
-    own = {file.parts[1].removesuffix(".py") for file in sources}
-    imports = [found for file, text in sources.items() for found in imports_of(file, text)]
-    imports = [found for found in imports if found.module.split(".")[0] not in own]
-    modules = sorted({found.module for found in imports if found.module.split(".")[0] not in sys.stdlib_module_names})
-    if any(map(HASHES_PASSWORDS.search, sources.values())):
+def modules_of_sdk(own: Layout, roots: set[str], environment: Environment) -> list[str]:
+    """Returns the modules that the app's packages need, although the app does not import them."""
+    modules, sources, needed = [], own.sources().values(), environment.needed_for(roots)
+    if any(map(HASHES_PASSWORDS.search, sources)):
         modules.append("weft_sdk.passwords")
-    # A package may use the API although the app does not import it.
-    roots = {module.split(".")[0] for module in modules}
-    if (site_packages() / "opentelemetry").exists() and "opentelemetry" in files_of_packages(roots):
+    if "opentelemetry_api" in needed:
         modules += ["opentelemetry.trace", "weft_sdk._tracer"]
 
-    has_own_handler = any(b"IncomingHandler" in text for text in sources.values())
-    wit, cache = world_files(actor, modules, has_own_handler), Path("build/.cache", actor)
+    has_usual_addresses = "sqlalchemy" in needed and (own.app or any(map(USUAL_ADDRESS.search, sources)))
+    if has_usual_addresses or roots & DRIVERS:
+        modules.append("weft_sdk.postgres")
+    if has_usual_addresses:
+        modules.append("weft_sdk._sqlalchemy_postgres")
+    return modules
+
+
+def prepare_packages(actor: str, own: Layout, imported: set[str]) -> Environment:
+    """Installs the packages, and names those that cannot work before the slow steps begin."""
+    # An existing project may use .venv for its own runtime.
+    environment = Environment(Path("build/.cache/.venv" if own.app else ".venv"))
+    environment.install(requirements.of_project())
+
+    if obstacles := environment.obstacles(imported):
+        listed = "".join(f"\n  - {obstacle}" for obstacle in obstacles)
+        print(f"warning: these parts of {actor} will not work as they do on CPython:{listed}", file=sys.stderr)
+    environment.adapt(imported)
+    return environment
+
+
+def build(actor: str, main: str | None) -> None:
+    program = os.environ.get("WEFT_PROGRAM") or shutil.which("weft") or fail("`weft` is missing: run `weft build`")
     settings = json.loads(os.environ.get("WEFT_SETTINGS", "{}"))
+    own = layout.of_existing(actor, main) if main else layout.of_weft(actor)
+    if main:
+        layout.warn_of_dotenv(settings.get("variables", []))
+
+    sources, own_modules = own.sources(), own.own_modules()
+    imports = [found for file, text in sources.items() for found in imports_of(file, text)]
+    imports = [found for found in imports if found.module.split(".")[0] not in own_modules]
+    roots = {found.module.split(".")[0] for found in imports}
+    environment = prepare_packages(actor, own, roots)
+    modules = sorted({found.module for found in imports if found.module.split(".")[0] not in sys.stdlib_module_names})
+    modules += modules_of_sdk(own, roots, environment)
+
+    has_own_handler = any(b"IncomingHandler" in text for text in sources.values())
+    wit, cache = world_files(actor, modules, has_own_handler, needs_own_world=not main), Path("build/.cache", actor)
     # A package that reads one of the manifest's variables when it is imported must wait for the start-up too.
     missed = cache.with_name(f"{actor}.missed")
     imports_packages = not (missed.exists() and set(missed.read_text().split()) & set(settings.get("variables", [])))
+    interpreter = Interpreter(wit, resolved(program, wit), modules, imports_packages)
+
     # The second step can import any module of these packages, so a new module needs no new interpreter.
-    present = {path.name.split(".")[0] for folder in (site_packages(), SDK) for path in folder.iterdir()}
+    present = {path.name.split(".")[0] for folder in (environment.site_packages, SDK) for path in folder.iterdir()}
     packages = sorted({module.split(".")[0] for module in modules} & present)
-    sdk = list(files_in(SDK / "weft_sdk", SDK / "weft_boot").values())
-    scripts = [(SDK / name).read_bytes() for name in ("build.py", "stubs.py")]
-    world = resolved(program, wit)
-    key = hashlib.sha256(repr([installed, world, packages, sdk, scripts, imports_packages]).encode()).hexdigest()
+    installed = sorted((name, found.version) for name, found in environment.installed.items())
+    sdk = [*files_in(*SDK.glob("weft_*/")).values(), *((SDK / name).read_bytes() for name in ("build.py", "stubs.py"))]
+    inputs = [(environment.folder / ".installed").read_text(), installed, packages, sdk]
+    key = hashlib.sha256(repr([inputs, interpreter.world, imports_packages]).encode()).hexdigest()
     if not (cache / key).exists():
-        build_interpreter(actor, cache, wit, world, modules, imports_packages)
+        build_interpreter(actor, cache, environment, interpreter)
         (cache / key).touch()
+
     late = [(found.module, found.place, found.is_guess) for found in imports if found.is_in_function]
     late += [(module, "", True) for module in modules if module.startswith("weft_sdk.")]
-    times = {f"/{file}": file.stat().st_mtime for file in files if file not in sources}
-    contents = {f"/{file}": text for file, text in files.items()}
-    app: dict[str, Any] = {"actor": actor, "main": main, "files": contents, "times": times, "late": late}
-    app |= {"settings": settings, "waits_for_host": not imports_packages, "standard": []}
+    data = (file for file in own.files if file.suffix != ".py")
+    times = {f"/{file}": (file.relative_to(actor) if main else file).stat().st_mtime for file in data}
+    contents = {f"/{file}": text for file, text in own.files.items()}
+    app: dict[str, Any] = {"actor": actor, "main": own.main, "app": own.app, "path": own.path, "late": late}
+    app |= {"files": contents, "times": times, "settings": settings}
+    app |= {"waits_for_host": not imports_packages, "standard": []}
 
     refusal = load(program, cache, app)
     if refusal and MISSED_EARLY in refusal and imports_packages:
         missed.write_text(refusal.partition(MISSED_EARLY)[2])
-        build(actor)
+        build(actor, main)
     elif refusal:
         # The start-up then has less to do.
         standard = [found.module for found in imports if found.module.split(".")[0] in sys.stdlib_module_names]
@@ -315,6 +298,7 @@ def build(actor: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        fail("name the actor to build, as in `python3 .weft-sdk/python/build.py api`")
-    build(sys.argv[1])
+    parser = argparse.ArgumentParser(description="Builds an actor, as in `python3 .weft-sdk/python/build.py api`.")
+    parser.add_argument("actor", help="name of the actor to build")
+    parser.add_argument("--main", metavar="MODULE:APP", help="the WSGI or ASGI app of an existing project")
+    build(**vars(parser.parse_args()))

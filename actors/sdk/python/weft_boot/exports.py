@@ -8,6 +8,7 @@ import os
 import random
 import re
 import sys
+import time
 from collections.abc import Callable, Iterator
 from types import CoroutineType, ModuleType
 from typing import Any
@@ -65,6 +66,8 @@ def _start() -> None:
         _read_variables()
     if _start_up:
         start_up, _start_up = _start_up, None
+        # The build's seed is in the component. Secure random bytes would keep the host from saving the result.
+        _random.Random.seed(vars(random)["_inst"], time.time_ns() << 64 | time.monotonic_ns())
         start_up()
 
 

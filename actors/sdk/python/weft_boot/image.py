@@ -14,15 +14,19 @@ import sys
 import tokenize
 import zlib
 from collections.abc import Callable, Iterator
-from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.machinery import ExtensionFileLoader, ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from types import ModuleType
 from typing import Any
+
+from . import missing_ssl
 
 # The time at which code was last modified: the start of 1980, which is the earliest time that ZIP files have.
 MODIFIED = 315532800
 LEFT_OUT = ("__pycache__", "ensurepip", "idlelib", "pydoc_data", "test", "tests", "tkinter", "turtledemo", "venv")
 LEFT_OUT_SUFFIXES = (".a", ".c", ".dylib", ".h", ".pxd", ".pyc", ".pyi", ".pyx", ".so", "RECORD")
+# componentize-py links these libraries into the interpreter.
+LIBRARY_SUFFIX = ".cpython-314-wasm32-wasi.so"
 
 # The length and the compressed bytes of each file, and the names in each folder.
 files: dict[str, tuple[int, bytes]] = {}
@@ -38,6 +42,8 @@ patches: dict[str, Callable[[Any], None]] = {}
 is_building = True
 # The paths that code has not found for that reason.
 missed: set[str] = set()
+# An existing project expects its own files in the working folder, which is the root for an actor.
+working_folder = ""
 
 
 def add(path: str, content: bytes) -> None:
@@ -50,11 +56,19 @@ def add(path: str, content: bytes) -> None:
 def add_tree(path: str) -> None:
     if os.path.isdir(path):
         for name in os.listdir(path):
-            if name not in LEFT_OUT and not name.endswith(LEFT_OUT_SUFFIXES):
+            if name.endswith(LIBRARY_SUFFIX):
+                add(f"{path}/{name}", b"")
+            elif name not in LEFT_OUT and not name.endswith(LEFT_OUT_SUFFIXES):
                 add_tree(f"{path}/{name}")
     elif os.path.isfile(path):
         with open(path, "rb") as file:
             add(path, file.read())
+
+
+def _absolute(path: str) -> str:
+    full = os.path.abspath(path)
+    own = (working_folder + full).rstrip("/")
+    return own if full not in files and full not in folders and (own in files or own in folders) else full
 
 
 def _overlaid(real: Callable[..., Any], own: Callable[..., Any], missing: bool | None = None) -> Callable[..., Any]:
@@ -63,8 +77,9 @@ def _overlaid(real: Callable[..., Any], own: Callable[..., Any], missing: bool |
     def function(path: Any = ".", *args: Any, **options: Any) -> Any:
         if isinstance(path, int):
             return real(path, *args, **options)
-        full = os.path.abspath(os.fsdecode(path))
-        if full in files or full in folders:
+        full = _absolute(os.fsdecode(path))
+        # The working folder exists also in an actor without `files`.
+        if full in files or full in folders or full == "/" and own is _stat:
             return own(full, os.fsdecode(path), *args, **options)
         if is_building:
             missed.add(full)
@@ -131,10 +146,10 @@ class _Entry:
         return self.path
 
     def stat(self, follow_symlinks: bool = True) -> os.stat_result:
-        return _stat(os.path.abspath(self.path))
+        return _stat(_absolute(self.path))
 
     def is_dir(self, follow_symlinks: bool = True) -> bool:
-        return os.path.abspath(self.path) in folders
+        return _absolute(self.path) in folders
 
     def is_file(self, follow_symlinks: bool = True) -> bool:
         return not self.is_dir()
@@ -173,7 +188,14 @@ class _Loader(SourceFileLoader):
         return self.source_to_code(self.get_data(self.path), self.path)
 
     def exec_module(self, module: ModuleType) -> None:
-        super().exec_module(module)
+        try:
+            super().exec_module(module)
+        except ModuleNotFoundError as error:
+            if error.name != "_ssl" or self.name == "ssl":
+                raise
+            missing_ssl.provide_to(module)
+            super().exec_module(module)
+
         if self.name in patches:
             patches[self.name](module)
 
@@ -193,6 +215,8 @@ class _Finder:
                 return spec_from_file_location(
                     name, path, loader=_Loader(name, path), submodule_search_locations=inside
                 )
+        if (library := base + LIBRARY_SUFFIX) in files:
+            return spec_from_file_location(name, library, loader=ExtensionFileLoader(name, library))
         if base not in folders:
             return None
         namespace = ModuleSpec(name, None)

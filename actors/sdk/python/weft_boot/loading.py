@@ -27,6 +27,8 @@ from . import exports, image, patches, settings, values, warm
 LATE_MODULES = "_colorize _strptime ast calendar email.parser email.policy glob linecache pathlib stringprep zoneinfo"
 # Modules that call the host when they are imported, which only the first step can do.
 EARLY_MODULES = ["selectors"]
+# The folder with the modules that stand in for native packages.
+REPLACEMENTS = os.path.normpath(f"{__file__}/../../weft_replacements")
 # Free memory for the app, so that the size of the memory, and with it the host's machine code, rarely changes.
 SPARE_LEN = 4 << 20
 # build.py tries again after these errors.
@@ -81,9 +83,6 @@ def _try_import(name: str) -> Exception | None:
     try:
         importlib.import_module(name)
     except Exception as error:
-        if isinstance(error, ModuleNotFoundError) and error.name == "_ssl" and name != "ssl":
-            with patches.types_of_ssl():
-                return _try_import(name)
         return error
     return None
 
@@ -109,6 +108,7 @@ def prepare() -> None:
     for path in ["/python", "/world", *others, *(f"{site_packages}/{name}" for name in weft_config.PACKAGES)]:
         image.add_tree(path)
     image.install()
+    sys.path.insert(sys.path.index(site_packages) if site_packages in sys.path else len(sys.path), REPLACEMENTS)
     patches.install()
     # The second step reports a module that fails, together with the line that imports it.
     with settings.noting_misses():
@@ -133,11 +133,12 @@ def _report(error: BaseException) -> str:
     ]
     text = "".join(described.format())
     if isinstance(error, ImportError):
-        text += "A package must be listed in requirements.txt, and must not need native code, threads or sockets.\n"
+        text += "A package must be among the dependencies, and must not need native code, threads or sockets.\n"
     return text
 
 
-def _add_files(actor: str, files: dict[str, bytes], times: dict[str, float]) -> None:
+def _add_files(app: dict[str, Any]) -> None:
+    actor, files, times = app["actor"], app["files"], app["times"]
     _report_to_host.own_files = frozenset(files)
     image.modified.update(times)
     for path, content in files.items():
@@ -145,7 +146,9 @@ def _add_files(actor: str, files: dict[str, bytes], times: dict[str, float]) -> 
         name = path.split("/")[2].removesuffix(".py")
         if name in sys.modules and path.endswith((f"/{actor}/{name}.py", f"/lib/{name}.py", f"/{name}/__init__.py")):
             raise RuntimeError(f"{path[1:]} has the name of a module of Python or of a package: rename it")
-    sys.path[:0] = [folder for folder in (f"/{actor}", "/lib") if folder in image.folders]
+    sys.path[:0] = [f"/{folder}" for folder in app["path"] if f"/{folder}" in image.folders]
+    if app["app"]:
+        image.working_folder = f"/{actor}"
 
 
 def _import_late_modules(late: list[tuple[str, str, bool]]) -> None:
@@ -154,17 +157,30 @@ def _import_late_modules(late: list[tuple[str, str, bool]]) -> None:
             print(f"warning: {place}: this import will fail: {error}", file=sys.stderr)
 
 
-def _run_app(main: str, late: list[tuple[str, str, bool]]) -> None:
+def _serving(module: types.ModuleType, name: str) -> types.ModuleType:
+    """Returns a module whose `app` is the variable or the call that `--main` names."""
+    found = getattr(module, name.removesuffix("()"), None)
+    if not callable(found):
+        raise RuntimeError(f"the module {module.__name__} has no app `{name}`: correct `--main` in the build command")
+
+    serving = types.ModuleType(module.__name__)
+    vars(serving).update(vars(module), app=found() if name.endswith("()") else found)
+    return serving
+
+
+def _run_app(main: str, app_name: str | None, late: list[tuple[str, str, bool]]) -> None:
     _import_late_modules(late)
     app = importlib.import_module(main)
+    if app_name:
+        app = _serving(app, app_name)
     exports.connect(app)
     warm.warm_app(app)
 
 
-def _start_up(main: str, late: list[tuple[str, str, bool]]) -> None:
+def _start_up(run_app: Callable[[], None]) -> None:
     _host.is_starting = True
     try:
-        _run_app(main, late)
+        run_app()
     finally:
         sys.stdout.flush()
         sys.stderr.flush()
@@ -175,16 +191,17 @@ def _start_up(main: str, late: list[tuple[str, str, bool]]) -> None:
 
 
 def _load(app: dict[str, Any]) -> None:
-    _add_files(app["actor"], app["files"], app["times"])
+    _add_files(app)
+    run_app = functools.partial(_run_app, app["main"], app["app"], app["late"])
     if not app["waits_for_host"]:
-        return _run_app(app["main"], app["late"])
+        return run_app()
 
     for module in app["standard"]:
         _try_import(module)
     # The build reports a syntax error sooner than a deploy would.
     if (path := f"/{app['actor']}/app.py") in app["files"]:
         compile(app["files"][path], path, "exec")
-    exports.postpone(functools.partial(_start_up, app["main"], app["late"]))
+    exports.postpone(functools.partial(_start_up, run_app))
 
 
 def _needs_host(error: BaseException | None, has_files: bool) -> bool:

@@ -11,22 +11,6 @@ from typing import Any
 from . import image, routes
 
 
-@contextlib.contextmanager
-def types_of_ssl() -> Iterator[None]:
-    """Lets a package import the names that it needs for annotations. Other packages must see that `ssl` is missing."""
-
-    class SSLContext:
-        def __init__(self, *_: object, **options: object) -> None:
-            raise NotImplementedError("an actor has no TLS of its own: the host encrypts its requests")
-
-    sys.modules["ssl"] = module = types.ModuleType("ssl")
-    vars(module).update(SSLContext=SSLContext, SSLError=type("SSLError", (OSError,), {}))
-    try:
-        yield
-    finally:
-        del sys.modules["ssl"]
-
-
 def _passwords() -> Any:
     if "wit_world.imports.hashing" not in sys.modules:
         raise RuntimeError("hashing a password needs the host: add `import weft_sdk.passwords` to app.py")
@@ -103,14 +87,21 @@ def _anyio(to_thread: Any) -> None:
     to_thread.run_sync = run_sync
 
 
-def _anyio_backends(event_loop: Any) -> None:
-    """anyio imports its backend at the first task group or cancel scope, and that backend imports `ssl`."""
+def _sqlalchemy_concurrency(concurrency: Any) -> None:
+    """The driver blocks instead of awaiting, so the async API needs no greenlets."""
 
-    def import_backend(name: str) -> types.ModuleType:
-        with types_of_ssl():
-            return importlib.import_module(name)
+    async def greenlet_spawn(
+        function: Callable[..., Any], *args: Any, _require_await: bool = False, **more: Any
+    ) -> Any:
+        return function(*args, **more)
 
-    event_loop.import_module = import_backend
+    concurrency.greenlet_spawn, concurrency.AsyncAdaptedLock = greenlet_spawn, contextlib.nullcontext
+    concurrency._concurrency_shim = types.SimpleNamespace(_initialize=lambda **_: None, getcurrent=lambda: None)
+
+
+def _argon2(utilities: Any) -> None:
+    """The host computes the hashes, so the package need not restrict them on Wasm."""
+    utilities._is_wasm = lambda: False
 
 
 def _django_settings(defaults: Any) -> None:
@@ -226,12 +217,13 @@ def _httpx(httpx: Any) -> None:
 def install() -> None:
     image.patches.update(
         {
-            "anyio._core._eventloop": _anyio_backends,
             "anyio.to_thread": _anyio,
+            "argon2._utils": _argon2,
             "asyncio": _asyncio,
             "django.conf.global_settings": _django_settings,
             "django.core.handlers.base": routes.django,
             "django.core.signals": _django_signals,
+            "fastapi.routing": routes.fastapi,
             "flask.app": routes.flask,
             "hashlib": _hashlib,
             "httpx": _httpx,
@@ -240,6 +232,7 @@ def install() -> None:
             "opentelemetry.trace": lambda _: importlib.import_module("weft_sdk._tracer").install(),
             "requests.adapters": _requests,
             "socket": _socket,
+            "sqlalchemy.util.concurrency": _sqlalchemy_concurrency,
             "starlette.routing": routes.starlette,
             "tempfile": _tempfile,
             "urllib.request": _urllib,

@@ -41,6 +41,19 @@ def starlette(routing: Any) -> None:
     routing.Route.handle, routing.Mount.handle = of_route, of_mount
 
 
+def fastapi(routing: Any) -> None:
+    """Newer versions have their own `handle`, and keep the path with the prefixes of all routers in the scope."""
+    handle: Any = vars(routing.APIRoute).get("handle")
+
+    def of_route(route: Any, scope: Any, *rest: Any) -> Any:
+        effective = scope.get("fastapi", {}).get("effective_route_context", route)
+        _note(scope.get("weft.mounts", "") + effective.path)
+        return handle(route, scope, *rest)
+
+    if handle:
+        routing.APIRoute.handle = of_route
+
+
 def django(base: Any) -> None:
     resolve = base.BaseHandler.resolve_request
 

@@ -4,6 +4,8 @@ Python specializes the code that runs often, and frameworks import modules and f
 requests here go to separate apps, with a stand-in for the host. None of the user's handlers run.
 """
 
+import contextlib
+import importlib
 import logging
 import sys
 from collections.abc import Callable
@@ -52,7 +54,24 @@ def _apps() -> list[Callable[..., Any]]:
             return JSONResponse({}) if request.query_params.get("json") else PlainTextResponse(request.url.path)
 
         apps.append(applications.Starlette(routes=[Route("/{name}", endpoint, methods=["GET", "POST"])]))
+    if fastapi := sys.modules.get("fastapi"):
+        apps.append(_fastapi_app(fastapi))
     return apps
+
+
+def _fastapi_app(fastapi: Any) -> Any:
+    def dependency() -> Any:
+        yield 1
+
+    def endpoint(name: str, json: int = 0, value: int = fastapi.Depends(dependency)) -> dict[str, Any]:
+        return {"name": name, "json": json, "value": value}
+
+    # A module that an older version lacks, and that the first request would import.
+    with contextlib.suppress(ImportError):
+        importlib.import_module("fastapi.telemetry._runtime")
+    app = fastapi.FastAPI()
+    app.add_api_route("/{name}", endpoint, methods=["GET", "POST"])
+    return app
 
 
 def _warm_queries() -> None:
@@ -112,11 +131,25 @@ def warm_frameworks(finalizer: Callable[..., object]) -> None:
     logging.Logger.manager.loggerDict.pop("weft_boot", None)
 
 
+def _warm_fastapi(app: Any) -> None:
+    app.middleware_stack = app.build_middleware_stack()
+    # FastAPI reads the source of each endpoint once, for its error messages.
+    describe = getattr(sys.modules["fastapi.routing"], "_extract_endpoint_context", lambda _: None)
+    for route in app.routes:
+        describe(getattr(route, "endpoint", None))
+
+    # An app whose schema fails must still serve its other routes.
+    with contextlib.suppress(Exception):
+        app.openapi()
+
+
 def warm_app(module: ModuleType) -> None:
     """Builds the tables that frameworks derive from the app's routes and models."""
     app: Any = getattr(module, "app", None)
     if hasattr(app, "url_map") and hasattr(app, "jinja_env"):
         app.url_map.update()
+    if hasattr(app, "openapi") and hasattr(app, "build_middleware_stack"):
+        _warm_fastapi(app)
     if (urls := sys.modules.get("django.urls")) and sys.modules["django.conf"].settings.configured:
         # This imports the app's views, and builds the tables of its URLs.
         if hasattr(sys.modules["django.conf"].settings, "ROOT_URLCONF"):

@@ -76,13 +76,15 @@ class Connection:
 
     def __init__(self, link: "Link | None", autocommit: bool, begins_at_write: bool) -> None:
         self.autocommit = autocommit
+        self.isolation: str | None = None
+        """The level of later transactions, as in `sql.transaction`."""
         self._begins_at_write = begins_at_write
         self._database = sql.open(link)
         self._transaction: sql.Transaction | None = None
 
     def _target(self, writes: bool) -> sql.Statements:
         if self._transaction is None and not self.autocommit and (writes or not self._begins_at_write):
-            self._transaction = self._database.transaction()
+            self._transaction = self._database.transaction(isolation=self.isolation)
         return self._transaction or self._database
 
     def begin(self) -> None:

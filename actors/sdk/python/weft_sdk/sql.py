@@ -5,7 +5,7 @@ import datetime
 import decimal
 import json
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from wit_world.imports import database, sql_json_rows
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 Value = None | bool | int | float | str | bytes
 Parameter = Value | bytearray | memoryview | datetime.date | datetime.time | decimal.Decimal | uuid.UUID
 """Dates, times, decimals and UUIDs are sent as strings."""
+
+
+LEVELS = ("serializable", "repeatable-read", "read-committed")
 
 
 class Table(NamedTuple):
@@ -97,6 +100,7 @@ class Transaction(Statements):
 
     def __init__(self, handle: Any) -> None:
         self._handle = handle
+        self._savepoints = 0
 
     def _run(self, action: Callable[[Any], T]) -> T:
         if self._handle is None:
@@ -108,6 +112,25 @@ class Transaction(Statements):
             self._run(how)
         finally:
             self._handle = None
+
+    @contextlib.contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """An exception in the block undoes only the changes of the block, and the transaction can go on."""
+        self._savepoints += 1
+        name = f"weft_{self._savepoints}"
+        self.execute(f"SAVEPOINT {name}")
+
+        try:
+            yield
+            self.execute(f"RELEASE SAVEPOINT {name}")
+        except BaseException:
+            try:
+                self.execute(f"ROLLBACK TO SAVEPOINT {name}")
+                self.execute(f"RELEASE SAVEPOINT {name}")
+            except StoreError:
+                # A later commit must not keep the changes of the block.
+                self.rollback()
+            raise
 
     def commit(self) -> None:
         self._end(database.Transaction.commit)
@@ -135,8 +158,20 @@ class Database(Statements):
     def _run(self, action: Callable[[Any], T]) -> T:
         return call(lambda: action(database), self.link, ("weft:sql/database",))
 
-    def transaction(self) -> Transaction:
-        return Transaction(self._run(lambda target: target.begin()))
+    def transaction(self, *, isolation: str | None = None, read_only: bool = False) -> Transaction:
+        """The default `isolation` is the provider's. SQLite is always serializable, and has no `read_only`."""
+        if isolation not in (None, *LEVELS):
+            raise ValueError(f"the isolation must be one of {', '.join(LEVELS)}")
+        modes = [f"ISOLATION LEVEL {isolation}".replace("-", " ")] * bool(isolation) + ["READ ONLY"] * read_only
+        transaction = Transaction(self._run(lambda target: target.begin()))
+
+        try:
+            if modes:
+                transaction.execute(f"SET TRANSACTION {', '.join(modes)}")
+        except StoreError:
+            transaction.rollback()
+            raise
+        return transaction
 
 
 def open(link: "Link | None" = None) -> Database:

@@ -24,12 +24,15 @@ from sqlalchemy.engine.default import DefaultDialect
 from sqlalchemy.pool import NullPool
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 
-from . import _host, config, dbapi
+from . import _host, _postgres_values, config, dbapi
+
+_has_connected = False
 
 
 def _backend_of(link_name: str | None) -> str | None:
-    # The link may lead to another database later, so the state after the top-level code must not depend on it.
-    if _host.is_starting:
+    # The link may lead to another database later, so a state that requests share must not depend on it. Each request
+    # repeats a start-up that uses the database.
+    if _host.is_starting and not _has_connected:
         return None
     return config.get("weft.link.sql-backend" + (f"#{link_name}" if link_name not in (None, "default") else ""))
 
@@ -81,13 +84,14 @@ class _Dialect(DefaultDialect):
         """Asks the database nothing, because every request would ask again."""
 
     def get_isolation_level_values(self, dbapi_connection: Any) -> Any:
-        return ["AUTOCOMMIT"]
+        return ["AUTOCOMMIT", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 
     def set_isolation_level(self, dbapi_connection: Any, level: Any) -> None:
         dbapi_connection.autocommit = level == "AUTOCOMMIT"
+        dbapi_connection.isolation = None if level == "AUTOCOMMIT" else level.lower().replace(" ", "-")
 
     def reset_isolation_level(self, dbapi_connection: Any) -> None:
-        dbapi_connection.autocommit = False
+        dbapi_connection.autocommit, dbapi_connection.isolation = False, None
 
 
 # SQLite's dialect chooses its features by this version.
@@ -121,23 +125,13 @@ def _number(base: Any) -> Any:
 
 
 _EPOCH = datetime.datetime(1970, 1, 1)
-_DAYS = {"year": 365, "mon": 30, "day": 1}
 
 
 def _interval_of(text: str) -> datetime.timedelta:
-    """Reads an interval of Postgres, or a time after 1970, which is how SQLAlchemy stores an interval on SQLite.
-
-    A month counts as 30 days and a year as 365 days, as in psycopg.
-    """
+    """Reads an interval of Postgres, or a time after 1970, which is how SQLAlchemy stores an interval on SQLite."""
     if re.match(r"\d{4}-", text):
         return datetime.datetime.fromisoformat(text).replace(tzinfo=None) - _EPOCH
-    found = re.fullmatch(r"((?:[-+]?\d+ (?:year|mon|day)s? ?)*)(?:([-+]?)(\d+):(\d+):([\d.]+))?", text)
-    if not found:
-        raise ValueError(f"{text!r} is not an interval that a timedelta can hold")
-    days = sum(int(count) * _DAYS[unit] for count, unit in re.findall(r"([-+]?\d+) (year|mon|day)", found[1]))
-    hours, minutes, seconds = (float(part or 0) for part in found.groups()[2:])
-    time = datetime.timedelta(hours=hours, minutes=minutes, seconds=seconds)
-    return datetime.timedelta(days=days) + (-time if found[2] == "-" else time)
+    return _postgres_values.interval_of(text)
 
 
 def _interval(base: Any, write: Callable[[datetime.timedelta], object]) -> Any:
@@ -216,6 +210,16 @@ def _begin_session(session: orm.Session, transaction: orm.SessionTransaction) ->
 def _enter(transaction: sqlalchemy.RootTransaction) -> sqlalchemy.RootTransaction:
     _begin(transaction.connection)
     return sqlalchemy.Transaction.__enter__(transaction)
+
+
+def _connect(engine: sqlalchemy.Engine) -> sqlalchemy.Connection:
+    global _has_connected
+    _has_connected |= isinstance(vars(engine)["dialect"], _Dialect)
+    return _real_connect(engine)
+
+
+_real_connect = sqlalchemy.Engine.connect
+sqlalchemy.Engine.connect = _connect  # type: ignore[method-assign, assignment]
 
 
 def _dialect_of(engine: sqlalchemy.Engine) -> Any:

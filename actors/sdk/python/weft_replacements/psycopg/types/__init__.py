@@ -1,0 +1,1 @@
+"""The wrappers of psycopg for parameters."""
