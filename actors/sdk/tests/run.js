@@ -22,14 +22,6 @@ const WEFT = process.env.WEFT_URL;
 const OF_SERVER = /^(connection|content-length|date|keep-alive|transfer-encoding|x-request-id)$/;
 const PYPI =
   "beautifulsoup4 Django Flask httpx Jinja2 Markdown marshmallow pydantic PyJWT python-dateutil PyYAML requests SQLAlchemy Starlette Werkzeug";
-/** The packages that are known to fail, each with what a user sees. */
-const FAILING = {
-  bcryptjs: [/"code":"cpu"/, "A hash of cost 12 exceeds the limit on processor time. Use `@weft/sdk/passwords`."],
-  pydantic: [
-    /pydantic_core/,
-    "It needs native code. The build warns about the import, or fails if it is at the top level.",
-  ],
-};
 
 async function listening(handle) {
   const server = createServer(handle).listen(0, "127.0.0.1");
@@ -125,11 +117,9 @@ for (const [name, use] of Object.entries(web)) {
 const rows = [];
 
 function compare(name, registry, version, found, expected) {
-  const [reason, explanation] = FAILING[name] ?? [];
   const isSame = isDeepStrictEqual(found, expected);
-  rows.push(`| ${name} | ${registry} | ${version} | ${isSame ? "works" : `fails. ${explanation}`} |`);
-  if (reason) assert.match(found.body, reason);
-  else assert.deepEqual(found, expected);
+  rows.push(`| ${name} | ${registry} | ${version} | ${isSame ? "works" : "fails"} |`);
+  assert.deepEqual(found, expected);
 }
 
 const { app, requests } = await middleware();
