@@ -189,7 +189,7 @@ fn python_checks(project: &Project) -> anyhow::Result<[Command; 6]> {
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
     let ruff = |verb: &str| {
         format!(
-            "ruff {verb} --quiet --no-cache --config pyproject.toml . ../tests ../../../host/cli/tests/clients {SCRIPTS} \
+            "ruff {verb} --quiet --no-cache --config pyproject.toml . ../services ../tests ../../../host/cli/tests/clients {SCRIPTS} \
              ../../examples/search/tests ../../examples/polyglot/in-python ../provider ../../examples/mail/smtp \
              ../../../capabilities/provider/tests ../../../host/cli/tests/reports \
              ../../../host/cli/tests/sqlalchemy ../../../host/cli/tests/telemetry \

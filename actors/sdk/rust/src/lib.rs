@@ -33,6 +33,10 @@ pub mod calls;
 pub mod config;
 mod error;
 mod exports;
+#[expect(
+    missing_docs,
+    reason = "the fields of `ServerError` have the names that Postgres gives them"
+)]
 mod host;
 pub mod http;
 pub mod jobs;
