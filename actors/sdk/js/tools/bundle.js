@@ -94,7 +94,7 @@ const ROUNDS_MAX = 4;
  * @type {(target: Target, entry: string[]) => Promise<{ plain: import("./gaps.js").Bundle, computed: string[] }>}
  */
 async function firstPass(target, entry) {
-  // The bundle's own comments are removed, but those of a license could name a feature.
+  // The bundle loses its own comments, but a license's comment could name a feature.
   const options = /** @type {const} */ ({ legalComments: "none" });
   // esbuild's warnings would describe code that tsc compiles in another way.
   let plain = await run(target, entry, { ...options, logLevel: target.isServer ? "error" : "warning" });

@@ -120,7 +120,7 @@ pub(super) fn resized_caches(manifest: &Manifest, desired: &Desired) -> Vec<Stri
         .collect()
 }
 
-/// Warnings about Postgres providers that leave their isolation level to the default, which differs from that of Postgres.
+/// Warnings about Postgres providers without an isolation level, because Weft's default is stricter than the server's.
 pub(super) fn default_isolation_levels(manifest: &Manifest) -> impl Iterator<Item = String> {
     let providers = manifest.providers.iter();
     let with_default = providers.filter(|(_, provider)| {

@@ -1,4 +1,4 @@
-//! Savepoints, arrays, isolation levels and the server's errors, as an actor with the SDK for Rust uses them.
+//! An actor with the SDK for Rust uses savepoints, arrays, isolation levels and the server's errors.
 
 use weft_servers::Postgres;
 

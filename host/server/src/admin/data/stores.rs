@@ -48,7 +48,7 @@ pub(super) struct Place {
     bucket: Option<String>,
 }
 
-/// What a request wants to do, and with which store.
+/// The action of a request, and the store that it names.
 pub(super) struct Wanted<'a> {
     pub(super) app: &'a str,
     pub(super) provider: Option<&'a str>,
