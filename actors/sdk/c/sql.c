@@ -1,4 +1,6 @@
 // The SQL database. The cases of weft_kind are in the order of the cases of `value` in weft:sql.
+#include <stdio.h>
+
 #include "internal.h"
 
 #define DATABASE(name) weft_sql_database_##name
@@ -7,6 +9,8 @@
 
 // The handle is 0 outside a transaction.
 static DATABASE(own_transaction_t) transaction;
+// Whether the host knows the server's fields for the failure of the last operation, if the server has sent any.
+static bool is_described;
 
 weft_value weft_null(void) { return (weft_value){.kind = WEFT_NULL}; }
 weft_value weft_boolean(bool value) { return (weft_value){.kind = WEFT_BOOLEAN, .boolean = value}; }
@@ -23,6 +27,9 @@ static bool sql_failure(TYPES(error_t) *error) {
     static const char *const kinds[] = {"syntax", "constraint", "busy", "deadline-exceeded", "too-large",
                                         "denied", "unavailable", "may-have-committed", "other"};
     actor_string_t text = error->val.other;
+    // The server may have described an earlier attempt.
+    is_described = error->tag != WEFT_SQL_TYPES_ERROR_UNAVAILABLE && error->tag != WEFT_SQL_TYPES_ERROR_MAY_HAVE_COMMITTED;
+
     switch (error->tag) {
     case WEFT_SQL_TYPES_ERROR_BUSY:
     case WEFT_SQL_TYPES_ERROR_DEADLINE_EXCEEDED:
@@ -38,6 +45,7 @@ static bool sql_failure(TYPES(error_t) *error) {
 
 // Converts a statement and its parameters. The caller frees `list->ptr`, even after a failure.
 static bool convert(const char *statement, const weft_value *values, size_t count, actor_string_t *text, DATABASE(list_value_t) *list) {
+    is_described = false;
     *list = (DATABASE(list_value_t)){weft_internal_resize(NULL, count * sizeof *list->ptr), count};
     for (size_t at = 0; at < count; at++) {
         TYPES(value_t) *value = &list->ptr[at];
@@ -118,6 +126,7 @@ void weft_rows_free(weft_rows *rows) {
 
 bool weft_sql_begin(void) {
     TYPES(error_t) error;
+    is_described = false;
     if (transaction.__handle) return weft_internal_failure("a transaction is already open");
     return DATABASE(begin)(&transaction, &error) || sql_failure(&error);
 }
@@ -125,6 +134,7 @@ bool weft_sql_begin(void) {
 static bool end(bool (*how)(DATABASE(own_transaction_t), TYPES(error_t) *)) {
     DATABASE(own_transaction_t) open = transaction;
     TYPES(error_t) error;
+    is_described = false;
     if (!open.__handle) return weft_internal_failure("no transaction is open");
     transaction.__handle = 0;
     return how(open, &error) || sql_failure(&error);
@@ -146,6 +156,7 @@ bool weft_sql_batch(weft_statement *statements, size_t count) {
     BATCHES(list_statement_t) list = {weft_internal_resize(NULL, count * sizeof *list.ptr), 0};
     BATCHES(list_outcome_t) outcomes;
     BATCHES(failure_t) failure;
+    is_described = false;
     bool succeeded = !transaction.__handle || weft_internal_failure("a batch cannot run while a transaction is open");
     for (; succeeded && list.len < count; list.len++) {
         weft_statement *own = &statements[list.len];
@@ -166,4 +177,58 @@ bool weft_sql_batch(weft_statement *statements, size_t count) {
     free(list.ptr);
     if (succeeded && count) free(outcomes.ptr);
     return succeeded;
+}
+
+static char *take_text(actor_string_t text) { return weft_internal_take(text.ptr, text.len).data; }
+static char *take_optional(actor_option_string_t text) { return text.is_some ? take_text(text.val) : NULL; }
+
+bool weft_sql_server_error(weft_server_error *error) {
+    weft_sql_errors_server_errors_server_error_t got;
+    *error = (weft_server_error){0};
+    if (!is_described || !weft_sql_errors_server_errors_last_failure(0, &got)) return false;
+
+    *error = (weft_server_error){take_text(got.code),      take_text(got.message),   take_optional(got.detail), take_optional(got.hint),
+                                 take_optional(got.schema), take_optional(got.table), take_optional(got.column), take_optional(got.constraint)};
+    return true;
+}
+
+void weft_server_error_free(weft_server_error *error) {
+    char *fields[] = {error->code, error->message, error->detail, error->hint, error->schema, error->table, error->column, error->constraint};
+    for (size_t at = 0; at < sizeof fields / sizeof *fields; at++) free(fields[at]);
+    *error = (weft_server_error){0};
+}
+
+// The text of a number or of NULL is shorter than this. A text or a blob needs two more characters for each byte.
+enum { ELEMENT_LEN_MAX = 32 };
+
+// Writes one element of an array, and returns the end of its text.
+static char *write_element(char *to, weft_value value) {
+    if (value.kind == WEFT_NULL) return stpcpy(to, "NULL");
+    if (value.kind == WEFT_BOOLEAN) return stpcpy(to, value.boolean ? "t" : "f");
+    if (value.kind == WEFT_INTEGER) return to + sprintf(to, "%lld", (long long)value.integer);
+    if (value.kind == WEFT_REAL) return to + sprintf(to, "%.17g", value.real);
+
+    to = stpcpy(to, value.kind == WEFT_BLOB ? "\"\\\\x" : "\"");
+    for (size_t at = 0; at < value.bytes.len; at++) {
+        char byte = value.bytes.data[at];
+        if (value.kind == WEFT_BLOB) {
+            to += sprintf(to, "%02x", (unsigned char)byte);
+            continue;
+        }
+        if (byte == '"' || byte == '\\') *to++ = '\\';
+        *to++ = byte;
+    }
+    return stpcpy(to, "\"");
+}
+
+weft_value weft_array(const weft_value *elements, size_t count) {
+    size_t room = sizeof "{}" + count * ELEMENT_LEN_MAX;
+    for (size_t at = 0; at < count; at++) {
+        if (elements[at].kind == WEFT_TEXT || elements[at].kind == WEFT_BLOB) room += 2 * elements[at].bytes.len;
+    }
+
+    char *text = weft_internal_resize(NULL, room), *to = stpcpy(text, "{");
+    for (size_t at = 0; at < count; at++) to = write_element(stpcpy(to, at ? "," : ""), elements[at]);
+    to = stpcpy(to, "}");
+    return (weft_value){.kind = WEFT_TEXT, .bytes = {text, (size_t)(to - text)}};
 }

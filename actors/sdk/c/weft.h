@@ -112,6 +112,8 @@ weft_value weft_integer(int64_t value);
 weft_value weft_real(double value);
 weft_value weft_text(const char *text);
 weft_value weft_blob(const void *data, size_t len);
+// Makes an array of Postgres, as in `id = ANY($1)`. It allocates the parameter's text, which free(bytes.data) releases.
+weft_value weft_array(const weft_value *elements, size_t count);
 
 typedef struct {
     char **columns;
@@ -142,6 +144,17 @@ typedef struct {
 
 // Sends statements together, and runs them as one transaction. The text of an error names the index of its statement.
 bool weft_sql_batch(weft_statement *statements, size_t count);
+
+// The fields with which Postgres has rejected a statement. They can quote the values of rows. A missing field is NULL.
+typedef struct {
+    // `code` is the SQLSTATE, such as "23505".
+    char *code, *message, *detail, *hint, *schema, *table, *column, *constraint;
+} weft_server_error;
+
+// Call it right after a function for SQL has failed. It returns false unless Postgres has described that failure.
+// An actor that uses it needs hosts of Weft 0.5.
+bool weft_sql_server_error(weft_server_error *error);
+void weft_server_error_free(weft_server_error *error);
 
 #ifdef __cplusplus
 }

@@ -220,6 +220,28 @@ inline uint64_t execute(const std::string &statement, const std::vector<Value> &
     return changed;
 }
 
+// Makes a parameter that is an array of Postgres, as in `id = ANY($1)`.
+inline Value array(const std::vector<Value> &elements) {
+    return *weft::detail::take(weft_array(detail::parameters(elements).data(), elements.size()).bytes);
+}
+
+// The fields with which Postgres has rejected a statement. They can quote the values of rows. `code` is the SQLSTATE.
+struct ServerError {
+    std::string code, message, detail, hint, schema, table, column, constraint;
+};
+
+// Call it right after an operation has thrown, and before its transaction ends. An actor that uses it needs hosts of Weft 0.5.
+inline std::optional<ServerError> server_error() {
+    weft_server_error got;
+    if (!weft_sql_server_error(&got)) return std::nullopt;
+
+    auto text = [](const char *field) { return field ? field : ""; };
+    ServerError error{got.code,         got.message,     text(got.detail), text(got.hint),
+                      text(got.schema), text(got.table), text(got.column), text(got.constraint)};
+    weft_server_error_free(&got);
+    return error;
+}
+
 // One statement of a batch.
 struct Statement {
     std::string text;

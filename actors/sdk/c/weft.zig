@@ -42,6 +42,9 @@ const c = struct {
     extern fn weft_sql_execute(statement: String, parameters: [*]const Value, count: usize, changed: *u64) bool;
     extern fn weft_sql_batch(statements: [*]Statement, count: usize) bool;
     extern fn weft_rows_free(rows: *Rows) void;
+    extern fn weft_array(elements: [*]const Value, count: usize) Value;
+    extern fn weft_sql_server_error(fields: *sql.ServerError) bool;
+    extern fn weft_server_error_free(fields: *sql.ServerError) void;
     extern fn weft_sql_begin() bool;
     extern fn weft_sql_commit() bool;
     extern fn weft_sql_rollback() bool;
@@ -302,6 +305,36 @@ pub const sql = struct {
         var changed: u64 = undefined;
         try check(c.weft_sql_execute(try args.string(statement), try parameters(&args, values), values.len, &changed));
         return changed;
+    }
+
+    /// Makes a parameter that is an array of Postgres, as in `id = ANY($1)`. Its text belongs to `allocator`.
+    pub fn array(elements: []const Value) Error!Value {
+        var args: Arguments = .{};
+        defer args.arena.deinit();
+        return .{ .text = owned(c.weft_array(try parameters(&args, elements), elements.len).as.bytes).? };
+    }
+
+    /// The fields with which Postgres has rejected a statement. They can quote the values of rows.
+    pub const ServerError = extern struct {
+        /// The SQLSTATE, such as `23505`.
+        code: c.String,
+        message: c.String,
+        detail: ?c.String,
+        hint: ?c.String,
+        schema: ?c.String,
+        table: ?c.String,
+        column: ?c.String,
+        constraint: ?c.String,
+
+        pub fn deinit(self: *ServerError) void {
+            c.weft_server_error_free(self);
+        }
+    };
+
+    /// Call it right after an operation has failed. An actor that uses it needs hosts of Weft 0.5.
+    pub fn serverError() ?ServerError {
+        var fields: ServerError = undefined;
+        return if (c.weft_sql_server_error(&fields)) fields else null;
     }
 
     /// One statement of a batch. `rows` receives the rows of a query. Without it, `changed` receives the number of changed rows.

@@ -141,7 +141,8 @@ pub(crate) fn files_for_sdk() -> impl Iterator<Item = (&'static str, String)> {
 
 /// The full names and the WIT of the packages that the SDKs for Go and C use. Each package follows the packages that it uses.
 pub(crate) fn packages_of_compiled_sdks() -> impl Iterator<Item = (String, String)> {
-    let names = "wasi:io wasi:clocks wasi:random wasi:filesystem wasi:sockets wasi:cli wasi:http wasi:keyvalue weft:sql weft:sql-batch weft:sql-timeout";
+    let names = "wasi:io wasi:clocks wasi:random wasi:filesystem wasi:sockets wasi:cli wasi:http wasi:keyvalue \
+        weft:sql weft:sql-batch weft:sql-errors weft:sql-timeout";
     let packages = names
         .split(' ')
         .filter_map(|name| PACKAGES.iter().find(|package| package.name == name));

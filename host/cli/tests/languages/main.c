@@ -52,6 +52,22 @@ static void sql(void) {
     if (!weft_sql_query("SELECT * FROM nowhere", NULL, 0, &rows)) weft_printf(" %s", weft_error());
 }
 
+static void postgres(void) {
+    weft_server_error server;
+    check(weft_sql_begin() && weft_sql_execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", NULL, 0, NULL));
+    check(weft_sql_execute("CREATE TABLE seats (id int PRIMARY KEY)", NULL, 0, NULL) && weft_sql_execute("SAVEPOINT a", NULL, 0, NULL));
+    check(!weft_sql_execute("INSERT INTO seats VALUES (1), (1)", NULL, 0, NULL) && weft_sql_server_error(&server));
+    weft_printf("%s %s", server.code, server.detail);
+    weft_server_error_free(&server);
+    check(weft_sql_execute("ROLLBACK TO a", NULL, 0, NULL) && !weft_sql_server_error(&server));
+
+    weft_value texts[] = {weft_text("a,\"\\"), weft_null(), weft_text("NULL"), weft_integer(7)}, blob = weft_blob("\0\xff", 2);
+    weft_value arrays[] = {weft_array(texts, 4), weft_array(&blob, 1)};
+    weft_rows rows;
+    check(weft_sql_query("SELECT current_setting('transaction_isolation'), $1::text[]::text, $2::bytea[]::text", arrays, 2, &rows));
+    for (size_t at = 0; at < 3; at++) weft_printf(" %s", rows.values[at].bytes.data);
+}
+
 static void fetch(void) {
     weft_bytes url;
     weft_response response;
@@ -86,6 +102,7 @@ void weft_handle(const weft_request *request) {
     if (!strcmp(request->path, "/echo")) echo(request);
     if (!strcmp(request->path, "/kv")) kv();
     if (!strcmp(request->path, "/sql")) sql();
+    if (!strcmp(request->path, "/postgres")) postgres();
     if (!strcmp(request->path, "/fetch")) fetch();
     if (!strcmp(request->path, "/call")) call();
     if (!strcmp(request->path, "/random")) weft_printf("%" PRIu32 " %" PRIu32, arc4random(), arc4random());

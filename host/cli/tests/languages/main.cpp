@@ -37,6 +37,26 @@ std::string use_sql() {
     return text;
 }
 
+std::string use_postgres() {
+    using namespace weft::sql;
+    Transaction transaction;
+    std::string text;
+    for (auto *statement : {"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "CREATE TABLE seats (id int PRIMARY KEY)", "SAVEPOINT a"}) {
+        execute(statement);
+    }
+    try {
+        execute("INSERT INTO seats VALUES (1), (1)");
+    } catch (const weft::Error &) {
+        text = server_error()->code + " " + server_error()->detail;
+        execute("ROLLBACK TO a");
+    }
+
+    std::vector arrays{array({"a,\"\\", nullptr, "NULL", int64_t{7}}), array({Blob{0, 255}})};
+    Rows found = query("SELECT current_setting('transaction_isolation'), $1::text[]::text, $2::bytea[]::text", arrays);
+    for (const Value &field : found.rows.at(0)) text += " " + std::get<std::string>(field);
+    return text;
+}
+
 std::string post(const std::string &url) try {
     weft::Response response = weft::fetch("POST", url, {}, "sent");
     return std::to_string(response.status) + " " + response.body;
@@ -62,6 +82,7 @@ weft::Response weft::handle(weft::Request &request) {
     std::string q = request.parameter("q").value_or("");
     if (path == "/kv") return {.body = kv()};
     if (path == "/sql") return {.body = use_sql()};
+    if (path == "/postgres") return {.body = use_postgres()};
     if (path == "/fetch") return {.body = post(q)};
     if (path == "/call") return {.body = call()};
     if (path == "/random") return {.body = std::to_string(std::random_device{}()) + std::to_string(std::random_device{}())};

@@ -30,6 +30,37 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+func usePostgres(w http.ResponseWriter, r *http.Request) {
+	transaction := must(weftsql.OpenPostgres().BeginTx(r.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead}))
+	must(transaction.Exec("CREATE TABLE seats (id int PRIMARY KEY)"))
+	must(transaction.Exec("SAVEPOINT a"))
+	_, err := transaction.Exec("INSERT INTO seats VALUES (1), (1)")
+	var server *weftsql.ServerError
+	errors.As(err, &server)
+	must(transaction.Exec("ROLLBACK TO a"))
+
+	var level, texts, blobs string
+	const shown = "SELECT current_setting('transaction_isolation'), $1::text[]::text, $2::bytea[]::text"
+	check(transaction.QueryRow(shown, []any{`a,"\`, nil, "NULL", 7}, [][]byte{{0, 255}}).Scan(&level, &texts, &blobs))
+	fmt.Fprintf(w, "%s %s %s %s %s", server.Code, server.Detail, level, texts, blobs)
+
+	var (
+		words   weftsql.Array[*string]
+		numbers weftsql.Array[int]
+		moment  time.Time
+		others  [4]any
+	)
+	const typed = `SELECT $1::text[], '{1,2}'::int[], timestamptz '2024-02-29 10:00:00.5+01', 9007199254740993, 5::float8, '\x00ff'::bytea, 1.50`
+	check(transaction.QueryRow(typed, texts).Scan(&words, &numbers, &moment, &others[0], &others[1], &others[2], &others[3]))
+	got := fmt.Sprintf("%q %v %q %v %v %#v", *words[0], words[1], *words[2], numbers, moment, others)
+	if got != `"a,\"\\" <nil> "NULL" [1 2] 2024-02-29 09:00:00.5 +0000 UTC [4]interface {}{9007199254740993, 5, []uint8{0x0, 0xff}, "1.50"}` {
+		panic(got)
+	}
+	if transaction.QueryRow("SELECT '{NULL}'::int[]").Scan(&numbers) == nil {
+		panic("NULL has become a number")
+	}
+}
+
 func main() {
 	db, token := must(sql.Open("weft", "")), os.Getenv("TOKEN")
 	fmt.Println("main ran")
@@ -71,6 +102,7 @@ func main() {
 		_, err := db.Query("SELECT * FROM nowhere")
 		fmt.Fprintf(w, "%s %d %.1f %t %s", path, count, half, !nothing.Valid, err)
 	})
+	http.HandleFunc("/postgres", usePostgres)
 	http.HandleFunc("/deadline", func(w http.ResponseWriter, _ *http.Request) {
 		const endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
 		soon := func() context.Context {

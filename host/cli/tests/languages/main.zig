@@ -11,7 +11,7 @@ comptime {
 extern fn arc4random() u32;
 
 fn handle(request: weft.Request) !void {
-    const Route = enum { echo, kv, sql, fetch, call, random, crash, special };
+    const Route = enum { echo, kv, sql, postgres, fetch, call, random, crash, special };
     const q = request.parameter("q") orelse "";
     switch (std.meta.stringToEnum(Route, request.path[1..]) orelse return weft.setStatus(404)) {
         .echo => {
@@ -45,6 +45,21 @@ fn handle(request: weft.Request) !void {
             defer rows.deinit();
             try weft.print("{s} {d} {d} {}", .{ rows.get(0, 0).text, rows.get(0, 1).integer, rows.get(0, 2).real, rows.get(0, 3) == .null });
             _ = weft.sql.query("SELECT * FROM nowhere", &.{}) catch try weft.print(" {s}", .{weft.lastError()});
+        },
+        .postgres => {
+            try weft.sql.begin();
+            for ([_][]const u8{ "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "CREATE TABLE seats (id int PRIMARY KEY)", "SAVEPOINT a" }) |statement| {
+                _ = try weft.sql.execute(statement, &.{});
+            }
+            _ = weft.sql.execute("INSERT INTO seats VALUES (1), (1)", &.{}) catch 0;
+            var server = weft.sql.serverError().?;
+            defer server.deinit();
+            _ = try weft.sql.execute("ROLLBACK TO a", &.{});
+
+            const texts = try weft.sql.array(&.{ .{ .text = "a,\"\\" }, .null, .{ .text = "NULL" }, .{ .integer = 7 } });
+            const blobs = try weft.sql.array(&.{.{ .blob = "\x00\xff" }});
+            const rows = try weft.sql.query("SELECT current_setting('transaction_isolation'), $1::text[]::text, $2::bytea[]::text", &.{ texts, blobs });
+            try weft.print("{s} {s} {s} {s} {s}", .{ server.code, server.detail.?, rows.get(0, 0).text, rows.get(0, 1).text, rows.get(0, 2).text });
         },
         .fetch => {
             var response = weft.fetch("POST", q, &.{}, "sent") catch return weft.write(weft.lastError());

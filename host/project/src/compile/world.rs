@@ -13,6 +13,8 @@ use crate::failure::{Exit, Failure};
 
 /// The interface that the SDKs export for an actor that serves HTTP.
 const HANDLER: &str = "wasi:http/incoming-handler";
+/// The SDK for Go uses this interface, but an actor that imports it itself still gets bindings.
+const JSON_ROWS: &str = "weft:sql-batch/json-rows@0.1.0";
 
 /// The worlds from which the bindings of one actor are generated.
 pub(super) struct Worlds {
@@ -48,7 +50,8 @@ impl Worlds {
                 "import wasi:http/outgoing-handler@{WASI}; import wasi:cli/environment@{WASI};
                 import wasi:keyvalue/store@0.2.0-draft; import wasi:keyvalue/atomics@0.2.0-draft;
                 import weft:sql/database@0.1.0; import weft:sql-batch/batches@0.1.0;
-                import weft:sql-timeout/timeouts@0.1.0; import wasi:cli/stderr@{WASI}; {}",
+                import weft:sql-timeout/timeouts@0.1.0; import wasi:cli/stderr@{WASI};
+                import {JSON_ROWS}; import weft:sql-errors/server-errors@0.1.0; {}",
                 if serves_http {
                     format!("export {HANDLER}@{WASI};")
                 } else {
@@ -114,7 +117,7 @@ impl Worlds {
         // An import comes after the imports whose types it uses.
         let mut needed: HashSet<_> = world.exports.keys().flat_map(uses).collect();
         for key in world.imports.keys().rev() {
-            if !sdk.imports.contains_key(key) || needed.contains(key) {
+            if !self.is_hidden_by_sdk(key) || needed.contains(key) {
                 needed.extend(uses(key).into_iter().chain([key.clone()]));
             }
         }
@@ -125,8 +128,13 @@ impl Worlds {
     /// Whether the actor's own world has anything for which the SDK has no API.
     pub(super) fn has_own_interfaces(&self) -> bool {
         let (own, sdk) = (&self.resolve.worlds[self.own], &self.resolve.worlds[self.sdk]);
-        own.imports.keys().any(|key| !sdk.imports.contains_key(key))
+        own.imports.keys().any(|key| !self.is_hidden_by_sdk(key))
             || own.exports.keys().any(|key| !sdk.exports.contains_key(key))
+    }
+
+    fn is_hidden_by_sdk(&self, import: &WorldKey) -> bool {
+        self.resolve.worlds[self.sdk].imports.contains_key(import)
+            && self.resolve.name_world_key(import) != JSON_ROWS
     }
 }
 

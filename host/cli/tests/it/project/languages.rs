@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use weft_servers::Postgres;
+
 use super::Folder;
 use crate::support::guests::ECHO;
 use crate::support::terminal::Terminal;
-use crate::support::{Weft, assert_has, full, get, request, send};
+use crate::support::{AppFile, Weft, assert_has, full, get, request, send};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
@@ -30,6 +32,10 @@ async fn text(address: SocketAddr, path: &str) -> String {
 async fn check_sdk(language: &str, lint: &str, special: &str) {
     let project = project(language);
     let other = Weft::start(&[ECHO], &[]);
+    // An actor that asks for no error of Postgres still runs on hosts of Weft 0.4.
+    project.run("weft build; grep -qa weft:sql/database build/api.wasm");
+    project.fails("grep -qa weft:sql-errors/ build/api.wasm");
+
     project.write(".env", "TOKEN=sesame");
     project.run(&format!(
         r#"cp '{ROOT}/host/cli/tests/languages/main.{language}' api/
@@ -39,6 +45,8 @@ async fn check_sdk(language: &str, lint: &str, special: &str) {
         other.http
     ));
     project.run(lint);
+    check_postgres(&project).await;
+
     let mut dev = project.open("weft dev");
     let address = dev.served();
 
@@ -80,6 +88,39 @@ async fn check_sdk(language: &str, lint: &str, special: &str) {
     assert_eq!(get(address, "/crash").await.status, 500);
     dev.wait_for("the reason for the crash");
     check_compile_error(&project, &mut dev, language);
+}
+
+/// The actor uses a savepoint, an isolation level, the server's error and arrays.
+async fn check_postgres(project: &Folder) {
+    let (server, build) = (Postgres::start(), project.0.path().join("build"));
+    let app = AppFile::new(&format!(
+        "apiVersion: weft/v1
+name: shop
+actors:
+  api:
+    component: {:?}
+    links:
+      app:shop/short-codes: {{ actor: short-codes }}
+      wasi:http/outgoing-handler: {{ allow: ['http://127.0.0.1:1'] }}
+      wasi:keyvalue: {{ provider: keys }}
+      weft:sql: {{ provider: db }}
+  short-codes: {{ component: {:?} }}
+providers:
+  db: {{ capability: sql, backend: postgres, config: {{ url: '{}' }} }}
+  keys: {{ capability: key-value, backend: memory }}
+routes: [{{ actor: api }}]",
+        build.join("api.wasm"),
+        build.join("short-codes.wasm"),
+        server.url()
+    ));
+
+    let host = Weft::app(&app, &[]);
+    assert_eq!(
+        host.send("GET", "/postgres", "").await.text(),
+        r#"23505 Key (id)=(1) already exists. repeatable read {"a,\"\\",NULL,"NULL",7} {"\\x00ff"}"#,
+        "{}",
+        host.log()
+    );
 }
 
 fn check_compile_error(project: &Folder, dev: &mut Terminal, language: &str) {
