@@ -27,25 +27,25 @@ const GRAMMAR: &str = "
 /// Functions that leave no state on the connection. `nextval` changes a sequence, which any `INSERT` may do too. On the
 /// connection, it only affects `lastval`.
 const FUNCTIONS: &str = "
-    abs age array_agg array_append array_cat array_length array_position array_remove array_to_string ascii
-    avg bit_and bit_or bool_and bool_or btrim cardinality cast ceil ceiling char_length character_length chr
-    clock_timestamp coalesce concat concat_ws convert_from convert_to count cume_dist current_schema date
-    date_bin date_part date_trunc decode dense_rank div encode every exp extract first_value floor format
+    abs age array_agg array_append array_cat array_length array_position array_remove array_to_string ascii avg
+    bit_and bit_or bool_and bool_or btrim cardinality cast ceil ceiling char_length character_length chr
+    clock_timestamp coalesce concat concat_ws convert_from convert_to count cume_dist current_database current_schema
+    date date_bin date_part date_trunc decode dense_rank div encode every exp extract first_value floor format
     format_type gen_random_uuid generate_series greatest grouping initcap json_agg json_array_elements
     json_array_elements_text json_array_length json_build_array json_build_object json_each json_each_text
     json_extract_path json_extract_path_text json_object_agg json_object_keys json_typeof jsonb_agg
-    jsonb_array_elements jsonb_array_elements_text jsonb_array_length jsonb_build_array jsonb_build_object
-    jsonb_each jsonb_each_text jsonb_extract_path jsonb_extract_path_text jsonb_insert jsonb_object_agg
-    jsonb_object_keys jsonb_set jsonb_strip_nulls jsonb_typeof justify_days justify_hours justify_interval lag
-    last_value lead least left length ln localtime localtimestamp log lower lpad ltrim make_date make_interval
-    make_time make_timestamp make_timestamptz max md5 min mod mode nextval now nth_value ntile nullif
-    octet_length overlay percent_rank percentile_cont percentile_disc pg_backend_pid pg_get_constraintdef
-    pg_get_expr pg_notify pg_sleep pg_typeof plainto_tsquery position power random rank regexp_match regexp_matches
-    regexp_replace regexp_split_to_array regexp_split_to_table repeat replace reverse right round row_number
-    row_to_json rpad rtrim sha224 sha256 sha384 sha512 sign split_part sqrt starts_with statement_timestamp
-    stddev stddev_pop stddev_samp string_agg string_to_array strpos substr substring sum to_char to_date
-    to_json to_jsonb to_number to_timestamp to_tsquery to_tsvector transaction_timestamp translate trim trunc
-    ts_rank ts_rank_cd unnest upper var_pop var_samp variance websearch_to_tsquery";
+    jsonb_array_elements jsonb_array_elements_text jsonb_array_length jsonb_build_array jsonb_build_object jsonb_each
+    jsonb_each_text jsonb_extract_path jsonb_extract_path_text jsonb_insert jsonb_object_agg jsonb_object_keys
+    jsonb_set jsonb_strip_nulls jsonb_typeof justify_days justify_hours justify_interval lag last_value lead least
+    left length ln localtime localtimestamp log lower lpad ltrim make_date make_interval make_time make_timestamp
+    make_timestamptz max md5 min mod mode nextval now nth_value ntile nullif octet_length overlay percent_rank
+    percentile_cont percentile_disc pg_backend_pid pg_get_constraintdef pg_get_expr pg_notify pg_sleep
+    pg_table_is_visible pg_type_is_visible pg_typeof plainto_tsquery position power random rank regexp_match
+    regexp_matches regexp_replace regexp_split_to_array regexp_split_to_table repeat replace reverse right round
+    row_number row_to_json rpad rtrim sha224 sha256 sha384 sha512 sign split_part sqrt starts_with statement_timestamp
+    stddev stddev_pop stddev_samp string_agg string_to_array strpos substr substring sum to_char to_date to_json
+    to_jsonb to_number to_timestamp to_tsquery to_tsvector transaction_timestamp translate trim trunc ts_rank
+    ts_rank_cd unnest upper var_pop var_samp variance version websearch_to_tsquery";
 /// Functions that are called without parentheses.
 const CALLED: &str = "
     current_catalog current_date current_role current_schema current_time current_timestamp current_user localtime
@@ -56,8 +56,8 @@ const BEFORE_TABLE: &str = "from join lateral using";
 /// writable, and `pg_temp`.
 const OF_SERVER: &str = "
     pg_am pg_attrdef pg_attribute pg_backend_pid pg_catalog pg_class pg_constraint pg_get_constraintdef pg_get_expr
-    pg_index pg_indexes pg_namespace pg_notify pg_sleep pg_stat_activity pg_stat_ssl pg_tables pg_trigger pg_type pg_typeof
-    pg_views";
+    pg_index pg_indexes pg_namespace pg_notify pg_sleep pg_stat_activity pg_stat_ssl pg_table_is_visible pg_tables
+    pg_trigger pg_type pg_type_is_visible pg_typeof pg_views";
 
 /// The words by which a plain statement changes or locks something.
 const CHANGING: &str = "delete insert merge nextval pg_notify update";

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use weft_capabilities::sql::consistency::Consistency;
-use weft_compose::injection::InjectedFailure;
 use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
 use weft_observability::metrics::{CallPath, Operation, OperationOutcome, Outcome, Timing, Value};
@@ -128,7 +127,9 @@ pub(super) async fn inject<E: Injectable>(call: &Invocation, operation: Operatio
         is_write(operation).then(|| format!("{} {}", operation.capability(), operation.as_str()))
     });
     if call.start_up.is_refused() {
-        return Err(E::injected(InjectedFailure::Unavailable));
+        return Err(E::unavailable(
+            "the start-up has attempted a write, which every request would repeat",
+        ));
     }
 
     let mut injected = Ok(());

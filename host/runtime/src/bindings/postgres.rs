@@ -72,6 +72,10 @@ impl crate::link::fault::Injectable for Failure {
     fn injected(failure: weft_compose::injection::InjectedFailure) -> Self {
         Self::Sql(SqlError::injected(failure))
     }
+
+    fn unavailable(reason: &'static str) -> Self {
+        Self::Sql(SqlError::unavailable(reason))
+    }
 }
 
 impl fmt::Display for Failure {

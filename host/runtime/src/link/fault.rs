@@ -112,6 +112,9 @@ impl Fault {
 pub(crate) trait Injectable {
     /// The error that a real failure of this kind causes.
     fn injected(failure: InjectedFailure) -> Self;
+
+    /// The error of an operation that the host refuses for `reason`.
+    fn unavailable(reason: &'static str) -> Self;
 }
 
 impl Injectable for CallError {
@@ -128,14 +131,25 @@ impl Injectable for CallError {
             source: Some(wasmtime::Error::msg(INJECTED)),
         }
     }
+
+    fn unavailable(reason: &'static str) -> Self {
+        Self {
+            source: Some(wasmtime::Error::msg(reason)),
+            ..Self::injected(InjectedFailure::Unavailable)
+        }
+    }
 }
 
 impl Injectable for KeyValueError {
     fn injected(failure: InjectedFailure) -> Self {
         match failure {
             InjectedFailure::Overloaded => Self::Overloaded,
-            _ => Self::Unavailable(INJECTED.to_owned()),
+            _ => Self::unavailable(INJECTED),
         }
+    }
+
+    fn unavailable(reason: &'static str) -> Self {
+        Self::Unavailable(reason.to_owned())
     }
 }
 
@@ -145,9 +159,13 @@ impl Injectable for SqlError {
             InjectedFailure::Overloaded => Self::Busy,
             InjectedFailure::Timeout => Self::DeadlineExceeded,
             InjectedFailure::Trap => Self::MayHaveCommitted,
-            InjectedFailure::Unavailable => Self::Unavailable {
-                message: INJECTED.to_owned(),
-            },
+            InjectedFailure::Unavailable => Self::unavailable(INJECTED),
+        }
+    }
+
+    fn unavailable(reason: &'static str) -> Self {
+        Self::Unavailable {
+            message: reason.to_owned(),
         }
     }
 }
@@ -156,14 +174,22 @@ impl Injectable for weft_capabilities::sql::batch::BatchError {
     fn injected(failure: InjectedFailure) -> Self {
         SqlError::injected(failure).into()
     }
+
+    fn unavailable(reason: &'static str) -> Self {
+        SqlError::unavailable(reason).into()
+    }
 }
 
 impl Injectable for BlobError {
     fn injected(failure: InjectedFailure) -> Self {
         match failure {
             InjectedFailure::Overloaded => Self::Overloaded,
-            _ => Self::Unavailable(INJECTED.to_owned()),
+            _ => Self::unavailable(INJECTED),
         }
+    }
+
+    fn unavailable(reason: &'static str) -> Self {
+        Self::Unavailable(reason.to_owned())
     }
 }
 
@@ -171,7 +197,11 @@ impl Injectable for MessagingError {
     fn injected(failure: InjectedFailure) -> Self {
         match failure {
             InjectedFailure::Overloaded => Self::Overloaded,
-            _ => Self::Unavailable(INJECTED.to_owned()),
+            _ => Self::unavailable(INJECTED),
         }
+    }
+
+    fn unavailable(reason: &'static str) -> Self {
+        Self::Unavailable(reason.to_owned())
     }
 }

@@ -2,6 +2,7 @@
 
 use weft_servers::Postgres;
 
+use crate::recordings::replay::{assert_all_same, recorded};
 use crate::support::apps::component;
 use crate::support::guests::SAVEPOINTS;
 use crate::support::{AppFile, Weft, assert_has};
@@ -12,6 +13,7 @@ fn app(backend: &str) -> AppFile {
         "
 apiVersion: weft/v1
 name: theatre
+record: 100%
 actors:
   web: {{ component: {guest}, links: {{ weft:sql: {{ provider: db }} }} }}
 providers:
@@ -56,6 +58,19 @@ async fn postgres_behaves_as_its_own_clients_know_it() {
 
 mod slow {
     use super::*;
+
+    #[tokio::test]
+    async fn failed_statement_is_replayed_with_and_without_an_error_of_the_server() {
+        let server = Postgres::start();
+        for app in [on(&server, ""), app("sqlite")] {
+            let weft = Weft::app(&app, &[]);
+            post(&weft, "/savepoints").await;
+            recorded(&weft, 1).await;
+
+            let data = weft.stop();
+            assert_eq!(assert_all_same(&data.path().join("recordings")).len(), 1);
+        }
+    }
 
     /// Returns all output of a deploy that succeeds.
     async fn deploy(weft: &Weft, app: &AppFile, flags: &[&str]) -> String {

@@ -52,9 +52,9 @@ async fn last_failure(call: &Invocation, position: u32) -> Option<ServerError> {
     let exchange = tape
         .clone()
         .begin("sql.last-failure", Effect::Reads, &Fields(&[]));
-    exchange
-        .run(pin!(std::future::ready(shown)), Put::put, Take::take)
-        .await
+    // In a recording, null means that a call has never returned, so the answer is a list.
+    let answer = std::future::ready(Vec::from_iter(shown));
+    exchange.run(pin!(answer), Put::put, Take::take).await.pop()
 }
 
 impl From<ServerError> for Record {
