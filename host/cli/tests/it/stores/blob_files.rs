@@ -30,10 +30,9 @@ async fn files_and_folders_return_unchanged_and_actors_read_them() {
     let weft = Weft::app(&app, &[]);
     let run = |code, commands: &str| shell(&app, Some(&weft), code, commands);
 
-    assert_has(
-        &run(0, &format!("{FILES}; weft blob put shop site --container c")),
-        "uploaded 3 objects",
-    );
+    let output = run(0, &format!("{FILES}; weft blob put shop site --container c"));
+    assert_has(&output, "the container has no objects yet");
+    assert_has(&output, "uploaded 3 objects");
     assert_eq!(weft.get("/object?container=c&name=one").await.text(), "one\n");
     run(0, "weft blob get shop / all --container c && diff -r site all");
     run(
@@ -44,6 +43,15 @@ async fn files_and_folders_return_unchanged_and_actors_read_them() {
         0,
         "weft blob put shop site/one b/two --container c && weft blob get shop b/two --container c && cmp two site/one",
     );
+
+    run(
+        0,
+        "weft blob get shop one new/ --container c && cmp new/one site/one",
+    );
+
+    let both = "weft blob put shop site/one a --container c; weft blob get shop / both --container c";
+    assert_has(&run(3, both), "`a` is both an object and a folder");
+    run(0, "test ! -e both");
 
     // A download that fails leaves the file as it was.
     run(3, "weft blob get shop none site/one --container c");
@@ -83,4 +91,8 @@ async fn upload_to_a_workers_bucket_can_be_repeated_and_replaces_nothing() {
         0,
         "weft blob get shop / all --container c --r2 && diff -r before all",
     );
+
+    for command in ["put shop site", "get shop / raw"] {
+        assert_has(&run(3, &format!("weft blob {command} --container c")), "add --r2");
+    }
 }

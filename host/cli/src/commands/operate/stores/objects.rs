@@ -1,5 +1,6 @@
 //! `weft blob put` and `weft blob get`: copy files and folders into and out of a blob store.
 
+use std::collections::HashSet;
 use std::io::Write as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -58,6 +59,13 @@ pub(super) struct Container<'a> {
 impl Put {
     pub(super) fn run(&self, output: Output) -> Result<(), Failure> {
         let (files, container) = (self.files()?, Container::open(&self.target)?);
+        // A container that does not exist cannot be listed.
+        if !container.page("", None).is_ok_and(|page| !page.names.is_empty()) {
+            print_stderr(
+                "weft: note: the container has no objects yet, so check that the actor opens it by this name. An imported Worker \
+                 needs --r2, and the `bucket_name` of its binding as the container",
+            );
+        }
 
         for (name, path) in &files {
             print_stderr(&format!("uploading {}", text(name)));
@@ -136,7 +144,7 @@ impl Get {
     fn files(&self, container: &Container<'_>) -> Result<Vec<(String, PathBuf)>, Failure> {
         if !self.name.ends_with('/') {
             let own = self.name.rsplit('/').next().unwrap_or_default();
-            let path = if self.path.is_dir() {
+            let path = if self.path.is_dir() || self.path.as_os_str().as_encoded_bytes().ends_with(b"/") {
                 self.path.join(below(&self.name, own)?)
             } else {
                 self.path.clone()
@@ -148,7 +156,7 @@ impl Get {
         let names = if self.target.r2 {
             r2::keys(container)?
         } else {
-            container.names(prefix)?
+            all_pages(|cursor| container.page(prefix, cursor))?
         };
         // Some tools create an empty object for each folder.
         let names = names.iter().filter(|name| !name.ends_with('/'));
@@ -162,6 +170,16 @@ impl Get {
             let reason = format!(
                 "the container has no object in the folder `{}`: see `weft blob ls`",
                 self.name
+            );
+            return Err(Failure::text(Exit::Input, reason));
+        }
+
+        let folders =
+            HashSet::<&Path>::from_iter(files.iter().flat_map(|(_, path)| path.ancestors().skip(1)));
+        if let Some((name, _)) = files.iter().find(|(_, path)| folders.contains(&**path)) {
+            let reason = format!(
+                "`{0}` is both an object and a folder: download `{0}` and `{0}/` separately",
+                text(name)
             );
             return Err(Failure::text(Exit::Input, reason));
         }
@@ -205,7 +223,15 @@ fn below<'a>(name: &str, part: &'a str) -> Result<&'a Path, Failure> {
 impl<'a> Container<'a> {
     fn open(target: &'a Target) -> Result<Self, Failure> {
         let client = target.store.host.client()?;
-        Ok(Self { client, target })
+        let container = Self { client, target };
+
+        // Most apps have no key-value store with such an index.
+        let index = || container.on_index(StoreOperation::ListKeys { cursor: None });
+        if !target.r2 && target.container.is_some() && index().is_ok_and(|keys| !keys.names.is_empty()) {
+            let reason = "the container is the R2 bucket of a Worker, which keeps its objects in its own format: add --r2";
+            return Err(Failure::text(Exit::Input, reason));
+        }
+        Ok(container)
     }
 
     fn query(&self, name: &str) -> ObjectQuery {
@@ -252,18 +278,13 @@ impl<'a> Container<'a> {
         }))
     }
 
-    fn names(&self, prefix: &str) -> Result<Vec<String>, Failure> {
-        all_pages(|cursor| {
-            let operation = StoreOperation::ListObjects {
-                prefix: prefix.to_owned(),
-                cursor,
-            };
-            self.operate(
-                self.target.store.provider.clone(),
-                self.target.container.clone(),
-                operation,
-            )
-        })
+    fn page(&self, prefix: &str, cursor: Option<String>) -> Result<StoreResult, Failure> {
+        let (Target { store, container, .. }, prefix) = (self.target, prefix.to_owned());
+        self.operate(
+            store.provider.clone(),
+            container.clone(),
+            StoreOperation::ListObjects { prefix, cursor },
+        )
     }
 }
 
