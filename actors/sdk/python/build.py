@@ -50,6 +50,7 @@ NAMES = {
     "weft:sql-errors/server-errors@0.1.0": "sql_server_errors",
     "weft:sql/types@0.1.0": "sql_types",
 }
+CONFIG = "wasi:config/store@0.2.0-rc.1"
 SQL = ["weft:sql/database@0.1.0", "weft:sql-batch/json-rows@0.1.0"]
 # The interfaces that each module of the SDK adds to the actor's world.
 INTERFACES = {
@@ -57,18 +58,18 @@ INTERFACES = {
     "_tracer": ["wasi:otel/tracing@0.2.0-rc.2", "wasi:otel/metrics@0.2.0-rc.2"],
     "blobs": ["wasi:blobstore/blobstore@0.2.0-draft"],
     "calls": ["weft:awaited/awaited-calls@0.1.0"],
-    "config": ["wasi:config/store@0.2.0-rc.1"],
+    "config": [CONFIG],
     "dbapi": SQL,
     "jobs": ["weft:calls/jobs@0.1.0"],
     "kv": ["wasi:keyvalue/store@0.2.0-draft", "wasi:keyvalue/atomics@0.2.0-draft", "weft:keyvalue/expiry@0.1.0"],
     "links": ["wasmcloud:bus/lattice@2.0.1"],
     "messages": ["wasmcloud:messaging/consumer@0.2.0"],
     "passwords": ["weft:passwords/hashing@0.1.0"],
-    "postgres": [*SQL, "weft:sql-errors/server-errors@0.1.0", "wasmcloud:bus/lattice@2.0.1"],
+    "postgres": [*SQL, "weft:sql-errors/server-errors@0.1.0", "wasmcloud:bus/lattice@2.0.1", CONFIG],
     "secrets": ["wasmcloud:secrets/store@0.1.0-draft", "wasmcloud:secrets/reveal@0.1.0-draft"],
     "sql": SQL,
     "sql_batch": [*SQL, "weft:sql-batch/batches@0.1.0"],
-    "sqlalchemy": [*SQL, "wasi:config/store@0.2.0-rc.1"],
+    "sqlalchemy": [*SQL, CONFIG],
 }
 # Code with these words needs the host's password hashes, which hashlib then uses.
 HASHES_PASSWORDS = re.compile(rb"pbkdf2|scrypt|password_hash|passlib|django\.contrib\.auth|bcrypt|argon2|pwdlib")

@@ -19,7 +19,7 @@ from importlib.util import spec_from_file_location
 from types import ModuleType
 from typing import Any
 
-from . import missing_ssl
+from . import missing_modules
 
 # The time at which code was last modified: the start of 1980, which is the earliest time that ZIP files have.
 MODIFIED = 315532800
@@ -191,9 +191,9 @@ class _Loader(SourceFileLoader):
         try:
             super().exec_module(module)
         except ModuleNotFoundError as error:
-            if error.name != "_ssl" or self.name == "ssl":
+            if error.name not in ("_ssl", "mmap") or self.name == "ssl":
                 raise
-            missing_ssl.provide_to(module)
+            missing_modules.provide_to(module)
             super().exec_module(module)
 
         if self.name in patches:

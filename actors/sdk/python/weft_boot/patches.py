@@ -150,6 +150,12 @@ def _urllib(request: Any) -> None:
     request.HTTPHandler.http_open = request.HTTPHandler.https_open = http_open
     request.HTTPHandler.https_request = request.HTTPHandler.http_request
 
+    # Packages import this class, which exists only with `ssl`. The host ignores its options for TLS.
+    def init(handler: object, *_: object, **options: object) -> None:
+        request.HTTPHandler.__init__(handler)
+
+    request.HTTPSHandler = type("HTTPSHandler", (request.HTTPHandler,), {"__init__": init})
+
 
 def _requests(adapters: Any) -> None:
     def send(adapter: Any, outgoing: Any, stream: bool = False, timeout: Any = None, *_: Any, **options: Any) -> Any:

@@ -19,6 +19,12 @@ PRIVATE = re.compile(
     r"|env(\.\w+)?|.*compose.*\.ya?ml|Dockerfile.*",
     re.IGNORECASE,
 )
+# Code, templates and static files are never private, whatever their names are.
+OF_APP = ".py .html .htm .jinja .j2 .js .mjs .css .svg .png".split()
+# Files with settings can have any name. Longer files are not read.
+SETTING = re.compile(rb"(export\s+)?[A-Z]\w*=")
+SETTINGS_LEN_MAX = 64 << 10
+LISTED_MAX = 12
 # The imports of these files are not those of the app.
 NOT_SERVED = re.compile(r"/((alembic|migrations|tests?)/|(conftest|noxfile|setup|test_\w+|gunicorn\W?\w*)\.py$)")
 
@@ -83,7 +89,33 @@ def _is_private(path: Path) -> bool:
 
     # A link can lead to such a file under another name.
     real = path.resolve().name
-    return path.suffix != ".py" and (real.startswith(".") or any(map(PRIVATE.fullmatch, (path.name, real))))
+    if real.startswith(".") and path.suffix != ".py":
+        return True
+    return path.suffix not in OF_APP and (any(map(PRIVATE.fullmatch, (path.name, real))) or _has_settings(path))
+
+
+def _has_settings(file: Path) -> bool:
+    """Whether the file has the format of `.env`. A value may have several lines, so most lines must be settings."""
+    if not file.is_file() or file.stat().st_size > SETTINGS_LEN_MAX:
+        return False
+    lines = [line for line in map(bytes.strip, file.read_bytes().splitlines()) if line and not line.startswith(b"#")]
+    return 2 * sum(bool(SETTING.match(line)) for line in lines) > len(lines)
+
+
+def _public_files() -> dict[Path, bytes]:
+    """Reads the project's files, and names the private ones, in case that the app needs one of them."""
+    left_out = []
+
+    def is_private(path: Path) -> bool:
+        if found := _is_private(path):
+            left_out.append(str(path))
+        return found
+
+    files = files_in(Path("."), is_private=is_private)
+    if named := [name for name in left_out if name not in ("build", "app.yaml")]:
+        listed = ", ".join(named[:LISTED_MAX]) + " and others" * (len(named) > LISTED_MAX)
+        print(f"note: the component leaves out {listed}: add what the app reads to its `files`", file=sys.stderr)
+    return files
 
 
 def of_existing(actor: str, given: str) -> Layout:
@@ -99,7 +131,7 @@ def of_existing(actor: str, given: str) -> Layout:
     if not has_main:
         fail(f"the module {main} is missing: expected {stem}.py in the project's folder or in src/")
 
-    files = _checked(files_in(Path("."), is_private=_is_private), "the project has")
+    files = _checked(_public_files(), "the project has")
     path = [str(Path(actor, root)) for root in dict.fromkeys([has_main[0], "."])]
     return Layout(main, found[2] or "app", {Path(actor, file): text for file, text in files.items()}, path)
 

@@ -62,13 +62,17 @@ class OperationalError(DatabaseError): ...
 class ProgrammingError(DatabaseError): ...
 
 
+class TransactionRollbackError(OperationalError): ...
+
+
 # The DB-API's exception for each class of codes.
 _BASES: list[tuple[str, type[Error]]] = [
     ("0A", NotSupportedError),
     ("22", DataError),
     ("23", IntegrityError),
     ("2[01]|3[DF]|4[24]|P0", ProgrammingError),
-    ("08|2[78F]|3[89B]|40|5|F0|HV", OperationalError),
+    ("40", TransactionRollbackError),
+    ("08|2[78F]|3[89B]|5|F0|HV", OperationalError),
     ("2[45BD]|XX", InternalError),
 ]
 _NAMES = """0A000 FeatureNotSupported 21000 CardinalityViolation 22001 StringDataRightTruncation
@@ -90,7 +94,7 @@ def _base_of(code: str) -> type[Error]:
 
 
 _BY_CODE: dict[str, type[Error]] = {
-    code: type(name, (_base_of(code),), {"sqlstate": code, "__module__": "psycopg.errors"})
+    code: type(name, (_base_of(code),), {"sqlstate": code})
     for code, name in zip(_NAMES[::2], _NAMES[1::2], strict=True)
 }
 OF_DBAPI = {name: kind for name, kind in list(globals().items()) if isinstance(kind, type) and issubclass(kind, Error)}
@@ -116,5 +120,7 @@ def converted(error: StoreError, message_end: str = "") -> Error:
 
     lines = [("", diag.message_primary), ("DETAIL:  ", diag.message_detail), ("HINT:  ", diag.message_hint)]
     exception = lookup(diag.sqlstate or "")("\n".join(label + text for label, text in lines if text) + message_end)
+    # SQLAlchemy's messages name the module, and only psycopg2 has an end of the message.
+    type(exception).__module__ = "psycopg2.errors" if message_end else "psycopg.errors"
     exception.sqlstate, exception.diag = diag.sqlstate, diag
     return exception

@@ -1,13 +1,17 @@
 """Runs the statements of one connection on a SQL link. The host lends a real connection only for a transaction."""
 
+import contextlib
+import functools
 import re
+import zoneinfo
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from . import sql
+from . import config, sql
 from ._host import T
 from ._postgres_errors import InterfaceError, NotSupportedError, OperationalError, converted, lookup
 from ._postgres_statements import Statement
+from ._postgres_values import Parsers
 from .errors import StoreError
 from .links import Link
 
@@ -41,24 +45,46 @@ class Result(NamedTuple):
 class Session:
     # psycopg2 ends the message of an error with a line break.
     message_end = ""
+    # The modes of the transactions that statements begin.
+    default_modes = ""
 
     def __init__(self, address: dict[str, Any], link: Link | None) -> None:
-        host = str(address.get("host") or "")
-        if named := re.fullmatch(r"([\w-]+)\.internal", host):
-            link, address = Link(named[1]), {}
-        elif host and not link:
-            _default_server[:] = _default_server or [f"{host}:{address.get('port') or 5432}"]
-            if _default_server != [f"{host}:{address.get('port') or 5432}"]:
-                advice = "add a link weft:sql#NAME, and give one connection the host NAME.internal"
-                raise OperationalError(f"two connections name different servers: {advice}")
-
-        self._database = sql.open(link)
-        self._login = (link, address.get("user"), address.get("dbname"))
+        self._address, self._link = address, link
         self._transaction: sql.Transaction | None = None
         self.has_failed = False
         # The statements that apply the connection's settings to a transaction, now and before the open transaction.
         self._locals: dict[str, str] = {}
         self._committed_locals = self._locals
+        self._saved_locals: dict[str, dict[str, str]] = {}
+
+    @functools.cached_property
+    def _target(self) -> tuple[Link | None, str | None, str | None]:
+        """The link, and the user and the database to which it must lead. A start-up does not know the actor's links."""
+        host, user, name = (self._address.get(key) for key in ("host", "user", "dbname"))
+        named = re.fullmatch(r"([\w-]+)\.internal", str(host))
+        # Real servers have such names too, so the default link serves a connection that names its database.
+        if named and (not name or config.get(f"weft.link.weft:sql#{named[1]}")):
+            return Link(named[1]), None, None
+
+        if host and not self._link:
+            server = f"{host}:{self._address.get('port') or 5432}"
+            _default_server[:] = _default_server or [server]
+            if _default_server != [server]:
+                advice = "add a link weft:sql#NAME, and give one connection the host NAME.internal"
+                raise OperationalError(f"two connections name different servers: {advice}")
+        return self._link, user, name
+
+    @functools.cached_property
+    def _database(self) -> sql.Database:
+        return sql.open(self._target[0])
+
+    def in_own_zone(self, parsers: Parsers) -> Parsers:
+        """The host sends timestamps in UTC, whichever zone the connection has set."""
+        name = self._locals.get("timezone", "").rpartition(" ")[2].strip("'\"")
+        with contextlib.suppress(LookupError, ValueError):
+            if zone := name and zoneinfo.ZoneInfo(name):
+                return parsers | {"timestamptz": lambda text: parsers["timestamptz"](text).astimezone(zone)}
+        return parsers
 
     def _translated(self, action: Callable[[], T]) -> T:
         try:
@@ -72,8 +98,8 @@ class Session:
 
     def _check_login(self) -> None:
         """The link decides where statements go, so a connection that names another database must not use it."""
-        _, user, name = self._login
-        if self._login in _checked or not (user or name):
+        _, user, name = self._target
+        if self._target in _checked or not (user or name):
             return
 
         [(real_user, real_name)] = self._translated(
@@ -86,16 +112,17 @@ class Session:
                 f"the address names the database {name} as {user}, but the link leads to {real_name!s} as "
                 f"{real_user!s}: remove those names, or use the host NAME.internal for a link weft:sql#NAME"
             )
-        _checked.add(self._login)
+        _checked.add(self._target)
 
     def begin(self, modes: str = "") -> None:
         """Begins a transaction, unless one is open. `modes` are the words after `SET TRANSACTION`."""
-        if self._transaction:
-            return
-        self._check_login()
-        self._transaction = self._translated(self._database.transaction)
-        for text in [*self._locals.values(), *[f"SET TRANSACTION {modes}"] * bool(modes)]:
-            self._execute(text)
+        if not self._transaction:
+            self._check_login()
+            self._transaction = self._translated(self._database.transaction)
+            for text in [*self._locals.values(), *[f"SET TRANSACTION {self.default_modes}"] * bool(self.default_modes)]:
+                self._execute(text)
+        if modes:
+            self._execute(f"SET TRANSACTION {modes}")
 
     def end(self, commits: bool) -> None:
         transaction, has_failed, own_locals = self._transaction, self.has_failed, self._locals
@@ -127,11 +154,19 @@ class Session:
             return False
 
         local = found and f"SET LOCAL {found[1] or name.removeprefix('default_') + ' ='} {found[3]}"
-        if not name.startswith("default_") and (not is_default or name in self._locals):
+        if not name.startswith("default_") and (not is_default or name in (*self._locals, "timezone")):
             self._execute(f"SET LOCAL {name} TO DEFAULT" if is_default else str(local))
         self._locals = {key: text for key, text in self._locals.items() if key != name}
         self._locals |= {} if is_default else {name: str(local)}
         return True
+
+    def _follow_savepoint(self, statement: Statement) -> None:
+        """A rollback to a savepoint also undoes the later changes of settings."""
+        name = statement.words[-1].strip('"')
+        if statement.verb == "SAVEPOINT":
+            self._saved_locals[name] = self._locals
+        elif statement.verb == "ROLLBACK":
+            self._locals = self._saved_locals.get(name, self._locals)
 
     def _run(self, statement: Statement, params: list[Any]) -> Result:
         text, verb = statement.text, statement.verb
@@ -145,6 +180,7 @@ class Session:
             return Result(verb)
         if not statement.has_rows:
             changed = self._execute(text, params)
+            self._follow_savepoint(statement)
             return Result(verb, changed if statement.is_write else -1)
 
         table = self._call(lambda on: on._run(lambda target: sql._rows_of(target, text, params, as_dicts=False)))
@@ -166,7 +202,8 @@ class Session:
                     result, is_implicit = Result(statement.verb), False
                     self.end(commits=statement.verb in ("COMMIT", "END"))
                 else:
-                    needs_transaction = len(statements) > 1 or self._locals or statement.verb in ("SET", "RESET")
+                    has_settings = self._locals or self.default_modes
+                    needs_transaction = len(statements) > 1 or has_settings or statement.verb in ("SET", "RESET")
                     if needs_transaction and not self._transaction:
                         is_implicit = True
                         self.begin()

@@ -36,6 +36,14 @@ def _element_of(value: Any) -> str:
     return '"' + re.sub(r'(["\\])', r"\\\1", text) + '"'
 
 
+def _type_of_list(elements: list[Any]) -> str:
+    """The statement determines the type of a list of strings, which may be an array of an enum or of UUIDs."""
+    casts = {encoded(element)[1].removesuffix("[]") for element in elements if element is not None}
+    widest = next((cast for cast in ("float8", "numeric", "int8") if cast in casts), None)
+    cast = widest or (casts.pop() if len(casts) == 1 else "")
+    return f"{cast}[]" if cast and "" not in casts else ""
+
+
 def encoded(value: Any) -> tuple[Any, str]:
     """Returns a parameter for the host, and its type. The type is empty if the statement determines it."""
     match value:
@@ -69,7 +77,7 @@ def encoded(value: Any) -> tuple[Any, str]:
         case Json():
             return value.dumps(value.obj), value.cast
         case list():
-            return _element_of(value), ""
+            return _element_of(value), _type_of_list(value)
     raise TypeError(f"cannot adapt type {type(value).__name__!r}: convert the parameter, or wrap it in Json")
 
 

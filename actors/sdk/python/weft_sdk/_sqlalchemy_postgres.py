@@ -55,7 +55,8 @@ class Dialect(PGDialect_psycopg2):
     def create_connect_args(self, url: Any) -> Any:
         args, options = super().create_connect_args(url)  # type: ignore[no-untyped-call]
         is_psycopg2 = url.drivername in ("postgresql", "postgresql+psycopg2")
-        return args, {**options, "message_end": "\n" * is_psycopg2}
+        # This dialect writes its statements for psycopg2, so they have no casts.
+        return args, {**options, "message_end": "\n" * is_psycopg2, "writes_literals": True}
 
     def connect(self, *args: Any, **options: Any) -> Any:
         return postgres.connect(*args, **options)

@@ -14,8 +14,9 @@ from typing import Any, NamedTuple
 
 from . import _postgres_errors as errors
 from ._postgres_errors import DatabaseError, Error, IntegrityError
+from ._postgres_parameters import Parameters, bound
 from ._postgres_session import Result, Session
-from ._postgres_statements import Parameters, bound, split
+from ._postgres_statements import split
 from ._postgres_values import OIDS, PARSERS, UNKNOWN_OID, Json, Jsonb, parse_rows
 from .links import Link
 
@@ -46,6 +47,10 @@ class Column(NamedTuple):
     null_ok: None = None
 
 
+def text_of(query: Any) -> str:
+    return query.decode() if isinstance(query, bytes) else query if isinstance(query, str) else query.as_string()
+
+
 class Cursor:
     arraysize = 1
     # Use RETURNING to get the id of a new row.
@@ -61,15 +66,14 @@ class Cursor:
         """The host decides which statements are prepared, so the options of psycopg have no effect."""
         if self.closed or self.connection.closed:
             raise errors.InterfaceError("the cursor or its connection is closed")
-        text = query.decode() if isinstance(query, bytes) else query if isinstance(query, str) else query.as_string()
-        text, values = (text, []) if params is None else bound(text, params)
+        text = text_of(query)
+        text, values = (text, []) if params is None else bound(text, params, self.connection._writes_literals)
         statements = split(text)
         if values and len(statements) > 1:
             raise errors.ProgrammingError("a query with parameters can have only one statement")
 
         self.description, self._rows = None, None
-        if not self.connection.autocommit:
-            self.connection.begin()
+        self.connection._prepare_statement()
         self._receive(self.connection._session.run_all(statements, values))
         return self
 
@@ -84,7 +88,7 @@ class Cursor:
         columns = zip(table["columns"], table["types"], strict=True)
         self.description = [Column(name, OIDS.get(of_type, UNKNOWN_OID)) for name, of_type in columns]
         try:
-            parse_rows(table["rows"], table["types"], self.connection._parsers)
+            parse_rows(table["rows"], table["types"], self.connection._session.in_own_zone(self.connection._parsers))
         except ValueError as error:
             raise errors.DataError(f"Python cannot hold a value of the result: {error}") from None
         self._rows = map(self.row_factory(self), table["rows"])
@@ -148,22 +152,38 @@ class Connection:
         if address.get("options") or address.get("server_settings"):
             raise errors.NotSupportedError("a connection cannot set `options`: put them into the `url` of the provider")
 
+        self._session = Session(address, link)
+        self._session.message_end = options.get("message_end", "")
+        self._writes_literals: bool = options.get("writes_literals", False)
+        self._savepoints = itertools.count(1)
+
         self.autocommit: bool = options.get("autocommit", False)
         self.row_factory: RowFactory = options.get("row_factory") or (lambda _: tuple)
         self.isolation_level: Any = None
         self.read_only: bool | None = None
         self.closed = False
-        self._session = Session(address, link)
-        self._session.message_end = options.get("message_end", "")
-        self._savepoints = itertools.count(1)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        is_mode = name in ("autocommit", "isolation_level", "read_only")
+        if is_mode and self._session.is_in_transaction and value != getattr(self, name):
+            raise errors.ProgrammingError(f"{name} cannot change within a transaction: commit or roll back first")
+        super().__setattr__(name, value)
 
     def _level(self) -> str | None:
         return self.isolation_level and IsolationLevel(self.isolation_level).name
 
+    def _modes(self) -> str:
+        modes = [f"ISOLATION LEVEL {level}".replace("_", " ")] if (level := self._level()) else []
+        return ", ".join(modes + ["READ ONLY"] * bool(self.read_only))
+
+    def _prepare_statement(self) -> None:
+        if not self.autocommit:
+            self.begin()
+
     def begin(self) -> None:
         """Begins the transaction before its first statement, so that durable calls are part of it."""
-        modes = [f"ISOLATION LEVEL {level}".replace("_", " ")] if (level := self._level()) else []
-        self._session.begin(", ".join(modes + ["READ ONLY"] * bool(self.read_only)))
+        if not self._session.is_in_transaction:
+            self._session.begin(self._modes())
 
     def cursor(self, name: str = "", *, row_factory: RowFactory | None = None, **_: object) -> Cursor:
         """A named cursor reads its whole result at once too."""
@@ -174,6 +194,8 @@ class Connection:
 
     def commit(self) -> None:
         """Fails if a statement of the transaction has failed."""
+        if self.closed:
+            raise errors.InterfaceError("connection already closed")
         self._session.end(commits=True)
 
     def rollback(self) -> None:
@@ -211,7 +233,7 @@ class Connection:
 
     def __exit__(self, kind: object, *_: object) -> None:
         try:
-            if kind is None:
+            if kind is None and not self.closed:
                 self.commit()
         finally:
             self.close()

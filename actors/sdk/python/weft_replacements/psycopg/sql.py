@@ -4,7 +4,7 @@ import string
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from weft_sdk._postgres_values import encoded
+from weft_sdk._postgres_parameters import literal_of
 
 
 class Composable:
@@ -35,13 +35,7 @@ class Placeholder(Composable):
 
 class Literal(Composable):
     def __init__(self, value: Any) -> None:
-        plain, cast = ("", "") if value is None else encoded(value)
-        text = f"\\x{plain.hex()}" if isinstance(plain, bytes) else str(plain)
-        # This form means the same with any setting. A percent sign must not look like a placeholder.
-        quoted = "E'" + text.replace("\\", "\\\\").replace("'", "''").replace("%", "\\045") + "'"
-
-        is_plain = cast in ("bool", "int4", "int8")
-        super().__init__("NULL" if value is None else f" {text}" if is_plain else quoted + f"::{cast}" * bool(cast))
+        super().__init__(literal_of(value))
 
 
 def _part_of(value: Any) -> Composable:

@@ -2,7 +2,13 @@
 
 from typing import Any
 
+from weft_sdk.postgres import Error
+
 from . import connect, extensions
+
+
+class PoolError(Error):
+    """The host makes a statement wait for a connection, so no pool raises this error."""
 
 
 class SimpleConnectionPool:

@@ -1,6 +1,6 @@
-"""Lets a module import `ssl` although the interpreter has no TLS. Using what it has imported fails.
+"""Lets a module import `ssl` and `mmap`, which the interpreter lacks. Using what it has imported fails.
 
-Only a module that cannot be imported otherwise gets the stand-in. Modules that test for `ssl` see that it is missing.
+Only a module that cannot be imported otherwise gets the stand-ins. A test for them finds them missing.
 """
 
 import builtins
@@ -38,12 +38,16 @@ class _Ssl(types.ModuleType):
 
 _ssl = _Ssl("ssl")
 vars(_ssl).update(SSLError=SSLError, Purpose=Purpose, TLSVersion=_Ssl("ssl.TLSVersion"))
+# prometheus_client reads the size of a page when it is imported.
+_mmap = types.ModuleType("mmap")
+vars(_mmap).update(PAGESIZE=65_536)
+_STAND_INS = {"mmap": _mmap, "ssl": _ssl}
 
 
 def _import(name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0) -> Any:
-    return _ssl if name == "ssl" and level == 0 else builtins.__import__(name, globals, locals, fromlist, level)
+    return level == 0 and _STAND_INS.get(name) or builtins.__import__(name, globals, locals, fromlist, level)
 
 
 def provide_to(module: types.ModuleType) -> None:
-    """Makes the `import` statements of `module` find the stand-in."""
+    """Makes the `import` statements of `module` find the stand-ins."""
     vars(module)["__builtins__"] = {**vars(builtins), "__import__": _import}
