@@ -5,6 +5,7 @@ import { sha224, sha256, sha384, sha512 } from "@noble/hashes/sha2.js";
 import type { CHash } from "@noble/hashes/utils.js";
 import { Buffer } from "./buffer.ts";
 import { withCallback } from "./callbacks.ts";
+import { OAEP_PADDING, publicEncrypt } from "./rsa.ts";
 
 type Input = string | ArrayBuffer | ArrayBufferView | KeyObject;
 
@@ -138,7 +139,7 @@ export const scrypt = withCallback(scryptSync);
 /** Packages for tokens read these numbers while they load, also if they only use HMAC. */
 export const constants = {
   RSA_PKCS1_PADDING: 1,
-  RSA_PKCS1_OAEP_PADDING: 4,
+  RSA_PKCS1_OAEP_PADDING: OAEP_PADDING,
   RSA_PKCS1_PSS_PADDING: 6,
   RSA_PSS_SALTLEN_DIGEST: -1,
   RSA_PSS_SALTLEN_MAX_SIGN: -2,
@@ -159,5 +160,5 @@ export default {
     timingSafeEqual,
   },
   ...{ getRandomValues, randomBytes, randomFillSync, randomInt, randomUUID, subtle, webcrypto },
-  ...{ pbkdf2, pbkdf2Sync, scrypt, scryptSync },
+  ...{ pbkdf2, pbkdf2Sync, publicEncrypt, scrypt, scryptSync },
 };

@@ -5,10 +5,11 @@ import { EventEmitter } from "node:events";
 import { hooks } from "../runtime/hooks.ts";
 import { tooEarly } from "../runtime/stack.ts";
 import { nextForegroundTimer } from "../runtime/wasi/loop.ts";
+import * as config from "../src/config.ts";
 import { link } from "../src/links.ts";
 import { type Parameter, open } from "../src/sql.ts";
 import { type Statement, statementsOf } from "../src/sql/statements.ts";
-import { type Result, Session, type Settings } from "./session.ts";
+import { type Result, Session, type Settings, type Target } from "./session.ts";
 import { fieldsOf, oidOf, textOf } from "./values.ts";
 
 type ErrorClass = new (message: string, length: number, name: string) => Error;
@@ -30,15 +31,28 @@ interface Binding {
 /** The server that the code means by the default link. */
 let defaultHost: string | undefined;
 
-function sessionFor(host: string, settings: Settings): Session {
-  if (settings.options) throw new Error("pg cannot set `options`: put them into the `url` of the provider");
-  const [, name] = /^([\w-]+)\.internal:/.exec(host) ?? [];
-  if (name) return new Session(open(link(name)), { ...settings, user: undefined, database: undefined });
+function defaultLink(host: string, settings: Settings): Target {
   if ((defaultHost ??= host) !== host)
     throw new Error(
       "two clients of pg name different servers: add a link weft:sql#NAME, and give one client the host NAME.internal",
     );
-  return new Session(open(), settings);
+  return { database: open(), login: settings };
+}
+
+function sessionFor(host: string, settings: Settings): Session {
+  if (settings.options) throw new Error("pg cannot set `options`: put them into the `url` of the provider");
+  const [, name] = /^([\w-]+)\.internal:/.exec(host) ?? [];
+  if (!name) {
+    const target = defaultLink(host, settings);
+    return new Session(() => target, settings);
+  }
+
+  // Real servers have such names too, so the default link serves a client that names its database.
+  const isLink = () => !settings.database || config.get(`weft.link.weft:sql#${name}`);
+  return new Session(
+    () => (isLink() ? { database: open(link(name)), login: {} } : defaultLink(host, settings)),
+    settings,
+  );
 }
 
 abstract class Connection extends EventEmitter {

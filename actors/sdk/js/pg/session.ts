@@ -1,4 +1,5 @@
 // Runs the statements of one pg client on a SQL link. The host denies `BEGIN` and `COMMIT` as statements, so they become calls.
+import { hooks } from "../runtime/hooks.ts";
 import { whenQuiet } from "../runtime/wasi/loop.ts";
 import type { Database, Parameter, Table, Transaction } from "../src/sql.ts";
 import type { Statement } from "../src/sql/statements.ts";
@@ -13,8 +14,15 @@ export interface Result {
 /** The parameters with which the client would log in. */
 export type Settings = Record<string, string | undefined>;
 
+/** A link, and the user and the database to which it must lead. */
+export interface Target {
+  database: Database;
+  login: Settings;
+}
+
 const QUERIES = ["SELECT", "VALUES", "TABLE"];
 const WRITES = ["INSERT", "UPDATE", "DELETE", "MERGE"];
+const CHANGES_SCHEMA = ["ALTER", "CREATE", "DROP", "TRUNCATE"];
 const BEGINS = /^(BEGIN|START TRANSACTION)\b/;
 const ENDS = /^(COMMIT|END|ROLLBACK|ABORT)( WORK| TRANSACTION)?$/;
 const TIMEOUTS = ["statement_timeout", "lock_timeout"];
@@ -46,16 +54,24 @@ export class Session {
   #locals = new Map<string, string>();
   /** The same, as they were before the open transaction. */
   #committedLocals = this.#locals;
+  /** The same, as they were at each savepoint. */
+  readonly #savedLocals = new Map<string, Map<string, string>>();
   /** Whether the client has not asked for the transaction. */
   #isImplicit = false;
   #isChecked = false;
+  #target: Target | undefined;
 
+  /** The first statement calls `findTarget`, because a start-up does not know the actor's links. */
   constructor(
-    readonly database: Database,
-    readonly settings: Settings,
+    readonly findTarget: () => Target,
+    settings: Settings,
   ) {
     for (const name of TIMEOUTS)
       if (settings[name]) this.#locals.set(name, `SET LOCAL ${name} = ${Number(settings[name])}`);
+  }
+
+  get database(): Database {
+    return (this.#target ??= this.findTarget()).database;
   }
 
   /** The letter with which a server reports the state of the transaction. */
@@ -65,7 +81,7 @@ export class Session {
 
   /** The link decides where statements go, so a client that names another database must not use it. */
   #checkLogin(): void {
-    const { user, database } = this.settings;
+    const { user, database } = (this.#target ??= this.findTarget()).login;
     if (this.#isChecked || !(user || database)) return;
     const [[realUser, realDatabase]] = this.database.table("SELECT session_user, current_catalog").rows;
     // The poolers of Supabase and Azure append the id of a project or a server to the user.
@@ -86,16 +102,17 @@ export class Session {
   }
 
   #change({ name, local }: Change): void {
+    const mayDiffer = this.#locals.has(name) || (name === "timezone" && !!this.#transaction);
     // The server checks the value now. A default for transactions does not affect the open transaction.
-    const now = local ?? (this.#locals.has(name) && `SET LOCAL ${name} TO DEFAULT`);
+    const now = local ?? (mayDiffer && `SET LOCAL ${name} TO DEFAULT`);
     if (now && !name.startsWith("default_")) {
       if (!this.#transaction) this.#begin(true);
       this.#transaction?.execute(now);
     }
 
     this.#locals = new Map(this.#locals);
+    this.#locals.delete(name);
     if (local) this.#locals.set(name, local);
-    else this.#locals.delete(name);
     if (!this.#transaction) this.#committedLocals = this.#locals;
   }
 
@@ -177,6 +194,10 @@ export class Session {
         throw coded("25P01", `${verb} can only be used in transaction blocks`);
       this.#transaction.execute(text);
       this.#hasFailed = false;
+
+      const name = tokens[tokens.length - 1].text.replaceAll('"', "").toUpperCase();
+      if (verb === "SAVEPOINT") this.#savedLocals.set(name, this.#locals);
+      if (undoesPart) this.#locals = this.#savedLocals.get(name) ?? this.#locals;
       return { tag: verb };
     }
 
@@ -191,6 +212,11 @@ export class Session {
     const [target, isWrite] = [this.#transaction ?? this.database, WRITES.includes(verb)];
     const has = (word: string) =>
       tokens.some(({ text }, at) => text === word && !["AS", "."].includes(tokens[at - 1]?.text));
+    if (hooks.isRepeatingStartUp && (isWrite || CHANGES_SCHEMA.includes(verb)))
+      console.warn(
+        `each request repeats a statement ${verb} of the start-up: use the provider's \`migrations\` instead`,
+      );
+
     const isQuery = QUERIES.includes(verb) && !has("INTO");
     const tagOf = (count: number) => (isQuery ? `SELECT ${count}` : isWrite ? `${verb} ${count}` : verb);
     const hasRows = isWrite ? has("RETURNING") : isQuery || ["CALL", "EXPLAIN", "SHOW"].includes(verb);

@@ -35,7 +35,11 @@ export function changeOf({ text, tokens, verb }: Statement): Change | undefined 
   if (verb !== "SET") return undefined;
 
   const [, modes] = CHARACTERISTICS.exec(text) ?? [];
-  if (modes) return { name: "default_transaction_isolation", local: `SET ${modes}` };
+  if (modes) {
+    // A statement must not replace an earlier one that has set other modes.
+    const kinds = modes.toLowerCase().match(/isolation|(?<=read\s+)(only|write)|deferrable/g) ?? [];
+    return { name: `default_transaction_${kinds.join("_").replace("write", "only")}`, local: `SET ${modes}` };
+  }
 
   const [, zone, names, word = "", value] = SET.exec(text) ?? [];
   const name = zone ? "timezone" : names ? "client_encoding" : word.toLowerCase();

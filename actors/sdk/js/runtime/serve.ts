@@ -39,7 +39,12 @@ export function finish(module: { default?: Routed }, worker: App | undefined): v
 }
 
 hooks.begin = () => (hooks.handle = handle);
-hooks.prepare = async () => (hooks.checkVariables?.(), await hooks.resume?.());
+hooks.prepare = async () => {
+  hooks.checkVariables?.();
+  hooks.isRepeatingStartUp = !!hooks.resume;
+  await hooks.resume?.();
+  hooks.isRepeatingStartUp = false;
+};
 
 hooks.startUp = () => startUp(() => warm(routed ?? served.app));
 

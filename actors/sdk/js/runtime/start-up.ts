@@ -30,8 +30,8 @@ function repeat(reason: string): void {
   mustRepeat = true;
 }
 
-/** dotenv chooses a tip for its log, and Fastify's avvio names the nodes of its tree of plugins. */
-const HARMLESS_RANDOM = /node_modules\/(dotenv|avvio)\//;
+/** dotenv chooses a tip for its log, Fastify's avvio names its plugins, and brace-expansion makes markers within a pattern. */
+const HARMLESS_RANDOM = /node_modules\/(avvio|brace-expansion|dotenv)\//;
 
 /** Packages take the time for their caches and logs, but a random number may be the seed of their ids. */
 function noteValue(what: "the time" | "a random number"): void {

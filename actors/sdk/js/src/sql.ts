@@ -94,47 +94,58 @@ export abstract class Statements {
 /** A transaction that is not committed by the end of the invocation is rolled back. */
 export class Transaction extends Statements {
   #handle: database.Transaction | undefined;
-  #savepoints = 0;
+  /** The transaction that owns the handle. The `work` of a savepoint gets another object. */
+  #outermost: Transaction = this;
+  #depth = 0;
+  #hasOpenSavepoint = false;
 
-  constructor(handle: database.Transaction) {
+  constructor(handle?: database.Transaction) {
     super();
     this.#handle = handle;
   }
 
   protected run<T>(action: (target: database.Transaction) => T): T {
-    const handle = this.#handle;
+    const handle = this.#outermost.#handle;
     if (!handle) throw new StoreError("the transaction has ended");
     return callSql(() => action(handle));
   }
 
   /** Runs `work` after a savepoint. If `work` throws, only its own changes are undone, and this transaction can go on. */
-  transaction<T>(work: (transaction: this) => T): T {
-    const name = `weft_${++this.#savepoints}`;
-    const release = () => this.execute(`RELEASE SAVEPOINT ${name}`);
-    this.execute(`SAVEPOINT ${name}`);
+  transaction<T>(work: (transaction: Transaction) => T): T {
+    // Undoing one savepoint would also undo the work of a concurrent one.
+    if (this.#hasOpenSavepoint)
+      throw new TypeError("savepoints cannot overlap: await each one, and nest them through the inner transaction");
 
-    return allOrNothing(
-      () => work(this),
-      release,
-      () => {
-        try {
-          this.execute(`ROLLBACK TO SAVEPOINT ${name}`);
-          release();
-        } catch {
-          // A later commit must not keep the changes of `work`.
-          this.rollback();
-        }
-      },
-    );
+    const inner = new Transaction();
+    [inner.#outermost, inner.#depth] = [this.#outermost, this.#depth + 1];
+    const name = `weft_${inner.#depth}`;
+    this.execute(`SAVEPOINT ${name}`);
+    this.#hasOpenSavepoint = true;
+
+    const release = () => ((this.#hasOpenSavepoint = false), this.execute(`RELEASE SAVEPOINT ${name}`));
+    const undo = () => {
+      try {
+        this.execute(`ROLLBACK TO SAVEPOINT ${name}`);
+        release();
+      } catch {
+        // A later commit must not keep the changes of `work`.
+        this.rollback();
+      }
+    };
+    return allOrNothing(() => work(inner), release, undo);
   }
 
   commit(): void {
-    this.run((handle) => ((this.#handle = undefined), database.Transaction.commit(handle)));
+    this.#end((handle) => database.Transaction.commit(handle));
   }
 
   /** Does nothing if the transaction has ended. */
   rollback(): void {
-    if (this.#handle) this.run((handle) => ((this.#handle = undefined), database.Transaction.rollback(handle)));
+    if (this.#outermost.#handle) this.#end((handle) => database.Transaction.rollback(handle));
+  }
+
+  #end(how: (handle: database.Transaction) => void): void {
+    this.run((handle) => ((this.#outermost.#handle = undefined), how(handle)));
   }
 }
 

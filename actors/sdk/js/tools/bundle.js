@@ -91,7 +91,7 @@ const ROUNDS_MAX = 4;
 /**
  * Bundles `entry` with the modules that it may load by a computed name, except for those that cannot be bundled.
  * The result shows which features remain after unused code is removed.
- * @type {(target: Target, entry: string[]) => Promise<{ plain: import("./gaps.js").Bundle, computed: string[] }>}
+ * @type {(target: Target, entry: string[]) => Promise<{ plain: import("./gaps.js").Bundle, computed: string[], broken: string[] }>}
  */
 async function firstPass(target, entry) {
   // The bundle loses its own comments, but a license's comment could name a feature.
@@ -115,7 +115,7 @@ async function firstPass(target, entry) {
       broken = new Set([...broken, ...(added.some(isBlamed) ? added.filter(isBlamed) : added)]);
     }
   }
-  return { plain, computed };
+  return { plain, computed, broken: [...broken] };
 }
 
 /**
@@ -143,7 +143,10 @@ export async function bundle(target) {
     main ? `import * as app from ${JSON.stringify(main)};` : "const app = {};",
     isWorker ? workerExports(target) : `export * from ${JSON.stringify(main)}; const served = undefined;`,
   ];
-  const { plain, computed } = await firstPass(target, [...bindings, ...app, "use(app);"]);
+  const { plain, computed, broken } = await firstPass(target, [...bindings, ...app, "use(app);"]).catch((error) => {
+    reportObstacles(target);
+    throw error;
+  });
   reportObstacles(target, plain);
   reportGaps(target, plain);
 
@@ -157,7 +160,7 @@ export async function bundle(target) {
     ...[`${SDK}runtime/build.ts`, ...imports].map(importOf),
     `import { finish } from ${JSON.stringify(`${SDK}runtime/serve.ts`)};`,
     ...bindings,
-    plain.code.match(UNRESOLVED) ? importOf(tableOf(target, computed)) : "",
+    plain.code.match(UNRESOLVED) ? importOf(tableOf(target, computed, broken)) : "",
     importOf(generated(actor, "begin", (isWorker && !(await hasDefaultExport(main)) ? EXPOSE_BINDINGS : "") + BEGIN)),
     ...app,
     // The bindings check that these exports exist, and then call the SDK instead.

@@ -13,17 +13,19 @@ export const UNRESOLVED = /(?<!function |var |[\w$.])__require\b(?! =)/g;
 const IS_MODULE = /(?<!\.d|\.(test|spec))\.[cm]?[jt]s$/;
 const LEFT_OUT =
   /^(\..*|node_modules|build|coverage|tests?|__tests__|migrations|seeders|seeds|public|static|assets|views)$/;
+/** A folder that the code lists must appear whole, because a missing module could be a hook that checks logins. */
+const NEVER_LOADED = /^(\.git|\.weft-sdk|node_modules)$/;
 const LOADS_COMPUTED = /\b(require|import)\(\s*(?!["'][^"'\n]*["']\s*\))/;
 const STRING = /(["'`])((?:(?!\1)[^\\\n])*)\1/g;
 
-/** @type {(folder: string) => string[]} */
-function modulesIn(folder) {
+/** @type {(folder: string, leftOut: RegExp) => string[]} */
+function modulesIn(folder, leftOut) {
   const entries =
     existsSync(folder) && statSync(folder).isDirectory() ? readdirSync(folder, { withFileTypes: true }) : [];
   return entries.flatMap((entry) => {
     const path = join(folder, entry.name);
-    if (LEFT_OUT.test(entry.name)) return [];
-    return entry.isDirectory() ? modulesIn(path) : IS_MODULE.test(entry.name) ? [path] : [];
+    if (leftOut.test(entry.name)) return [];
+    return entry.isDirectory() ? modulesIn(path, leftOut) : IS_MODULE.test(entry.name) ? [path] : [];
   });
 }
 
@@ -37,7 +39,7 @@ function matching(pattern, root) {
   if (name === undefined || /(migrat|seed)\w*\/$/.test(folder)) return [];
   const inFolder = (/** @type {string} */ file) =>
     /^(src|dist|build|lib|)\/?$/.test(folder) || file.includes(`/${folder}`);
-  return modulesIn(root).filter((file) => inFolder(file) && file.replace(/\.\w+$/, "").endsWith(name));
+  return modulesIn(root, LEFT_OUT).filter((file) => inFolder(file) && file.replace(/\.\w+$/, "").endsWith(name));
 }
 
 /**
@@ -53,12 +55,12 @@ function loadedBy(file, root, packagesListFolders) {
   // The code may join these strings to its own folder, or to the project's folder.
   const parts = strings.map((part) => part.replace(/^\$\{[^}]*\}/, "")).filter((part) => /^[\w./-]*\w$/.test(part));
   const paths = parts.flatMap((part) => [join(dirname(file), part), join(resolve("."), part)]);
-  if (loadsItself || (packagesListFolders && /__dirname|import\.meta/.test(text)))
-    found.push(...paths.flatMap(modulesIn));
+  const listed = (/** @type {string} */ folder) => modulesIn(folder, folder === resolve(".") ? LEFT_OUT : NEVER_LOADED);
+  if (loadsItself || (packagesListFolders && /__dirname|import\.meta/.test(text))) found.push(...paths.flatMap(listed));
   if (loadsItself) {
     const files = paths.flatMap((path) => ["", ".js", ".json", ".ts"].map((ending) => path + ending));
     found.push(...files.filter((path) => /\.(json|[cm]?[jt]s)$/.test(path) && existsSync(path)));
-    if (/\breaddir/.test(text)) found.push(...modulesIn(dirname(file)));
+    if (/\breaddir/.test(text)) found.push(...listed(dirname(file)));
   }
   return found;
 }
@@ -89,12 +91,17 @@ export function candidatesFor({ isServer, main }, { code, metafile }) {
 }
 
 /**
- * Writes the table, and returns its path.
- * @type {(target: import("./options.js").Target, candidates: string[]) => string}
+ * Writes the table, and returns its path. The `broken` modules cannot be bundled, so loading one of them throws.
+ * @type {(target: import("./options.js").Target, candidates: string[], broken?: string[]) => string}
  */
-export function tableOf({ actor, main = "" }, candidates) {
+export function tableOf({ actor, main = "" }, candidates, broken = []) {
   const keyOf = (/** @type {string} */ name) => JSON.stringify(name[0] === "/" ? `/${relative(".", name)}` : name);
   const entries = candidates.map((name) => `${keyOf(name)}: () => require(${JSON.stringify(name)}),`);
+  for (const name of broken.filter((name) => name[0] === "/")) {
+    const message = `the build could not bundle ${relative(".", name)}: import that module in your code to see why`;
+    entries.push(`${keyOf(name)}: () => { throw new Error(${JSON.stringify(message)}); },`);
+  }
+
   const code = `import { provide } from ${JSON.stringify(`${SDK}runtime/require.ts`)};
     provide(${keyOf(main)}, {\n${entries.join("\n")}\n});`;
   return generated(actor, "computed", code);

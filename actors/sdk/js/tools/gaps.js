@@ -76,7 +76,7 @@ const GAPS = [
   [/"RSA-(OAEP|PSS)"/g, "crypto.subtle does not support RSA-$1"],
   [/\bmodulusLength:/g, "crypto.subtle cannot generate RSA keys: import a key instead"],
   [
-    /\bcrypto\w*\.(create(Cipheriv|Decipheriv|Sign|Verify|ECDH)|generateKeyPair\w*|p\w+(En|De)crypt)\(/g,
+    /\bcrypto\w*\.(create(Cipheriv|Decipheriv|Sign|Verify|ECDH)|generateKeyPair\w*|privateEncrypt|p\w+Decrypt)\(/g,
     "node:crypto has no $1: use crypto.subtle",
   ],
 ];

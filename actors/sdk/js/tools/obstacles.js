@@ -29,7 +29,7 @@ const KNOWN = [
   ["puppeteer playwright", "starts processes: use a custom provider"],
   ["mongodb mongoose", "needs connections that outlast a request: use Postgres, or a custom provider"],
 ];
-const NEED_SOCKETS = "ioredis mysql mysql2 nodemailer postgres redis".split(" ");
+const NEED_SOCKETS = "amqplib ioredis kafkajs mysql mysql2 nodemailer postgres redis".split(" ");
 /** The build replaces these packages, and their callers work without the others. */
 const HARMLESS = "argon2 bcrypt bufferutil fsevents pg-native utf-8-validate".split(" ");
 
@@ -65,6 +65,9 @@ export function ofPackages({ hasSockets }, isUsed) {
 /** Files with these endings are not read at run time, except for the scripts of a page. */
 const NOT_DATA = ["", ...".js .cjs .mjs .ts .mts .cts .map .md .json .txt .yml .flow .stub".split(" ")];
 
+/** A package may keep its data in these folders beside the folder of its code. */
+const DATA_FOLDERS = "assets data fonts public static templates views".split(" ");
+
 /**
  * Describes the packages that look for their own folder, and have data in it.
  * @type {(target: Target, bundle: import("./gaps.js").Bundle) => string[]}
@@ -72,7 +75,9 @@ const NOT_DATA = ["", ...".js .cjs .mjs .ts .mts .cts .map .md .json .txt .yml .
 function ofDataFiles({ files }, { code, map }) {
   const places = Array.from(code.matchAll(/\$weftOwn\.(dirname|url)/g), ({ index }) => map.placeAt(code, index) ?? "");
   const ofPackage = places.filter((place) => place.includes("node_modules/") && !place.includes(".weft-sdk/"));
-  const folders = new Set(ofPackage.map((place) => dirname(place)));
+  const near = (/** @type {string} */ folder) =>
+    existsSync(`${folder}/package.json`) ? [] : DATA_FOLDERS.map((name) => join(folder, "..", name));
+  const folders = new Set(ofPackage.map((place) => dirname(place)).flatMap((folder) => [folder, ...near(folder)]));
 
   return [...folders].flatMap((folder) => {
     const names = existsSync(folder) ? readdirSync(folder, { recursive: true, encoding: "utf8" }) : [];
@@ -112,14 +117,16 @@ function ofCompilers({ main }) {
 export const listOf = (obstacles) => obstacles.map((obstacle) => `\n  - ${obstacle}`).join("");
 
 /**
- * The build goes on, because the app may never reach that code.
- * @type {(target: Target, bundle: import("./gaps.js").Bundle) => void}
+ * The build goes on, because the app may never reach that code. If bundling has failed, all dependencies count as used.
+ * @type {(target: Target, bundle?: import("./gaps.js").Bundle) => void}
  */
 export function reportObstacles(target, bundle) {
-  const inputs = Object.keys(bundle.metafile.inputs);
-  const isUsed = (/** @type {string} */ name) => inputs.some((file) => file.includes(`node_modules/${name}/`));
+  const inputs = bundle && Object.keys(bundle.metafile.inputs);
+  const isUsed = (/** @type {string} */ name) => inputs?.some((file) => file.includes(`node_modules/${name}/`)) ?? true;
 
-  const all = [...ofPackages(target, isUsed), ...ofDataFiles(target, bundle), ...ofCompilers(target)];
+  const all = [...ofPackages(target, isUsed), ...(bundle ? ofDataFiles(target, bundle) : []), ...ofCompilers(target)];
+  if (JSON.parse(target.settings ?? "{}").variables?.includes("NODE_ENV"))
+    all.push("`process.env.NODE_ENV` is always `production`, whatever the actor's `env` says: use another variable");
   if (all.length > 0)
     console.error(`warning: these parts of ${target.actor} will not work as they do on Node.js:${listOf(all)}`);
 }

@@ -154,6 +154,9 @@ export const weft = ({ actor, alias, main, isPortable, isServer, rules }, compil
     esbuild.onResolve({ filter: new RegExp(`^(${Object.keys(REPLACED).join("|")})$`) }, ({ path }) =>
       isPortable || Object.hasOwn(alias, path) ? null : { path: SDK + REPLACED[path] },
     );
+    esbuild.onResolve({ filter: /^uid$/ }, ({ importer }) =>
+      importer.includes("node_modules/@nestjs/") ? { path: `${SDK}packages/uid.ts` } : null,
+    );
     esbuild.onLoad({ filter: /\.node$/ }, ({ path }) => ({
       contents: `throw new Error(${JSON.stringify(`an actor cannot load the native code of ${basename(path)}`)}); module.exports = {};`,
     }));

@@ -172,9 +172,11 @@ function onlyPort(): number {
 
 /** Passes a request to the server on `port`, or else to the only server. */
 export async function respond(request: Request, port?: number): Promise<Response> {
+  if (!settled) hooks.isRepeatingStartUp = !!hooks.resume;
   if (listening.size === 0) await Promise.race([firstListener.promise, whenQuiet(AFTER_RESPONSE_MS)]);
   // Many apps connect to their database after `listen`, and on Node.js that is long done when a request arrives.
   if (hooks.resume) await (settled ??= whenQuiet(SETTLING_MS));
+  hooks.isRepeatingStartUp = false;
 
   const server = listening.get(port ?? onlyPort());
   if (!server)

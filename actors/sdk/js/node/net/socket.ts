@@ -69,6 +69,7 @@ export class Socket extends Duplex {
   /** Runs `steps`, and then emits the events that they return. */
   _open({ timeout }: Options, steps: (channel: Channel) => Promise<string[]>): this {
     if (hooks.isBuilding) throw (hooks.awaitHost?.("from a socket"), tooEarly("sockets"));
+    if (this.destroyed) throw new Error("Weft's node:net cannot connect a closed socket again: create a new socket");
     const channel = (this._channel ??= new Channel());
     this.connecting = true;
     if (timeout) this.setTimeout(timeout);
@@ -128,7 +129,9 @@ export class Socket extends Duplex {
   override _write(bytes: Uint8Array, _: unknown, done: Done): void {
     this.bytesWritten += bytes.length;
     this.#noteActivity(ANSWER_MS);
-    const written = this._opened.promise.then((channel) => (this.#noteActivity(ANSWER_MS), channel.write(bytes)));
+    const write = (channel: Channel) => (this.#noteActivity(ANSWER_MS), channel.write(bytes));
+    // As on Node.js, a connected socket passes the bytes on before the caller can destroy it.
+    const written = this.pending || !this._channel ? this._opened.promise.then(write) : write(this._channel);
     written.then(() => done(), done).catch(hooks.reportUncaught);
   }
 

@@ -4,6 +4,7 @@ import { type Options, Socket, parsed } from "./socket.ts";
 interface TlsOptions extends Options {
   servername?: string;
   socket?: Socket;
+  checkServerIdentity?(name: string, certificate: object): Error | undefined;
 }
 
 /** These options cannot have their effect, and ignoring them would change who is trusted. */
@@ -15,12 +16,39 @@ function createSecureContext(options: object = {}): object {
     throw new TypeError(
       `Weft's node:tls does not support the option ${refused}: the host trusts its own authorities, and sends no certificate`,
     );
+  if (Reflect.get(options, "minVersion") === "TLSv1.3")
+    throw new TypeError("Weft's node:tls cannot require TLS 1.3: the host accepts the versions 1.2 and 1.3");
   return {};
 }
+
+/** The name that the host has verified, for each stand-in of a certificate. */
+const verifiedNames = new WeakMap<object, string>();
+
+/** The host does not pass certificates on, so a check of their fields must fail. */
+function certificateFor(name: string): object {
+  const get = (_: object, field: string | symbol): never => {
+    throw new TypeError(`Weft's node:tls cannot read ${String(field)} of a certificate, which only the host verifies`);
+  };
+  const certificate = new Proxy({}, { get });
+  verifiedNames.set(certificate, name);
+  return certificate;
+}
+
+const checkServerIdentity = (name: string, certificate: object): Error | undefined =>
+  verifiedNames.get(certificate) === name ? undefined : new Error(`the certificate was not verified for ${name}`);
 
 class TLSSocket extends Socket {
   readonly encrypted = true;
   authorized = false;
+  _certificate: object = {};
+
+  getPeerCertificate(): object {
+    return this._certificate;
+  }
+
+  isSessionReused(): boolean {
+    return false;
+  }
 }
 
 function connect(...args: unknown[]): TLSSocket {
@@ -43,10 +71,15 @@ function connect(...args: unknown[]): TLSSocket {
       plain._handOver();
     } else await socket._connect(channel, options);
 
-    await channel.secure(options.servername || options.host || socket._host);
+    const name = options.servername || options.host || socket._host;
+    await channel.secure(name);
+    socket._certificate = certificateFor(name);
+    const refusal = options.checkServerIdentity?.(name, socket._certificate);
+    if (refusal) throw refusal;
+
     socket.authorized = true;
     return ["connect", "secure", "secureConnect", "ready"];
   });
 }
 
-export default { TLSSocket, connect, createSecureContext };
+export default { TLSSocket, checkServerIdentity, connect, createSecureContext };

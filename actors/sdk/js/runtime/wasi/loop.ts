@@ -49,9 +49,29 @@ function checkQuiet(): void {
   ready.push(first.resolve);
 }
 
+/** The build has no event loop, so a tick runs there after this many promise jobs. Fastify's plugins depend on that order. */
+const JOBS_BEFORE_EARLY_TICK = 50;
+const earlyTicks: Task[] = [];
+
+export const hasEarlyTicks = (): boolean => earlyTicks.length > 0;
+
+function runEarlyTicks(jobsLeft: number): void {
+  if (jobsLeft > 0) return queueMicrotask(() => runEarlyTicks(jobsLeft - 1));
+
+  // A tick stays in the list while it runs, so that the ticks which it adds run in this round too.
+  try {
+    for (; hasEarlyTicks(); earlyTicks.shift()) earlyTicks[0]();
+  } finally {
+    earlyTicks.shift();
+    if (hasEarlyTicks()) runEarlyTicks(1);
+  }
+}
+
 export function nextTick(task: Task): void {
-  // Only a request is certain to get another turn.
-  if (!reactions.toIdleness || reactions.hasEnded) return queueMicrotask(task);
+  if (hooks.isBuilding) return void (earlyTicks.push(task) === 1 && runEarlyTicks(JOBS_BEFORE_EARLY_TICK));
+  // Only a request and the start-up are certain to get another turn.
+  if (!hooks.isStarting && (!reactions.toIdleness || reactions.hasEnded)) return queueMicrotask(task);
+
   ticks.push(task);
   requestTurn();
 }

@@ -1,7 +1,7 @@
 // `setTimeout`, `setInterval` and `setImmediate`, on the SDK's event loop.
 import { define, hooks } from "../hooks.ts";
 import { caller, tooEarly } from "../stack.ts";
-import { addTimer, background, removeTimer } from "../wasi/loop.ts";
+import { addTimer, background, hasEarlyTicks, removeTimer } from "../wasi/loop.ts";
 
 /** The build has no event loop, so a timer without a delay fires there after this many promise jobs. */
 const JOBS_BEFORE_EARLY_TIMER = 200;
@@ -19,7 +19,7 @@ function startEarly(id: number, isImmediate: boolean, fire: () => void): void {
     console.warn(`warning: ${place}: this timer never fires, because top-level code runs during the build`);
   });
   let jobsLeft = JOBS_BEFORE_EARLY_TIMER;
-  const wait = (): unknown => (jobsLeft-- > 0 ? queueMicrotask(wait) : early.delete(id) && fire());
+  const wait = (): unknown => (hasEarlyTicks() || jobsLeft-- > 0 ? queueMicrotask(wait) : early.delete(id) && fire());
   if (isImmediate && id <= EARLY_TIMERS_MAX) wait();
 }
 hooks.finishers.push(() => early.forEach((report) => report()));
