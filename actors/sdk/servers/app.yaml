@@ -12,6 +12,7 @@ actors:
   fastify:
     component: build/fastify.wasm
     build: node .weft-sdk/js/build.js fastify --main fastify.js
+    env: { SECRET: "${secret:key}" }
   libraries:
     component: build/libraries.wasm
     build: node .weft-sdk/js/build.js libraries --main libraries.js

@@ -103,7 +103,13 @@ const requests = {
     ["GET /echo/body", "[1]", { "content-length": 3 }],
     ["POST /upload", form, { "content-type": "multipart/form-data; boundary=b" }],
   ],
-  fastify: [...shared, ["POST /items", '{"count":"2","other":1}'], ["POST /items", "{}"]],
+  fastify: [
+    ...shared,
+    ["POST /items", '{"count":"2","other":1}'],
+    ["POST /items", "{}"],
+    ["GET /in-build/page"],
+    ["GET /in-start-up/page"],
+  ],
   libraries: [
     ...['{ hello(name: "é") }', "{ none }"].map((query) => ["POST /graphql", JSON.stringify({ query })]),
     ["GET /graphql?query=subscription%7Bcount%7D", "", { accept: "text/event-stream" }],

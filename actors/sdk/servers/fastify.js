@@ -20,4 +20,14 @@ fastify.all("/echo/:name", async ({ params, query, body, ip }) => {
 fastify.get("/stream", () => Readable.from(["a", "é"]));
 fastify.get("/fail", () => Promise.reject(new Error("the handler has failed")));
 
+// A plugin must end before the next one begins, which would otherwise get its prefix and its hooks.
+const guarded = async (scope) => void scope.addHook("onRequest", async (_, reply) => reply.code(401).send());
+const open = async (scope) => void scope.get("/page", async () => "open");
+await fastify.register(guarded, { prefix: "/guarded-in-build" });
+await fastify.register(open, { prefix: "/in-build" });
+
+fastify.decorate("secret", process.env.SECRET);
+await fastify.register(guarded, { prefix: "/guarded-in-start-up" });
+await fastify.register(open, { prefix: "/in-start-up" });
+
 await fastify.listen({ port: process.env.PORT ?? 3000 });

@@ -1,4 +1,4 @@
-# Compares services that have ORMs with their own runtimes. A test copies this folder, and runs compare.js against it.
+# Compares services that have ORMs with their own runtimes. A test copies this folder, and runs compare.mjs against it.
 apiVersion: weft/v1
 name: services
 actors:

@@ -2,6 +2,7 @@
 // Weft and on its own runtime.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { generateKeyPairSync, privateDecrypt } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -75,6 +76,9 @@ const requests = {
   express: [
     ["POST /knex", {}, "Key (id)=(1) already exists"],
     ["POST /sequelize", {}, "SequelizeUniqueConstraintError"],
+    ["POST /settings", {}, '"repeatable read","day":"2024-03-01"}],"25006"'],
+    ["POST /plugins", {}, '"a hidden module","a module in'],
+    ["POST /identity", implicitTls, '[false,false],"refused"'],
     ["POST /passwords", stored, "[true,true,true],[false,false,false]"],
     ["POST /redis", { port: Number(REDIS_PORT) }, "200000"],
     ["POST /mail", { ...startTls, servername: "localhost" }, "250 true w6k="],
@@ -92,6 +96,8 @@ const requests = {
     ["POST /items", item, "already exists"],
     ["POST /items", { ...item, id: 0 }, "greater_than"],
     ["POST /psycopg", {}, "22012"],
+    ["POST /psycopg2/parameters", {}, "Decimal('2.20')"],
+    ["POST /psycopg2/modes", {}, '"serializable","on"'],
     ["POST /other-database", {}, "refused"],
     ["POST /passwords", stored, "[true,false],true"],
     ["GET /openapi.json", undefined, "NewItem"],
@@ -106,6 +112,22 @@ for (const [name, all] of Object.entries(requests)) {
     });
   }
 }
+
+test("express: publicEncrypt accepts both formats of a key", async () => {
+  const { publicKey, privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
+  for (const type of ["spki", "pkcs1"]) {
+    const { body } = await ask(WEFT_URL, "express", "POST /encrypted", {
+      key: publicKey.export({ type, format: "pem" }),
+    });
+    assert.equal(privateDecrypt(privateKey, Buffer.from(JSON.parse(body), "base64")).toString(), "sésame");
+  }
+});
+
+test("nest: requests get different ids", async () => {
+  const id = async () => (await ask(WEFT_URL, "nest", "GET /guests/id")).body;
+  assert.match(await id(), /^[\da-f]{21}$/);
+  assert.notEqual(await id(), await id());
+});
 
 test("no component contains the address of the database", () => {
   for (const name of Object.keys(requests)) assert.ok(!readFileSync(`build/${name}.wasm`).includes(POSTGRES), name);

@@ -1,10 +1,16 @@
 // An Express server with Knex, Sequelize, hashes of passwords, and clients that open sockets.
+const crypto = require("node:crypto");
+const { once } = require("node:events");
+const fs = require("node:fs");
+const path = require("node:path");
+const tls = require("node:tls");
 const argon2 = require("argon2");
 const bcrypt = require("bcrypt");
 const bcryptjs = require("bcryptjs");
 const express = require("express");
 const Redis = require("ioredis");
 const nodemailer = require("nodemailer");
+const pg = require("pg");
 const { DataTypes, Sequelize, Transaction } = require("sequelize");
 
 const knex = require("knex")({ client: "pg", connection: process.env.DATABASE_URL, pool: { min: 0 } });
@@ -36,6 +42,40 @@ const uses = {
       return [failure.name, failure.fields, await sequelize.query(LEVEL, { transaction, plain: true })];
     });
     return [outcome, await Item.findAll({ order: ["id"] })];
+  },
+
+  async settings() {
+    const client = new pg.Client(process.env.DATABASE_URL);
+    await client.connect();
+    for (const modes of ["READ ONLY", "ISOLATION LEVEL REPEATABLE READ"])
+      await client.query(`SET SESSION CHARACTERISTICS AS TRANSACTION ${modes}`);
+    await client.query("BEGIN; SAVEPOINT a; SET TIME ZONE 'Asia/Tokyo'; ROLLBACK TO a; COMMIT");
+
+    const { rows } = await client.query(`${LEVEL}, '2024-03-01 23:30+00'::timestamptz::date::text AS day`);
+    const failure = await client.query("DELETE FROM items").catch((error) => error);
+    await client.end();
+    return [rows, failure.code];
+  },
+
+  plugins() {
+    const folder = path.join(__dirname, "plugins");
+    const names = fs.readdirSync(folder, { recursive: true }).filter((name) => name.endsWith(".cjs"));
+    return names.sort().map((name) => require(path.join(folder, name)));
+  },
+
+  encrypted: ({ key }) => crypto.publicEncrypt(key, Buffer.from("sésame")).toString("base64"),
+
+  /** mysql2 makes these calls. */
+  async identity({ port }) {
+    const connect = async (checkServerIdentity) => {
+      const socket = tls.connect({ host: "127.0.0.1", port, servername: "localhost", checkServerIdentity });
+      await once(socket, "secureConnect");
+      const outcome = [socket.isSessionReused(), !tls.checkServerIdentity("other.test", socket.getPeerCertificate())];
+      socket.end();
+      return outcome;
+    };
+    const pinned = (_, { fingerprint256 }) => (fingerprint256 === "00" ? undefined : new Error("wrong pin"));
+    return [await connect(tls.checkServerIdentity), await connect(pinned).catch(() => "refused")];
   },
 
   async passwords({ ofArgon2, ofBcrypt }) {

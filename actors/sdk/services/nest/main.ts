@@ -1,6 +1,7 @@
 // A Nest server with TypeORM. Its injection, its validation and its columns all depend on the metadata of decorators.
 import "reflect-metadata";
 import { Body, Controller, Get, Injectable, Module, Post, ValidationPipe } from "@nestjs/common";
+import { randomStringGenerator } from "@nestjs/common/utils/random-string-generator.util";
 import { NestFactory } from "@nestjs/core";
 import { IsInt, Length } from "class-validator";
 import { Column, DataSource, Entity, PrimaryColumn, QueryFailedError } from "typeorm";
@@ -43,6 +44,11 @@ class GuestsController {
   @Post()
   add(@Body() guest: Guest): Promise<string> {
     return this.guests.add(guest);
+  }
+
+  @Get("id")
+  id(): string {
+    return randomStringGenerator();
   }
 
   @Get()

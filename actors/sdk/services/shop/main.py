@@ -6,12 +6,15 @@ import ssl  # noqa: F401
 import argon2
 import bcrypt
 import fastapi
+import prometheus_client  # noqa: F401
 import psycopg
 import pydantic
 import pydantic_settings
 import sqlalchemy
 from sqlalchemy import orm
 from sqlalchemy.dialects.postgresql import ARRAY
+
+from . import with_psycopg2
 
 
 class Settings(pydantic_settings.BaseSettings):
@@ -69,6 +72,11 @@ async def with_psycopg() -> list[object]:
         except psycopg.errors.DivisionByZero as error:
             return [repr(row), error.sqlstate, connection.execute("SHOW statement_timeout").fetchone()]
     return []
+
+
+@app.post("/psycopg2/{name}")
+def use_psycopg2(name: str) -> list[object]:
+    return getattr(with_psycopg2, name)(URL)
 
 
 @app.post("/other-database")

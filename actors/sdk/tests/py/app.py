@@ -5,6 +5,7 @@ import datetime
 import decimal
 import email
 import errno
+import functools
 import hashlib
 import os
 import random
@@ -100,6 +101,20 @@ def check_sql(_: Request) -> None:
         )
         connection.rollback()
         assert db.table("SELECT id FROM py").rows == [(1,)]
+
+
+def check_savepoints(_: Request) -> None:
+    def add_twice(transaction: sql.Transaction) -> None:
+        with transaction.savepoint():
+            transaction.execute("INSERT INTO marks VALUES (2)")
+            transaction.execute("INSERT INTO marks VALUES (1)")
+
+    for database in (sql.open(), sql.open(POSTGRES)):
+        database.execute("CREATE TABLE marks (id integer PRIMARY KEY)")
+        with database.transaction(isolation="read-committed") as transaction:
+            transaction.execute("INSERT INTO marks VALUES (1)")
+            assert raised(functools.partial(add_twice, transaction)).code == "constraint"
+        assert database.query("SELECT id FROM marks") == [{"id": 1}]
 
 
 def check_sql_batches(_: Request) -> None:

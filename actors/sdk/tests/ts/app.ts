@@ -11,6 +11,7 @@ import { postgresDialect, sqliteDialect } from "@weft/sdk/kysely";
 import { link } from "@weft/sdk/links";
 import * as messages from "@weft/sdk/messages";
 import * as passwords from "@weft/sdk/passwords";
+import { open as openPostgres } from "@weft/sdk/postgres";
 import * as push from "@weft/sdk/push";
 import * as secrets from "@weft/sdk/secrets";
 import * as sql from "@weft/sdk/sql";
@@ -162,7 +163,7 @@ const checks: Record<string, () => unknown> = {
     const db = onSqlite({ schema: { users } });
     await db.transaction(async (tx) => {
       await tx.insert(users).values({ seen: new Date(1000) });
-      same(`${await thrown(() => tx.transaction(async () => {}))}`.includes("cannot be nested"), true);
+      await thrown(() => tx.transaction(async (inner) => (await inner.delete(users), inner.rollback())));
     });
     const undone = await thrown(() => db.transaction(async (tx) => (await tx.delete(users), tx.rollback())));
     same(undone instanceof TransactionRollbackError, true);
@@ -186,6 +187,30 @@ const checks: Record<string, () => unknown> = {
     await thrown(() => db.transaction(async (tx) => (await tx.delete(users), tx.rollback())));
     same(await db.$count(users), 1);
   },
+  async typesAndErrorsOfPostgres() {
+    const db = openPostgres(postgres);
+    db.execute("CREATE TABLE seats (id int PRIMARY KEY, tags text[], at timestamptz, more jsonb)");
+    const row = { id: 1, tags: ['a,"\\', null, "NULL"], at: new Date(1500), more: { a: [1] } };
+    const insert = "INSERT INTO seats VALUES ($1, $2, $3, $4)";
+
+    await db.transaction(
+      async (tx) => {
+        tx.execute(insert, Object.values(row));
+        const { server } = await thrown(() => tx.transaction((inner) => inner.execute(insert, Object.values(row))));
+        same([server?.code, server?.detail], ["23505", "Key (id)=(1) already exists."]);
+        const siblings = await Promise.allSettled([1, 2].map(async () => tx.transaction(async () => {})));
+        same(`${siblings.map(({ status }) => status)}`, "fulfilled,rejected");
+        same(tx.query("SHOW transaction_isolation"), [{ transaction_isolation: "repeatable read" }]);
+      },
+      { isolation: "repeatable-read" },
+    );
+    const found = db.query<typeof row>("SELECT * FROM seats WHERE id = ANY($1)", [[1, 2]]);
+    same([found, found[0].at instanceof Date], [[row], true]);
+
+    const overlapping = ["SELECT 1 / 0", "SELECT 1", "SELECT missing"].map((text) => db.queryAsync(text));
+    const codes = overlapping.map((query) => query.then(Boolean, (error: StoreError) => error.server?.code));
+    same(await Promise.all(codes), ["22012", true, "42703"]);
+  },
   async kysely() {
     for (const dialect of [sqliteDialect(), postgresDialect(postgres)]) {
       const db = new Kysely<{ pets: { name: string } }>({ dialect });
@@ -201,6 +226,9 @@ const checks: Record<string, () => unknown> = {
           .transaction()
           .execute(async (tx) => (await tx.deleteFrom("pets").execute(), Promise.reject(new Error("no")))),
       );
+      const marked = await (await db.startTransaction().execute()).savepoint("a").execute();
+      await marked.deleteFrom("pets").execute();
+      await (await marked.rollbackToSavepoint("a").execute()).commit().execute();
       same((await db.deleteFrom("pets").where("name", "=", "a").executeTakeFirst()).numDeletedRows, 1n);
       same(await db.updateTable("pets").set({ name: "c" }).returningAll().execute(), [{ name: "c" }]);
     }

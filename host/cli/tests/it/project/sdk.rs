@@ -79,6 +79,7 @@ fn services_with_orms_answer_as_on_node_and_cpython() {
         tls.key
     ));
     assert_has(&output, "no component contains the address");
+    assert!(!output.contains("each request runs the start-up"), "{output}");
 }
 
 #[test]
@@ -88,6 +89,39 @@ fn builds_handle_top_level_code_and_package_managers() {
         "weft new . --lang js; node --test-reporter=spec '{ROOT}/actors/sdk/tests/builds.js'"
     ));
     assert_has(&output, "pnpm");
+}
+
+#[test]
+#[ignore = "installs packages: `cargo xtask soak --only sdk` runs it"]
+fn builds_list_their_obstacles_before_the_slow_part() {
+    let project = Folder::empty();
+    let output_of = |build: &str| {
+        let actor = format!("component: build/web.wasm, build: '{build}'");
+        project.write(
+            "app.yaml",
+            &format!("{{ apiVersion: weft/v1, name: a, actors: {{ web: {{ {actor} }} }} }}"),
+        );
+        project.fails("weft build")
+    };
+
+    project.write(
+        "package.json",
+        r#"{ "dependencies": { "node-cron": "4", "sharp": "0.35" } }"#,
+    );
+    project.write("server.js", "require('node-cron'); require('sharp');");
+    let output = output_of("node .weft-sdk/js/build.js web --main server.js");
+    assert_has(&output, "- node-cron needs a process that keeps running");
+    assert_has(&output, "- sharp contains native code");
+
+    project.write("requirements.txt", "orjson\nredis");
+    project.write("main.py", "import orjson, redis");
+    project.write("envs/production", "KEY=sesame");
+    project.write("templates/env.html", "a page");
+    // The slow part needs `weft`, so this build ends before it.
+    let output = output_of("WEFT_PROGRAM=/bin/false python3 .weft-sdk/python/build.py web --main main:app");
+    assert_has(&output, "- orjson contains native code");
+    assert_has(&output, "- redis opens sockets");
+    assert_has(&output, "leaves out envs/production:");
 }
 
 /// Runs the project in `actors/sdk/tests`, and writes its table of packages into the manual.

@@ -1,0 +1,1 @@
+module.exports = "a module in a folder with the name of static files";
