@@ -92,7 +92,7 @@ const uses = {
   async redis({ port }) {
     const client = new Redis(port, "127.0.0.1");
     await client.set("large", "é".repeat(200_000));
-    const replies = [(await client.get("large")).length, await client.multi().del("n").incr("n").exec()];
+    const replies = [(await client.get("large")).length, await client.multi().set("n", 1).incr("n").exec()];
     return [replies, await client.quit()];
   },
 

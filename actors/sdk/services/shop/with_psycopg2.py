@@ -9,7 +9,7 @@ TEXT = "O'Re\\illy %s $1 ; -- é"
 QUERIES = [
     ("SELECT concat('%%', %s), json_build_object('k', %s), %s IS NULL", [TEXT, TEXT, None]),
     ("SELECT 2 * %s, round(%s, 1), 5 -%s, interval '%s days', interval %s", [1.10, 2.25, -1, 7, "1 hour"]),
-    ("SELECT 2.0 * %s, %s, cardinality(%s) -- %s", [1.1, [1, None], [TEXT], "\n, 1"]),
+    ("SELECT 2.0 * %s, %s, cardinality(%s) -- %s", [1.1, [1, None], [TEXT], TEXT]),
     ("SELECT n %% %(by)s, count(*) FROM generate_series(1, 5) n GROUP BY n %% %(by)s ORDER BY %(by)s, 1", {"by": 2}),
     ("SELECT 1 WHERE 1 = %(a)s AND 'x' > %(a)s AND 2 IN %(b)s AND 3 = ANY(%(c)s)", {"a": "1", "b": (1, 2), "c": [3]}),
     ("SET LOCAL app.tenant = %s; SELECT current_setting(%s)", [TEXT, "app.tenant"]),

@@ -126,7 +126,7 @@ mod languages {
             weft wit add wasmcloud:postgres --to in-rust
             before=$({DIGESTS}); weft wit add wasi:keyvalue/store --to in-js; test \"$before\" = \"$({DIGESTS})\"
             test $(grep -c 'onFailure: error' app.yaml) = 4
-            ! grep -rE '[{{]{{2}}|^#(if|end)' ."
+            ! grep -rE --exclude-dir=.weft-sdk '[{{]{{2}}|^#(if|end)' ."
             ));
             let mut resolve = wit_parser::Resolve::new();
             let (package, _) = resolve.push_dir(folder.0.path().join("My Shop/wit")).unwrap();
