@@ -114,7 +114,8 @@ def _public_files() -> dict[Path, bytes]:
     files = files_in(Path("."), is_private=is_private)
     if named := [name for name in left_out if name not in ("build", "app.yaml")]:
         listed = ", ".join(named[:LISTED_MAX]) + " and others" * (len(named) > LISTED_MAX)
-        print(f"note: the component leaves out {listed}: add what the app reads to its `files`", file=sys.stderr)
+        advice = "pass settings and keys as secrets in `env`, and add other files that the app reads to `files`"
+        print(f"note: the component leaves out {listed}: {advice}", file=sys.stderr)
     return files
 
 
