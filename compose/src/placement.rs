@@ -170,3 +170,6 @@ pub fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, S
 pub fn region_of(labels: &BTreeMap<String, String>) -> &str {
     labels.get("region").map_or("default", String::as_str)
 }
+
+/// The label of a host that has joined with a reusable token. An autoscaler may delete such a host with its disk.
+pub const TEMPORARY_LABEL: &str = "weft-temporary";

@@ -62,6 +62,8 @@ const BORDERS: &[(&str, &[&str])] = &[
         &["axum", "clap", "weft-control", "weft-control-plane"],
     ),
     ("host/control-plane", &["axum", "clap", "weft-operations"]),
+    ("host/authority", &["clap", "tokio*", "wasmtime*"]),
+    ("host/machine", &["axum", "clap", "weft-host"]),
     ("host/operations", &["axum", "clap", "weft-host"]),
     (
         "host/web",

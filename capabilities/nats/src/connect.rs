@@ -218,6 +218,7 @@ impl Source {
         let mut settings = Settings {
             servers,
             announced: Vec::new(),
+            current: None,
             auth: login,
             tls: Tls {
                 required: is_encrypted,
@@ -239,6 +240,7 @@ impl Source {
             }),
         };
         if let Some(lattice) = &options.lattice {
+            settings.current.clone_from(&lattice.login.current_servers);
             let tls = lattice.login.tls.clone();
             settings.tls = Tls {
                 required: tls.required || is_encrypted,

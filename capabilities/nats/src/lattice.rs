@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use weft_nats_client::{Auth, Tls};
+use weft_nats_client::{Auth, CurrentServers, Tls};
 
 pub use self::catalog::{Catalog, CatalogEntry, IS_FULL, REPLICAS};
 pub use self::survey::Survey;
@@ -36,6 +36,8 @@ pub struct LatticeLogin {
     pub lattice: String,
     /// The URLs of its servers.
     pub urls: Vec<String>,
+    /// A changing list that replaces `urls`.
+    pub current_servers: Option<CurrentServers>,
     /// The host's credentials for the lattice.
     pub auth: Auth,
     /// The encryption.

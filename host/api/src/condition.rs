@@ -22,6 +22,8 @@ pub enum ConditionKind {
     NatsLogin,
     /// A certificate or the credentials of the host's lattice expire soon, or have expired.
     Expiry,
+    /// The NATS server, the renewal, the join or the eviction of a member fails, or a reusable token expires soon.
+    Member,
     /// A host runs a version that ignores placements.
     Placements,
     /// The host has not applied a change in time.
@@ -117,6 +119,7 @@ impl ConditionKind {
             Self::Nats | Self::Election | Self::Lattice => "lattice",
             Self::NatsLogin => "NATS login",
             Self::Expiry => "expiry of",
+            Self::Member => "member",
             Self::Placements => "placements",
             Self::Host => "host",
             Self::Recordings => "recordings",

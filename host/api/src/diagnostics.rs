@@ -94,6 +94,9 @@ pub struct NatsFacts {
     /// Whether the connected server accepts clients without a login.
     #[serde(default)]
     pub is_open: bool,
+    /// Whether Weft runs the servers, because the lattice comes from `weft lattice start`.
+    #[serde(default)]
+    pub is_managed: bool,
     /// Number of servers that the host is configured with.
     pub servers: usize,
     /// Their addresses, as `HOST:PORT`. Versions up to 0.3 do not report them.

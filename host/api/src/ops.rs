@@ -306,6 +306,9 @@ operations! {
     GET_DOCUMENT: <Empty, Empty, AnyObject> = GET("/v1/openapi.json", Namespace, AnyHost, Safe)
         .summary("Returns this document")
         .answers("This document.");
+    LIST_MEMBERS: <Empty, Empty, Members> = GET("/v1/members", Reader, Controller, Safe)
+        .summary("Lists the members and invitations of a joined lattice, and the failures that it survives")
+        .answers("The members.");
     LIST_CONTROLLERS: <Empty, Empty, Controllers> = GET("/v1/controllers", Reader, LeaderIfReachable, Safe)
         .summary("Lists the hosts that share the control store")
         .answers("The controllers, as their leader sees them.");

@@ -4,5 +4,6 @@ pub(crate) mod admin;
 pub(crate) mod applied;
 pub(crate) mod lattice;
 pub(crate) mod lattice_args;
+pub(crate) mod member;
 pub(crate) mod problems;
 mod tcp;

@@ -25,3 +25,18 @@ pub(crate) fn host_failure(error: HostError) -> Failure {
     };
     Failure::new(exit, &error)
 }
+
+/// The failure of a request about membership.
+pub(crate) fn member_failure(error: weft_machine::Error) -> Failure {
+    use weft_machine::Error;
+
+    let exit = match &error {
+        Error::Refused(_) => Exit::Input,
+        // systemd does not restart a host that exits with this code.
+        Error::Evicted => Exit::Usage,
+        Error::Machine(_) => Exit::Environment,
+        Error::Unreachable(_) => Exit::Unreachable,
+        Error::NotYet(_) | Error::AskLeader(_) => Exit::Failed,
+    };
+    Failure::new(exit, &error)
+}

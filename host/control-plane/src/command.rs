@@ -436,7 +436,12 @@ impl ProviderProcesses {
             .iter()
             .filter_map(|key| Some(((*key).to_owned(), std::env::var(key).ok()?)));
         let mut environment: BTreeMap<_, _> = passed_on.collect();
-        let servers: Vec<_> = self.lattice.servers.iter().map(|url| nats_server(url)).collect();
+        let servers: Vec<_> = self
+            .lattice
+            .server_urls()
+            .iter()
+            .map(|url| nats_server(url))
+            .collect();
         let mut set = |key: &str, value: String| environment.insert(key.to_owned(), value);
         set("WEFT_NATS", servers.join(","));
         set("WEFT_LATTICE", self.lattice.lattice.clone());

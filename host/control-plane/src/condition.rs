@@ -46,7 +46,7 @@ impl Condition {
     }
 
     /// A condition of an object that belongs to no app.
-    pub(crate) fn of_object(kind: ConditionKind, object: impl fmt::Display, reason: String) -> Self {
+    pub fn of_object(kind: ConditionKind, object: impl fmt::Display, reason: String) -> Self {
         Self {
             subject: format!("{} {object}", kind.subject_start()),
             object: object.to_string(),

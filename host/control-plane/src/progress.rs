@@ -56,13 +56,15 @@ pub struct Progress {
     pub reported: Arc<Mutex<Reported>>,
 }
 
-/// The conditions that deploys and moves report.
+/// The conditions that other parts than the reconciler report.
 #[derive(Default)]
 pub struct Reported {
     /// The apps whose manifest this host has refused at its start, each with the revision that kept serving.
     pub(crate) outdated_manifests: BTreeMap<AppName, (u64, Condition)>,
     /// The moves whose clean-up fails.
     pub of_moves: Vec<Condition>,
+    /// The faults of a joined machine and of other members.
+    pub of_machine: Vec<Condition>,
 }
 
 impl Reported {
@@ -73,7 +75,11 @@ impl Reported {
             .filter_map(|(app, (revision, condition))| {
                 (desired.apps.get(app)?.revision == *revision).then_some(condition)
             });
-        outdated.chain(&self.of_moves).cloned().collect()
+        outdated
+            .chain(&self.of_moves)
+            .chain(&self.of_machine)
+            .cloned()
+            .collect()
     }
 }
 

@@ -88,6 +88,8 @@ pub(crate) struct Services {
     pub(crate) monitoring: Arc<Monitoring>,
     /// The processes of external providers, in a lattice.
     pub(crate) commands: Option<Arc<ProviderProcesses>>,
+    /// The machine, if it has started or joined its lattice with `weft lattice`.
+    pub(crate) machine: Option<Arc<weft_machine::Machine>>,
 }
 
 /// The admin API could not be started. The message names the file that caused the failure.
@@ -302,6 +304,7 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::LIST_FILES, backups::files),
         route(ops::FETCH_FILE, backups::fetch),
         route(ops::SEND_BLOCKS, backups::send_blocks),
+        route(ops::LIST_MEMBERS, hosts::members),
         route(ops::LIST_CONTROLLERS, controllers::list),
         route(ops::REMOVE_CONTROLLER, controllers::remove),
         route(ops::REPLACE_CONTROLLER, controllers::replace),

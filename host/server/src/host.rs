@@ -29,6 +29,7 @@ use weft_control_plane::mesh::{self, FetchFromHosts, Mesh};
 use weft_control_plane::progress::Progress;
 use weft_control_plane::shutdown::Shutdown;
 use weft_control_plane::utilization::Utilization;
+use weft_machine::Machine;
 use weft_observability::trace::step::fail;
 use weft_observability::{HostMetrics, Telemetry, step};
 use weft_providers::health::HealthState;
@@ -75,6 +76,7 @@ struct Setup<'a> {
     started: Instant,
     /// `None` for a host without a lattice.
     mesh: Option<Arc<Mesh>>,
+    machine: Option<Arc<Machine>>,
 }
 
 impl Setup<'_> {
@@ -93,6 +95,7 @@ impl Host {
         data: DataDir,
         telemetry: &Telemetry,
         logs: LogBuffer,
+        machine: Option<Arc<Machine>>,
     ) -> Result<Self, HostError> {
         let started = Instant::now();
         let shutdown = Shutdown::default();
@@ -107,6 +110,7 @@ impl Host {
             shutdown: &shutdown,
             started,
             mesh,
+            machine,
         };
 
         // Bind the ports first, so that a port conflict is reported immediately.
@@ -469,7 +473,11 @@ fn start_services(
         tracer: setup.telemetry.tracer(),
         monitoring: Arc::new(monitoring),
         commands: plane.commands.clone(),
+        machine: setup.machine.clone(),
     });
+    if let Some((machine, mesh)) = setup.machine.as_ref().zip(setup.mesh.clone()) {
+        machine.attach(mesh, plane.deployer.clone());
+    }
     metrics::observe(setup.metrics(), status, &services, guests);
     services
 }

@@ -18,6 +18,7 @@ use weft_tls::{Identity, TlsError, Trust, Verify};
 use crate::failover::barrier;
 use crate::login::{Auth, read_credentials};
 use crate::reconnect;
+use crate::user::User;
 
 /// The message of async-nats about a server that closed the connection before it sent its greeting.
 const NO_GREETING: &str = "expected INFO, got nothing";
@@ -36,6 +37,9 @@ pub struct Tls {
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
+/// The URLs of servers that are added and removed while clients run. The preferred server comes first.
+pub type CurrentServers = watch::Receiver<Vec<String>>;
+
 /// Where and how to connect.
 #[derive(Clone)]
 pub struct Settings {
@@ -43,6 +47,8 @@ pub struct Settings {
     pub servers: Vec<ServerAddr>,
     /// Additional servers, which the cluster announced earlier.
     pub announced: Vec<ServerAddr>,
+    /// A list that replaces both the configured and the announced servers.
+    pub current: Option<CurrentServers>,
     /// The credentials.
     pub auth: Auth,
     /// The encryption.
@@ -146,6 +152,9 @@ impl Connector {
                 servers.push(server);
             }
         }
+        let servers = self.current_servers().unwrap_or(servers);
+        let login_expires = self.login_expires();
+
         let status = Arc::new(Status::default());
         let (seen, on_event) = (status.clone(), self.on_event.clone());
         let options = (self.settings.options)(self.options(), servers.len()).event_callback(move |event| {
@@ -161,6 +170,7 @@ impl Connector {
         let connection = Connection {
             client,
             status,
+            login_expires,
             opened: SetOnce::new(),
         };
         // The server sends the account's `max_payload` after it has accepted the login. Only a round trip waits for that,
@@ -169,6 +179,19 @@ impl Connector {
             barrier(&connection, &self.settings.inbox).await;
         }
         Ok(connection)
+    }
+
+    pub(crate) fn current_servers(&self) -> Option<Vec<ServerAddr>> {
+        let urls = self.settings.current.as_ref()?.borrow();
+        Some(urls.iter().filter_map(|url| url.parse().ok()).collect())
+    }
+
+    /// When the JWT expires that the credentials file has now, in seconds since 1970.
+    pub(crate) fn login_expires(&self) -> Option<u64> {
+        match &self.settings.auth {
+            Auth::Credentials(file) => User::read(file).ok()?.expires,
+            _ => None,
+        }
     }
 
     fn options(&self) -> ConnectOptions {
@@ -181,6 +204,9 @@ impl Connector {
             Tls { required: true, .. } => options.require_tls(true),
             _ => options.tls_optional(),
         };
+        if self.settings.current.is_some() {
+            options = options.retain_servers_order().ignore_discovered_servers();
+        }
         let is_tls_first = tls.first;
         options = options
             .verify_discovered_servers_by_ip()
@@ -201,6 +227,8 @@ impl Connector {
 pub struct Connection {
     pub(crate) client: async_nats::Client,
     pub(crate) status: Arc<Status>,
+    /// When the JWT of its first login expires, in seconds since 1970. The server closes the connection then.
+    pub(crate) login_expires: Option<u64>,
     /// Set once the messages sent on the previous connection have reached their server.
     opened: SetOnce<()>,
 }

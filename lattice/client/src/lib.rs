@@ -20,7 +20,7 @@ use async_nats::{Event, ServerAddr, SubscribeError};
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::connect::{ConnectError, Connection, Settings, Tls, Unsent};
+pub use self::connect::{ConnectError, Connection, CurrentServers, Settings, Tls, Unsent};
 use self::connect::{Connector, OnEvent};
 pub use self::login::{Auth, split_url};
 pub use self::probe::Probe;

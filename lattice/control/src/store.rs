@@ -106,6 +106,8 @@ struct Shared {
     peers: ArcSwapOption<Box<dyn Peers>>,
     /// The last failure of the disk.
     disk_failure: ArcSwapOption<DiskFailure>,
+    /// The number of voters beyond which learners are not promoted automatically, if it is not the default.
+    voters_max: std::sync::OnceLock<usize>,
     /// Receives the duration of each fsynced write.
     on_sync: std::sync::OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
@@ -130,6 +132,7 @@ impl Shared {
             status: watch::channel(Status::default()).0,
             peers: ArcSwapOption::empty(),
             disk_failure: ArcSwapOption::empty(),
+            voters_max: std::sync::OnceLock::new(),
             on_sync: std::sync::OnceLock::new(),
         };
         (Arc::new(shared), Arc::new(sender))
@@ -378,6 +381,11 @@ impl Store {
     /// Reports the duration of each fsynced write to `observe`. Only the first call has an effect.
     pub fn on_sync(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
         self.0.shared.on_sync.get_or_init(|| Box::new(observe));
+    }
+
+    /// Promotes no learners beyond `count` voters while this controller leads. Only the first call has an effect.
+    pub fn limit_voters(&self, count: usize) {
+        self.0.shared.voters_max.get_or_init(|| count);
     }
 
     /// Sets how other controllers are reached. Before that, nothing is sent to them.

@@ -35,7 +35,7 @@ use self::batches::{Outbox, deliver_replies};
 pub use self::messages::{NatsMessage, NatsSubscription};
 use self::send::Sender;
 pub use self::settings::{
-    Auth, NatsError, NatsSettings, Probe, Role, Tls, User, address_in, login_in, probe,
+    Auth, CurrentServers, NatsError, NatsSettings, Probe, Role, Tls, User, address_in, login_in, probe,
 };
 use super::replies::{Replies, ReplyResult, Waiting};
 use super::{Handler, Served, Serving, Subscription, Transport, TransportError, check_len, subscription};

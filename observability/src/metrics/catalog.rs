@@ -372,6 +372,10 @@ catalog! {
             "Hosts of the lattice as seen by this one: `alive`, `suspect`, `leaving`. Hosts that report different numbers for long are partitioned.";
         LATTICE_SERVERS: Gauge, count("{server}"), "weft.lattice.servers", [WEFT_STATE],
             "NATS servers that this host was given (`expected`), and those that accept a connection (`heard`), tried once a minute.";
+        MACHINE_NATS_FAILURES: Counter, count("{failure}"), "weft.machine.nats.failures", [],
+            "Times that the NATS server of a joined machine has ended unexpectedly, has hung, or could not start.";
+        MACHINE_PORT_REQUESTS: Counter, count("{request}"), "weft.machine.port.requests", [WEFT_OUTCOME],
+            "Requests at a server's port for joining: `ok`, `refused`, `failed`, or `limited` if the connection exceeded a limit.";
         LATTICE_BUILDS: Gauge, count("{build}"), "weft.lattice.builds", [],
             "Different versions and feature levels among the hosts.";
         CLOCK_SKEW: Gauge, SECONDS, "weft.clock.skew", [],

@@ -35,6 +35,8 @@ impl<'a> Runner<'a> {
             &["test", "--tests", "--no-fail-fast"]
         });
         cargo.envs(args.env.iter().cloned());
+        // No command of a test may reach a lattice that the developer has joined.
+        cargo.env("XDG_STATE_HOME", project.root().join("target/tmp/state"));
 
         Self {
             project,

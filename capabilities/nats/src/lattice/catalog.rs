@@ -20,8 +20,9 @@ pub const REPLICAS: usize = 3;
 
 /// The reason why an entry was certainly not stored.
 pub const IS_FULL: &str = "the lattice's NATS servers are full: delete keys, objects or a store that `weft get stores` shows as unused, or \
-    raise the servers' capacity with `weft lattice jetstream DIR --capacity SIZE` if their disks have the room";
-const IS_OFF: &str = "JetStream is off on the lattice's NATS servers, or its region cannot be reached: `weft lattice jetstream` turns it on";
+    give the servers more room on their disks; a folder of `weft lattice init` then needs `weft lattice jetstream DIR --capacity SIZE`";
+const IS_OFF: &str = "JetStream is off on the lattice's NATS servers, or its region cannot be reached: it starts when a \
+    region has three joined servers, and in a folder of `weft lattice init`, `weft lattice jetstream` turns it on";
 const IS_LOST: &str = "the lattice's JetStream does not have this store, so its data is lost, or a server lacks its disk: run `weft provider \
     restore`, or delete the app and deploy it again to start empty";
 const IS_CLOSED: &str = "the store is closed, because a restore has begun and has not finished: if that restore has failed, run `weft \

@@ -34,6 +34,7 @@ use weft_observability::trace::CommandSpan;
 
 use super::lattice::LatticeConnection;
 use super::lattice_args::LatticeArgs;
+use super::member;
 use super::tcp::TcpAddress;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, print_stderr};
@@ -65,7 +66,8 @@ pub(crate) struct HostArgs(HostFlags);
 /// name a lattice: a flag overrides any variable.
 #[derive(Debug, clap::Args)]
 struct HostFlags {
-    /// Data folder of a host on this machine. The command connects to the Unix socket in this folder.
+    /// Data folder of a host on this machine. The command connects to the Unix socket in this folder. If .weft has no
+    /// host's data, the default is the lattice that you or this machine have joined.
     #[arg(long, value_name = "DIR", default_value = ".weft", env = "WEFT_DATA")]
     data: PathBuf,
     /// Connect over TCP to a host that was started with --admin at this address. Set the access token in WEFT_TOKEN. If the
@@ -97,6 +99,13 @@ impl FromArgMatches for HostArgs {
             if !is_on_command_line("namespace") {
                 flags.namespace = None;
             }
+        }
+
+        // A command for a stopped `weft dev` must never reach production instead.
+        if matches.value_source("data") == Some(ValueSource::DefaultValue)
+            && !flags.data.join("version").exists()
+        {
+            flags.data = member::default_data().unwrap_or(flags.data);
         }
         Ok(Self(flags))
     }
@@ -147,12 +156,13 @@ impl HostArgs {
     /// Whether the command connects to a lattice over NATS, not to a host on this machine.
     pub(crate) fn is_over_nats(&self) -> bool {
         self.0.lattice.is_named()
+            || self.0.server.is_none() && matches!(member::person_in(&self.0.data), Ok(Some(_)))
     }
 
     pub(crate) fn client(&self) -> Result<AdminClient, Failure> {
         let flags = &self.0;
         if !flags.lattice.is_named() {
-            if flags.namespace.is_some() {
+            if flags.namespace.is_some() && !self.is_over_nats() {
                 let text =
                     "--namespace only works with a lattice: pass the URL of its NATS server with --nats";
                 return Err(Failure::text(Exit::Usage, text));
@@ -160,7 +170,7 @@ impl HostArgs {
             if let Some(server) = &flags.server {
                 return AdminClient::of(tcp_endpoint(server, flags.server_ca.as_deref())?);
             }
-            return AdminClient::new(&flags.data);
+            return member::client(&flags.data, flags.namespace.as_deref());
         }
         if flags.server.is_some() {
             return Err(Failure::text(
@@ -334,6 +344,14 @@ impl AdminClient {
                 }
                 answered => return answered,
             }
+        }
+    }
+
+    /// The members of a joined lattice. Hosts up to Weft 0.4 have none, and do not know the request.
+    pub(crate) fn members(&self) -> Result<weft_api::Members, Failure> {
+        match self.send(&weft_api::ops::LIST_MEMBERS.request()) {
+            Err(unknown) if unknown.exit == Exit::Input => Ok(weft_api::Members::default()),
+            answer => answer,
         }
     }
 
@@ -569,13 +587,20 @@ async fn over_socket<T>(
         UnixStream::connect(address).await
     };
     let stream = connected.await.map_err(|error| {
-        let socket = socket.display();
+        let remedy = match member::default_data() {
+            _ if socket.with_file_name("lattice").exists() => {
+                "start this machine's host, for example with `sudo systemctl start weft`".to_owned()
+            }
+            Some(joined) => format!(
+                "start a host with `weft up`, or use the lattice that you have joined with --data {}",
+                joined.display()
+            ),
+            None => "start a host with `weft up`, or pass the data folder of a running host with --data"
+                .to_owned(),
+        };
         Failure::text(
             Exit::Unreachable,
-            format!(
-                "no host answers on {socket} ({error}); start a host with `weft up`, or pass the data \
-                        folder of a running host with --data"
-            ),
+            format!("no host answers on {} ({error}); {remedy}", socket.display()),
         )
     })?;
     over_stream(stream, &socket.display().to_string(), request, read).await

@@ -126,6 +126,7 @@ impl LatticeArgs {
         });
         Some(LatticeSettings {
             servers: flags.nats.clone(),
+            current_servers: None,
             lattice: flags.lattice.clone(),
             subjects: subjects?,
             auth: auth?,

@@ -135,6 +135,8 @@ pub(crate) fn command() -> Command {
     let mut command = Command::new(program.unwrap_or_else(|| env!("CARGO_BIN_EXE_weft").into()));
     command.env("WEFT_CACHE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/cache"));
     command.env(SPEED_VARIABLE, "2");
+    // No test may reach a lattice that the developer has joined.
+    command.env("XDG_STATE_HOME", concat!(env!("CARGO_TARGET_TMPDIR"), "/state"));
     command
 }
 

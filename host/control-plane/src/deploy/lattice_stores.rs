@@ -68,8 +68,8 @@ impl Deployer {
             Ok(true) => Ok(Some(turn)),
             Ok(false) => Err(refused(
                 "the lattice's NATS servers lack room for the app's streams, which reserve twice their `maxMiB` on each server: set a \
-                 lower `maxMiB`, delete a store that `weft get stores` shows as unused, or raise the servers' capacity with \
-                 `weft lattice jetstream DIR --capacity SIZE` if their disks have the room",
+                 lower `maxMiB`, delete a store that `weft get stores` shows as unused, or give the servers more room on their \
+                 disks; a folder of `weft lattice init` then needs `weft lattice jetstream DIR --capacity SIZE`",
             )),
             Err(reason) => Err(refused(&format!(
                 "failed to check that its streams fit: {reason}"

@@ -30,7 +30,7 @@ use weft_runtime::group::HostGroup;
 
 use super::control_store::OwnRecords;
 use super::records::records_call;
-use super::{Member, Mesh};
+use super::{LatticeSettings, Member, Mesh};
 
 /// Capacity of the outgoing and the incoming queue of Raft messages. Raft resends lost messages.
 const MESSAGES_MAX: usize = 512;
@@ -242,6 +242,11 @@ impl<'a> Controllers<'a> {
             // If other hosts have records, an empty controller waits for an operator, which `records_fault` reports.
             let (running, expected) = (others.len() + 1, self.mesh.settings.bootstrap_expect);
             if running < expected && !self.joins() && self.mesh.records().empty_store_fault().is_none() {
+                if self.mesh.settings.is_joined() {
+                    return Some(
+                        "this server waits for the control store of the other servers: start them".to_owned(),
+                    );
+                }
                 return Some(format!(
                     "a new lattice accepts changes once {expected} controllers are running (bootstrap-expect), and this host \
                      sees {running}: start the others; only if all machines were lost and you want to import an archive, \
@@ -336,7 +341,7 @@ impl<'a> Controllers<'a> {
             alive.any(|other| other.host.name == member.name) && successor(&status, member).is_none()
         };
         let mut silent = status.members.iter().filter(|member| !is_available(member));
-        silent.find_map(|member| silence(&status, member))
+        silent.find_map(|member| silence(&status, member, &self.mesh.settings))
     }
 
     /// Runs this controller's tasks until `stop`.
@@ -619,7 +624,7 @@ fn successor<'s>(status: &'s Status, member: &weft_control::Member) -> Option<&'
 }
 
 /// Returns a message with a remedy if the leader cannot reach `member`. Only the leader has that information.
-pub fn silence(status: &Status, member: &weft_control::Member) -> Option<String> {
+pub fn silence(status: &Status, member: &weft_control::Member, lattice: &LatticeSettings) -> Option<String> {
     let name = &member.name;
     let replaced = match member.role {
         _ if member.is_active != Some(false) => return None,
@@ -629,6 +634,7 @@ pub fn silence(status: &Status, member: &weft_control::Member) -> Option<String>
                  still counts as a member: run `weft controller replace {name} {name}`"
             ));
         }
+        _ if lattice.is_joined() => format!("run `weft lattice evict {name} --lost`, and join a new server"),
         weft_control::Role::Learner => format!("run `weft controller remove {name}`"),
         weft_control::Role::Voter => {
             let mut others = status.members.iter().filter(|other| other.name != *name);

@@ -20,6 +20,7 @@ use crate::condition::{Condition, ConditionKind};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long before an expiry it becomes a condition, in seconds. The alert has the same threshold.
 const NOTICE_S: u64 = 14 * 86_400;
+const AUTHORITY: &str = "NATS authority";
 const REMEDY: &str =
     "run `weft lattice renew` and follow its output, or replace the files if another tool has issued them";
 
@@ -33,9 +34,10 @@ impl Expiries {
     pub async fn refresh(&self, settings: &LatticeSettings, known: &[String]) -> usize {
         let identity = settings.tls.certificate.clone();
         let identity = identity.map(|(certificate, key)| Identity { certificate, key });
-        let configured = Vec::from_iter(settings.servers.iter().filter_map(|url| address_in(url)));
+        let servers = settings.server_urls();
+        let configured = Vec::from_iter(servers.iter().filter_map(|url| address_in(url)));
         let announced = known.iter().filter(|address| !configured.contains(address));
-        let urls = Vec::from_iter(settings.servers.iter().chain(announced));
+        let urls = Vec::from_iter(servers.iter().chain(announced));
         let probes = urls.into_iter().map(async |url| {
             // An expired certificate must be read too. The connection is closed before any login.
             let tls = Trust::nobody()
@@ -61,14 +63,18 @@ impl Expiries {
         };
         let own = [
             ("NATS client", of_client),
-            ("NATS authority", of_authority),
+            (AUTHORITY, of_authority),
             ("NATS login", of_credentials),
         ];
         let own = own
             .into_iter()
             .filter_map(|(name, at)| Some((name.to_owned(), at?)));
-        *self.0.lock() = heard.iter().flatten().flatten().cloned().chain(own).collect();
-        heard.iter().take(settings.servers.len()).flatten().count()
+        let all = heard.iter().flatten().flatten().cloned().chain(own);
+        // A joined machine renews everything but the authority, and reports a renewal that fails.
+        *self.0.lock() = all
+            .filter(|(name, _)| !settings.is_joined() || name == AUTHORITY)
+            .collect();
+        heard.iter().take(servers.len()).flatten().count()
     }
 
     /// All known times.

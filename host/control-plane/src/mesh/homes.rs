@@ -10,7 +10,7 @@ use std::path::Path;
 use weft_compose::capability::{has_files, is_single_host};
 use weft_compose::encoding::VERSION;
 use weft_compose::manifest::HostSelector;
-use weft_compose::placement::{has_labels, region_of};
+use weft_compose::placement::{TEMPORARY_LABEL, has_labels, region_of};
 use weft_compose::record::{HomeRecord, ProviderRecord};
 use weft_compose::release::Feature;
 use weft_compose::{HostName, ProviderName};
@@ -82,7 +82,8 @@ impl Homes<'_> {
 
     /// Chooses the home of a new provider: the named host, or else the previous home `before`, or else a running host.
     /// That host is in a region where as many `users` as possible may run. Without labels, the first controller is preferred.
-    /// Otherwise, the host with the fewest providers in `others` is chosen. A cordoned host is the last choice of its region.
+    /// Otherwise, the host with the fewest providers in `others` is chosen. A cordoned host is the last choice of its region,
+    /// and a temporary host is the last choice of all.
     ///
     /// # Errors
     /// Returns a message if no host is suitable.
@@ -126,6 +127,7 @@ impl Homes<'_> {
                     let name = member.host.name.parse::<HostName>().ok()?;
                     has_labels(&member.details.labels, &wanted.labels).then(|| {
                         (
+                            member.details.labels.contains_key(TEMPORARY_LABEL),
                             far_users(member),
                             desired.cordons.get(&name).map(|cordon| cordon.drain),
                             others.get(&name).copied().unwrap_or_default(),
@@ -146,8 +148,11 @@ impl Homes<'_> {
 
     /// A running host that could take the place of a provider's lost home. It is not the home of the backups, if possible.
     pub(crate) fn successor(self, record: &ProviderRecord, desired: &Desired) -> Option<HostName> {
-        let serving = self.mesh.serving_hosts()?.into_keys();
-        let fitting = serving.filter(|host| self.check_place(record, host, desired, false).is_ok());
+        let mut serving = self.mesh.serving_hosts()?;
+        serving.retain(|_, member| !member.details.labels.contains_key(TEMPORARY_LABEL));
+        let fitting = serving
+            .into_keys()
+            .filter(|host| self.check_place(record, host, desired, false).is_ok());
         fitting.min_by_key(|host| self.place_warnings(&record.name, host, desired).len())
     }
 

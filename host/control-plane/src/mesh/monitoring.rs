@@ -159,12 +159,13 @@ impl LatticeMonitor<'_> {
         Some(NatsFacts {
             version: joined.for_messages().server_version(),
             is_open: joined.exposure(&self.mesh.settings) != Exposure::Nobody,
+            is_managed: self.mesh.settings.is_joined(),
             max_payload: joined.client().payload_len_max(),
-            servers: self.mesh.settings.servers.len(),
+            servers: self.mesh.settings.server_urls().len(),
             addresses: self
                 .mesh
                 .settings
-                .servers
+                .server_urls()
                 .iter()
                 .filter_map(|url| address_in(url))
                 .collect(),

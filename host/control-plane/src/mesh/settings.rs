@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use weft_lattice::subject::Subjects;
-use weft_lattice::transport::nats::{Auth, NatsSettings, Role, Tls, User};
+use weft_lattice::transport::nats::{Auth, CurrentServers, NatsSettings, Role, Tls, User};
 use weft_providers::lattice_store::LatticeLogin;
 
 /// The longest proof that is sent. Only the credentials of a provider are longer, and it may not use the admin API.
@@ -14,6 +14,8 @@ const PROOF_LEN_MAX: usize = 16 << 10;
 pub struct LatticeSettings {
     /// URLs of NATS servers.
     pub servers: Vec<String>,
+    /// The list that replaces `servers` on a machine of `weft lattice join`.
+    pub current_servers: Option<CurrentServers>,
     /// The lattice's name.
     pub lattice: String,
     /// Its subjects.
@@ -33,6 +35,17 @@ pub struct LatticeSettings {
 }
 
 impl LatticeSettings {
+    /// Whether the machine has joined with `weft lattice join`, so that Weft manages its servers and renews its login.
+    pub fn is_joined(&self) -> bool {
+        self.current_servers.is_some()
+    }
+
+    /// The URLs of the NATS servers at this moment.
+    pub(crate) fn server_urls(&self) -> Vec<String> {
+        let current = self.current_servers.as_ref();
+        current.map_or_else(|| self.servers.clone(), |urls| urls.borrow().clone())
+    }
+
     fn credentials(&self) -> Option<&std::path::Path> {
         match &self.auth {
             Auth::Credentials(file) => Some(file),
@@ -64,6 +77,7 @@ impl LatticeSettings {
         LatticeLogin {
             lattice: self.lattice.clone(),
             urls: self.servers.clone(),
+            current_servers: self.current_servers.clone(),
             auth: self.auth.clone(),
             tls: self.tls.clone(),
         }
@@ -71,7 +85,7 @@ impl LatticeSettings {
 
     /// The connection of `host` for `role`.
     pub fn nats(&self, host: &str, role: Role) -> NatsSettings {
-        let defaults = NatsSettings::new(self.servers.clone(), host, role);
+        let defaults = NatsSettings::new(self.server_urls(), host, role);
         NatsSettings {
             inbox: match &self.inbox {
                 Some(prefix) => format!("{prefix}.{host}"),
@@ -79,6 +93,7 @@ impl LatticeSettings {
             },
             auth: self.auth.clone(),
             tls: self.tls.clone(),
+            current_servers: self.current_servers.clone(),
             ..defaults
         }
     }

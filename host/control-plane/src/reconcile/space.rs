@@ -8,7 +8,7 @@ use crate::condition::{Condition, ConditionKind};
 
 /// The remedy if the stores on the lattice's NATS servers need more room. They share that room.
 const MORE_CAPACITY: &str = "delete keys or objects, delete a store that `weft get stores` shows as unused, or give the servers \
-    larger disks and run `weft lattice jetstream DIR --capacity SIZE`";
+    larger disks; a folder of `weft lattice init` then needs `weft lattice jetstream DIR --capacity SIZE`";
 
 /// The conditions of the provider `record`.
 pub(super) fn conditions(record: &ProviderRecord, health: &Health) -> impl Iterator<Item = Condition> {

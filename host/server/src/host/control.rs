@@ -47,6 +47,9 @@ impl Records {
             }
             Some(mesh) => {
                 let store = stored_records::for_controller(data).await?;
+                if mesh.settings.is_joined() {
+                    store.limit_voters(weft_machine::roster::QUORUM_SIZE);
+                }
                 mesh.records().set(OwnRecords::Store(store.clone()));
                 store
             }

@@ -53,6 +53,9 @@ pub(super) fn observe(
         if let Some(commands) = &services.commands {
             commands.report(readings);
         }
+        if let Some(machine) = &services.machine {
+            machine.report(readings);
+        }
         if let Some(mesh) = &status.mesh {
             mesh.report(readings);
         }

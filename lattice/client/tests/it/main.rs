@@ -19,6 +19,7 @@ const LONG: Duration = Duration::from_secs(60);
 fn settings(url: &str) -> Settings {
     Settings {
         servers: vec![url.parse().unwrap()],
+        current: None,
         announced: Vec::new(),
         auth: Auth::None,
         tls: Tls::default(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::{ConnectErrorKind, ConnectOptions, ServerAddr};
-pub use weft_nats_client::{Auth, Probe, Tls, User};
+pub use weft_nats_client::{Auth, CurrentServers, Probe, Tls, User};
 use weft_nats_client::{ConnectError, Settings, split_url};
 
 use super::super::TransportError;
@@ -26,6 +26,8 @@ pub enum Role {
 pub struct NatsSettings {
     /// URLs of the servers of one cluster. One that can be reached is enough.
     pub servers: Vec<String>,
+    /// A changing list that replaces `servers`.
+    pub current_servers: Option<CurrentServers>,
     /// The name of this connection in the server's reports.
     pub name: String,
     /// The prefix of reply subjects: `_INBOX` and the host, so that permissions can be granted for it.
@@ -151,6 +153,7 @@ impl NatsSettings {
     pub fn new(servers: Vec<String>, host: &str, role: Role) -> Self {
         Self {
             servers,
+            current_servers: None,
             name: format!("weft {host} {}", role.as_str()),
             inbox: format!("_INBOX_{host}"),
             role,
@@ -180,6 +183,7 @@ impl NatsSettings {
             servers: servers
                 .ok_or_else(|| self.failure(ConnectError::Server(ConnectErrorKind::ServerParse.into())))?,
             announced: Vec::new(),
+            current: self.current_servers.clone(),
             auth: self.auth.clone(),
             tls: self.tls.clone(),
             inbox: self.inbox.clone(),

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 use weft_api::problems::{LatticeProblem, ProblemKind, Problems};
-use weft_api::{Diagnostics, ops};
+use weft_api::{Diagnostics, Members, ops};
 use weft_engine::engine::{Engine, PoolReport};
 use weft_engine::system::{SystemFacts, raise_open_files};
 
@@ -52,6 +52,12 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
         _ => Ok(()),
     };
 
+    let is_joined = lattice
+        .iter()
+        .flat_map(|(found, _)| &found.hosts)
+        .any(|host| host.nats.as_ref().is_some_and(|nats| nats.is_managed));
+    let members = is_joined.then(|| args.host.client()?.members());
+
     if output == Output::Json {
         let error = lattice.as_ref().err();
         let (lattice, found) = lattice
@@ -62,7 +68,7 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
         let (problems, unchecked) = (found.map(current), found.map(|found| &found.unchecked));
         print_json(&json!({
             "system": facts, "engine": report, "lattice": lattice, "problems": problems, "unchecked": unchecked,
-            "lattice_error": error,
+            "lattice_error": error, "failures": members.and_then(Result::ok).map(|members| members.failures),
         }))?;
         return verdict;
     }
@@ -92,7 +98,49 @@ pub(crate) fn run(args: &Doctor, output: Output) -> Result<(), Failure> {
             }
         }
     }
+    match members {
+        Some(Ok(members)) => lines.extend(survival_lines(&members)),
+        Some(Err(failure)) => lines.push(format!(
+            "\nit is unknown which losses the lattice survives: {}",
+            failure.message
+        )),
+        None => {}
+    }
     print(&lines.join("\n")).and(verdict)
+}
+
+/// Describes which losses a joined lattice survives, and what would improve that.
+fn survival_lines(members: &Members) -> Vec<String> {
+    let stores = match members.stores_region.as_ref().zip(members.stores_bytes_max) {
+        Some((region, bytes)) => format!("in the region {region}, up to {}", crate::args::show_bytes(bytes)),
+        None => "off until one region has three servers".to_owned(),
+    };
+    let (survived, harmful): (Vec<_>, Vec<_>) =
+        members.failures.iter().partition(|loss| loss.effects.is_empty());
+    let survived =
+        Vec::from_iter(survived.iter().map(|loss| format!("{} {}", loss.kind, loss.name))).join(" or ");
+
+    let mut lines = vec![
+        format!("\nreplicated stores    {stores}"),
+        format!(
+            "survives the loss of {}",
+            if survived.is_empty() {
+                "no server"
+            } else {
+                &survived
+            }
+        ),
+    ];
+    for loss in harmful {
+        lines.push(text(&format!(
+            "  - without the {} {}, {}",
+            loss.kind,
+            loss.name,
+            loss.effects.join(", and ")
+        )));
+        lines.extend(loss.remedies.iter().map(|remedy| text(&format!("    {remedy}"))));
+    }
+    lines
 }
 
 /// Describes the limits of this machine, and what to improve.

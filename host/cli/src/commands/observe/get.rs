@@ -1,6 +1,7 @@
 //! `weft get`: lists what is deployed, and its state.
 
 mod lifecycle;
+mod members;
 mod recordings;
 mod routes;
 
@@ -107,6 +108,9 @@ pub(crate) enum Kind {
     /// Hosts of the lattice.
     #[value(alias = "host")]
     Hosts,
+    /// The machines, people and invitations of a lattice of `weft lattice start`.
+    #[value(alias = "member")]
+    Members,
     /// Controllers (the hosts that replicate the record of what is deployed), and whether each is safe to stop.
     #[value(alias = "controller")]
     Controllers,
@@ -252,6 +256,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 .chain(list.gone.into_iter().map(lifecycle::gone_host))
                 .collect()
         }),
+        Kind::Members => lister.print(ops::LIST_MEMBERS.request(), members::COLUMNS, members::rows),
         Kind::Controllers => lister.print(ops::LIST_CONTROLLERS.request(), CONTROLLERS, |list| {
             print_tolerance(&list);
             list.controllers
@@ -425,6 +430,7 @@ impl Lister<'_> {
 fn keep_named(kind: Kind, name: &str, answer: &mut Value) -> Result<(), Failure> {
     let (noun, field, command) = match kind {
         Kind::Controllers => ("controller", "controllers", "controllers"),
+        Kind::Members => ("member", "members", "members"),
         Kind::Capacity => ("region", "regions", "capacity"),
         _ => return Ok(()),
     };

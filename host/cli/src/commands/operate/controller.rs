@@ -3,6 +3,7 @@
 
 mod archive;
 mod backup;
+mod pause;
 
 use std::path::{Path, PathBuf};
 
@@ -53,6 +54,10 @@ enum Command {
         /// control.redb.before.
         #[arg(long)]
         replace: bool,
+        /// For a recovery drill: start no app, and connect to no server except those with backups. An app starts when you deploy it
+        /// again, or roll it back to its archived revision.
+        #[arg(long)]
+        paused: bool,
         #[command(flatten)]
         host: HostArgs,
     },
@@ -195,7 +200,12 @@ fn change(host: &HostArgs, request: &ApiRequest<Controllers>, output: Output) ->
 pub(crate) fn run(controller: &Controller, output: Output) -> Result<(), Failure> {
     let taken: Answer<TakenOver> = match &controller.command {
         Command::Export { file, host } => return backup::export(file, host, output),
-        Command::Import { file, replace, host } => return backup::import(file, *replace, host, output),
+        Command::Import {
+            file,
+            replace,
+            paused,
+            host,
+        } => return backup::import(file, *replace, *paused, host, output),
         Command::Replace { name, by, host } => {
             let (name, by) = (name.clone(), by.clone());
             return change(

@@ -17,7 +17,7 @@ use weft_api::{
     ops,
 };
 use weft_compose::HostName;
-use weft_compose::placement::has_labels;
+use weft_compose::placement::{TEMPORARY_LABEL, has_labels};
 
 use self::patience::Patience;
 use super::provider;
@@ -99,6 +99,24 @@ impl Others {
         Ok(())
     }
 
+    /// Like [`Self::choose`], for data, which must not go to a host that an autoscaler may delete.
+    fn choose_home(&mut self, what: &str, required: &Labels, avoided: &[String]) -> Result<String, String> {
+        let temporary = Vec::from_iter(
+            self.hosts
+                .extract_if(.., |_, host| host.labels.contains_key(TEMPORARY_LABEL)),
+        );
+        let chosen = if self.hosts.is_empty() {
+            Err(format!(
+                "{what} cannot move to a temporary host: join or uncordon a permanent one"
+            ))
+        } else {
+            self.choose(what, required, avoided)
+        };
+
+        self.hosts.extend(temporary);
+        chosen
+    }
+
     /// Chooses a host that has the `required` labels. It prefers a host that is not among `avoided`, then the region of the
     /// drained host, and then the host with the fewest placed actors and stores.
     fn choose(&mut self, what: &str, required: &Labels, avoided: &[String]) -> Result<String, String> {
@@ -128,65 +146,25 @@ impl Others {
     }
 }
 
+/// What happens to a host after its drain, and to its data.
+struct Order<'a> {
+    name: &'a HostName,
+    move_data: bool,
+    keep_data: bool,
+    /// An eviction hands the host's vote and replicas over, so the lattice need not do without them.
+    is_evicted: bool,
+}
+
 pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
-    let client = drain.host.client()?;
-    let own = drain.name.as_str();
-    let mut others = others(&client, own)?;
-    let mut drained = Drained {
-        host: own.to_owned(),
-        ..Drained::default()
+    let own = &drain.name;
+    let order = Order {
+        name: own,
+        move_data: drain.move_data,
+        keep_data: drain.keep_data,
+        is_evicted: false,
     };
-    // Nothing is moved if the host can't be stopped anyway.
-    drained.reasons.extend(needed_by_controllers(&client, own)?);
-    let Providers { providers, .. } = client.send(&ops::LIST_PROVIDERS.query(&ProviderQuery {
-        hosts: true,
-        ..Default::default()
-    }))?;
-    let stores = stores(&providers, drain, &mut drained);
-    let mut moves = Vec::new();
-    for store in stores.into_iter().filter(|_| drain.move_data) {
-        let avoided = homes_of_backups(store, &providers, &moves);
-        match others.choose(
-            &format!("the data of {}", store.name),
-            &store.host_labels,
-            &avoided,
-        ) {
-            Ok(to) => moves.push((store.name.clone(), to)),
-            Err(reason) => drained.reasons.push(reason),
-        }
-    }
-    if drained.reasons.is_empty() {
-        move_planned_actors(&client, &drain.name, &mut drained)?;
-    }
-    if drained.reasons.is_empty() {
-        // Another host may be drained at the same time. Of two drains, the one that cordons last sees the other's cordon.
-        others.keep_available(&client)?;
-        move_actors(&client, own, &mut others, &mut drained)?;
-        for (name, to) in moves {
-            let wanted = MoveToHost {
-                provider: name.clone(),
-                to: to.clone(),
-                no_copy: false,
-                replace: false,
-                force: false,
-                by: Some("weft drain".to_owned()),
-            };
-            provider::move_data(&client, &wanted, output)?;
-            drained.providers.insert(name, to);
-        }
-        if hand_over_lead(&client, own, &others)? {
-            drained.reasons.extend(needed_by_controllers(&client, own)?);
-        }
-        drained.reasons.extend(work::wait_for_running_work(&client, own)?);
-        let other_names = Vec::from_iter(others.hosts.keys());
-        drained
-            .reasons
-            .extend(work::stranded_queues(&client, own, &other_names)?);
-        if !drain.keep_data {
-            drained.reasons.extend(abandoned_files(&client, own)?);
-        }
-    }
-    drained.may_stop = drained.reasons.is_empty();
+    let drained = move_work(&drain.host.client()?, &order, output)?;
+
     if output == Output::Json {
         print_json(&drained)?;
     }
@@ -201,6 +179,98 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
         Output::Json => Ok(()),
         Output::Text => print(&format!("{own} can be stopped")),
     }
+}
+
+/// Moves the actors and the data off the host of a machine that is about to be evicted.
+pub(super) fn before_eviction(client: &AdminClient, name: &str, output: Output) -> Result<(), Failure> {
+    let name = &name
+        .parse::<HostName>()
+        .map_err(|error| Failure::new(Exit::Usage, &error))?;
+    let drained = move_work(
+        client,
+        &Order {
+            name,
+            move_data: true,
+            keep_data: false,
+            is_evicted: true,
+        },
+        output,
+    )?;
+
+    if drained.may_stop {
+        return Ok(());
+    }
+    Err(Failure::text(
+        Exit::Failed,
+        format!(
+            "{name} was not evicted, because its drain is incomplete:\n- {}",
+            drained.reasons.join("\n- ")
+        ),
+    ))
+}
+
+fn move_work(client: &AdminClient, drain: &Order<'_>, output: Output) -> Result<Drained, Failure> {
+    let own = drain.name.as_str();
+    let mut others = others(client, own)?;
+    let mut drained = Drained {
+        host: own.to_owned(),
+        ..Drained::default()
+    };
+    // Nothing is moved if the host can't be stopped anyway.
+    if !drain.is_evicted {
+        drained.reasons.extend(needed_by_controllers(client, own)?);
+        drained.reasons.extend(needed_by_nats(client, own)?);
+    }
+    let Providers { providers, .. } = client.send(&ops::LIST_PROVIDERS.query(&ProviderQuery {
+        hosts: true,
+        ..Default::default()
+    }))?;
+    let stores = stores(&providers, drain, &mut drained);
+    let mut moves = Vec::new();
+    for store in stores.into_iter().filter(|_| drain.move_data) {
+        let avoided = homes_of_backups(store, &providers, &moves);
+        match others.choose_home(
+            &format!("the data of {}", store.name),
+            &store.host_labels,
+            &avoided,
+        ) {
+            Ok(to) => moves.push((store.name.clone(), to)),
+            Err(reason) => drained.reasons.push(reason),
+        }
+    }
+    if drained.reasons.is_empty() {
+        move_planned_actors(client, drain.name, &mut drained)?;
+    }
+    if drained.reasons.is_empty() {
+        // Another host may be drained at the same time. Of two drains, the one that cordons last sees the other's cordon.
+        others.keep_available(client)?;
+        move_actors(client, own, &mut others, &mut drained)?;
+        for (name, to) in moves {
+            let wanted = MoveToHost {
+                provider: name.clone(),
+                to: to.clone(),
+                no_copy: false,
+                replace: false,
+                force: false,
+                by: Some("weft drain".to_owned()),
+            };
+            provider::move_data(client, &wanted, output)?;
+            drained.providers.insert(name, to);
+        }
+        if hand_over_lead(client, own, &others)? && !drain.is_evicted {
+            drained.reasons.extend(needed_by_controllers(client, own)?);
+        }
+        drained.reasons.extend(work::wait_for_running_work(client, own)?);
+        let other_names = Vec::from_iter(others.hosts.keys());
+        drained
+            .reasons
+            .extend(work::stranded_queues(client, own, &other_names)?);
+        if !drain.keep_data {
+            drained.reasons.extend(abandoned_files(client, own)?);
+        }
+    }
+    drained.may_stop = drained.reasons.is_empty();
+    Ok(drained)
 }
 
 fn others(client: &AdminClient, own: &str) -> Result<Others, Failure> {
@@ -424,14 +494,14 @@ fn wait_until_it_runs(client: &AdminClient, own: &str, actor: &str) -> Result<()
 
 /// Returns the providers whose data has to move. Adds a reason why the host can't be stopped if there is such data but
 /// no `--move-data`, or if only this host runs an external provider.
-fn stores<'p>(providers: &'p [Provider], drain: &Drain, drained: &mut Drained) -> Vec<&'p Provider> {
+fn stores<'p>(providers: &'p [Provider], drain: &Order<'_>, drained: &mut Drained) -> Vec<&'p Provider> {
     let own = drain.name.as_str();
     for provider in providers {
         let started_by = provider
             .command
             .as_ref()
             .and_then(|command| command.host.as_ref());
-        if started_by == Some(&drain.name) {
+        if started_by == Some(drain.name) {
             drained.reasons.push(format!(
                 "only this host runs the external provider {}: set another `host` in the manifest",
                 provider.name
@@ -517,6 +587,16 @@ fn needed_by_controllers(client: &AdminClient, own: &str) -> Result<Option<Strin
     Ok(Some(format!(
         "without this host the controllers have no majority, which would block all changes: {remedy}"
     )))
+}
+
+/// Returns the reason why the lattice needs the NATS server that stops with this host, if it does.
+fn needed_by_nats(client: &AdminClient, own: &str) -> Result<Option<String>, Failure> {
+    let member = client
+        .members()?
+        .members
+        .into_iter()
+        .find(|member| member.name == own);
+    Ok(member.and_then(|member| member.needed))
 }
 
 /// Transfers leadership to another controller if this host is the leader. Returns whether leadership was transferred.

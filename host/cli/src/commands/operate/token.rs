@@ -120,7 +120,7 @@ fn warn_if_without_member(client: &AdminClient, name: &str) {
 }
 
 /// Parses a duration, which may be a number of days, and returns it in seconds.
-fn lifetime(text: &str) -> Result<u64, String> {
+pub(super) fn lifetime(text: &str) -> Result<u64, String> {
     match text
         .trim()
         .to_ascii_lowercase()

@@ -1,17 +1,21 @@
 //! `weft host`: runs a host that joins a lattice.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
+use clap::{Args as _, FromArgMatches as _};
 use weft_compose::{HOST_LABEL_LEN_MAX, HOST_LABELS_MAX};
 use weft_compose::{HostName, Limits};
 use weft_control_plane::config::Config;
 use weft_control_plane::mesh::LatticeSettings;
+use weft_machine::Machine;
 
 use super::serving::Serving;
+use super::settings_file;
 use super::up::{run_host, set_purpose};
 use crate::client::lattice_args::LatticeArgs;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, member_failure};
 use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
@@ -68,31 +72,86 @@ pub(crate) struct HostCommand {
     serving: Serving,
 }
 
+/// Runs the host of the data folder `data` with the settings in `file`.
+pub(crate) fn run_from_file(file: &Path, data: &Path, output: Output) -> Result<(), Failure> {
+    let usage = |error: clap::Error| Failure::new(Exit::Usage, &error);
+    let parse = |flags: &[OsString]| {
+        HostCommand::augment_args(clap::Command::new("host")).try_get_matches_from(flags)
+    };
+
+    let mut flags = vec!["host".into(), "--data".into(), data.into()];
+    flags.extend(settings_file::flags::<HostCommand>(
+        file,
+        &parse(&flags).map_err(usage)?,
+    )?);
+    run(
+        parse(&flags)
+            .and_then(|matches| HostCommand::from_arg_matches(&matches))
+            .map_err(usage)?,
+        output,
+    )
+}
+
+impl HostCommand {
+    fn lattice_settings(&self, machine: Option<&Machine>) -> Result<LatticeSettings, Failure> {
+        let mut faults = Vec::new();
+        let labels = labels(&self.labels, &mut faults);
+
+        let settings = if let Some(machine) = machine {
+            if self.lattice.is_named()
+                || self
+                    .name
+                    .as_ref()
+                    .is_some_and(|name| name.as_str() != machine.name())
+            {
+                faults.push("this data folder has joined a lattice: remove `nats` and `name` from the flags, variables and settings".to_owned());
+            }
+            let settings = machine
+                .settings(labels)
+                .map_err(|error| faults.push(error.to_string()))
+                .ok();
+            if self.controller && settings.as_ref().is_some_and(|settings| !settings.controller) {
+                faults.push(
+                    "only the servers of a joined lattice are controllers: remove `controller`".to_owned(),
+                );
+            }
+            settings
+        } else {
+            self.lattice
+                .settings(labels, self.controller, &mut faults)
+                .map(|settings| LatticeSettings {
+                    bootstrap_expect: self.bootstrap_expect,
+                    inbox: self.nats_inbox.clone(),
+                    ..settings
+                })
+        };
+
+        settings
+            .filter(|_| faults.is_empty())
+            .ok_or_else(|| Failure::text(Exit::Usage, faults.join("\n")))
+    }
+}
+
 pub(crate) fn run(host: HostCommand, output: Output) -> Result<(), Failure> {
-    let mut faults = Vec::new();
-    let labels = labels(&host.labels, &mut faults);
-    let settings = host.lattice.settings(labels, host.controller, &mut faults);
-    let Some(settings) = settings.filter(|_| faults.is_empty()) else {
-        return Err(Failure::text(Exit::Usage, faults.join("\n")));
-    };
-    let settings = LatticeSettings {
-        bootstrap_expect: host.bootstrap_expect,
-        inbox: host.nats_inbox,
-        ..settings
-    };
+    let machine = host.serving.machine().map_err(member_failure)?;
+    let settings = host.lattice_settings(machine.as_deref())?;
+    let name = machine
+        .as_ref()
+        .map_or(host.name, |machine| machine.name().parse().ok());
+
     let log_format = host.serving.log_format(output);
     let config = host
         .serving
-        .into_config(Vec::new(), Limits::default(), Some(settings), host.name);
+        .into_config(Vec::new(), Limits::default(), Some(settings), name);
     let mut config = Config {
         commands: host.allow_commands,
         ..config
     };
     set_purpose(&mut config, host.purpose.as_deref())?;
-    run_host(config, output, log_format)
+    run_host(config, machine, output, log_format)
 }
 
-fn labels(texts: &[String], faults: &mut Vec<String>) -> BTreeMap<String, String> {
+pub(crate) fn labels(texts: &[String], faults: &mut Vec<String>) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     for text in texts {
         let fits =

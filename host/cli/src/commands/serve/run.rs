@@ -139,7 +139,7 @@ async fn on_host(config: Config, actor: &ActorName) -> Result<ExitCode, Failure>
     })
     .map_err(|error| Failure::new(Exit::Usage, &error))?;
     let ran = async {
-        let host = Host::start(config, data, &telemetry, LogBuffer::default())
+        let host = Host::start(config, data, &telemetry, LogBuffer::default(), None)
             .await
             .map_err(host_failure)?;
         let code = host.run_command(actor).await;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -12,6 +13,7 @@ use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::settings::Thresholds;
 use weft_ingress::IngressLimits;
 use weft_ingress::tls::CertificateFiles;
+use weft_machine::Machine;
 use weft_observability::LogFormat;
 use weft_runtime::artifact::{BYTES_MAX, Residency};
 
@@ -222,6 +224,15 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
+    /// The machine that has joined a lattice in the data folder, if there is one.
+    pub(crate) fn machine(&self) -> Result<Option<Arc<Machine>>, weft_machine::Error> {
+        let root_key = self
+            .root_key
+            .clone()
+            .unwrap_or_else(|| weft_control_plane::data::root_key(&self.data));
+        Machine::open(&self.data, root_key)
+    }
+
     /// Returns the format of log lines: `--log-format` if it is set, and otherwise `output`.
     pub(crate) fn log_format(&self, output: Output) -> LogFormat {
         match self.log_format.unwrap_or(output) {

@@ -1,9 +1,11 @@
 //! `weft up`: runs a host in this process.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
+use futures::future::OptionFuture;
 use serde_json::json;
 use weft_compose::limits::REUSE;
 use weft_compose::units::{duration_text, size_text};
@@ -19,6 +21,7 @@ use weft_host::host::Host;
 use weft_host::logs::LogBuffer;
 use weft_host::status::HostStatus;
 use weft_ingress::panics;
+use weft_machine::Machine;
 use weft_observability::{LogFormat, Telemetry, TelemetryConfig};
 use weft_project::app::files;
 use weft_project::app::manifest_text::ManifestText;
@@ -26,11 +29,13 @@ use weft_runtime::reclaim;
 
 use super::serving::Serving;
 use crate::args::{allow, bytes, duration};
-use crate::failure::{Exit, Failure, host_failure};
+use crate::failure::{Exit, Failure, host_failure, member_failure};
 use crate::output::{Output, print, print_verbatim};
 
 /// The maximum number of threads for blocking work, such as reading files and flushing telemetry.
 const BLOCKING_THREADS_MAX: usize = 32;
+/// Stands for the signal of a host that stops because its machine is evicted.
+const EVICTION: &str = "eviction";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -115,6 +120,11 @@ impl Up {
 }
 
 pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
+    if !matches!(up.serving.machine(), Ok(None)) {
+        let text = "this data folder belongs to a member of a lattice: choose another folder with --data";
+        return Err(Failure::text(Exit::Usage, text));
+    }
+
     let limits = up.component_limits();
     let deployments = files::read(&up.files, &limits, &up.allow_http)?;
     if up.print_manifest {
@@ -145,7 +155,7 @@ pub(crate) fn run(up: Up, output: Output) -> Result<(), Failure> {
     let log_format = up.serving.log_format(output);
     let mut config = up.serving.into_config(deployments, limits, None, None);
     set_purpose(&mut config, up.purpose.as_deref())?;
-    run_host(config, output, log_format)
+    run_host(config, None, output, log_format)
 }
 
 /// Applies the flag `--purpose`, by which `weft dev` and `weft test` run a host as their child.
@@ -160,11 +170,16 @@ pub(super) fn set_purpose(config: &mut Config, purpose: Option<&str>) -> Result<
 }
 
 /// Runs a host until it gets a stop signal.
-pub(crate) fn run_host(config: Config, output: Output, log_format: LogFormat) -> Result<(), Failure> {
+pub(crate) fn run_host(
+    config: Config,
+    machine: Option<Arc<Machine>>,
+    output: Output,
+    log_format: LogFormat,
+) -> Result<(), Failure> {
     config
         .check()
         .map_err(|error| Failure::new(Exit::Usage, &error))?;
-    runtime()?.block_on(serve(config, output, log_format))
+    runtime()?.block_on(serve(config, machine, output, log_format))
 }
 
 /// The runtime of a host.
@@ -180,7 +195,12 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
         .map_err(|error| Failure::new(Exit::Environment, &error))
 }
 
-async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<(), Failure> {
+async fn serve(
+    config: Config,
+    machine: Option<Arc<Machine>>,
+    output: Output,
+    log_format: LogFormat,
+) -> Result<(), Failure> {
     let mut signals = Signals::new().map_err(|error| Failure::new(Exit::Failed, &error))?;
     let data = DataDir::open_as(&config.data, config.name.as_ref())?;
     let lattice = config.lattice.as_ref();
@@ -204,8 +224,16 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     }
     panics::watch(telemetry.metrics().clone());
 
+    let started = async {
+        if let Some(machine) = &machine {
+            machine.start().await.map_err(member_failure)?;
+        }
+        Host::start(config, data, &telemetry, logs, machine.clone())
+            .await
+            .map_err(host_failure)
+    };
     let host = tokio::select! {
-        host = Host::start(config, data, &telemetry, logs) => host.map_err(host_failure)?,
+        host = started => host?,
         signal = signals.next() => {
             telemetry.shutdown().await;
             return Err(Failure::text(Exit::Failed, format!("stopped by {signal} before the host was ready")));
@@ -215,6 +243,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
 
     let signal = tokio::select! {
         signal = signals.next() => Some(signal),
+        Some(()) = OptionFuture::from(machine.as_deref().map(Machine::evicted)) => Some(EVICTION),
         () = panics::fatal() => None,
         // Exit without draining, because a drain would keep accepting writes to stores that the duplicate process also
         // serves.
@@ -222,8 +251,15 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     };
     tracing::info!(target: "weft_host", signal, "draining");
     telemetry.metrics().keep_actors();
+    let stopped = async {
+        let finished = host.drain().await;
+        if let Some(machine) = &machine {
+            machine.stop().await;
+        }
+        finished
+    };
     let finished = tokio::select! {
-        finished = host.drain() => finished,
+        finished = stopped => finished,
         signal = signals.next() => {
             return Err(Failure::text(Exit::Failed, format!("quit by a second signal ({signal}) while draining")));
         }
@@ -231,6 +267,7 @@ async fn serve(config: Config, output: Output, log_format: LogFormat) -> Result<
     tracing::info!(target: "weft_host", finished, "stopped");
     telemetry.shutdown().await;
     match signal {
+        Some(EVICTION) => Err(member_failure(weft_machine::Error::Evicted)),
         Some(_) => Ok(()),
         None => Err(Failure::text(
             Exit::Failed,

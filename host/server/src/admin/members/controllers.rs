@@ -306,7 +306,7 @@ fn describe(admin: &Admin, mesh: &Mesh, status: &Status) -> Controllers {
             active: member.is_active,
             behind: member.behind,
             needed: needed.filter(|_| member.is_active != Some(false)),
-            fault: silence(status, member),
+            fault: silence(status, member, &mesh.settings),
         }
     });
     let mut controllers: Vec<_> = controllers.collect();

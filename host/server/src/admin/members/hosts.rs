@@ -1,9 +1,9 @@
-//! Cordons and forgets hosts, and says how many are needed.
+//! Lists members, cordons and forgets hosts, and says how many are needed.
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use weft_api::{Capacity, CapacityQuery, Changed, Cordon, NamedHost};
+use weft_api::{Capacity, CapacityQuery, Changed, Cordon, Members, NamedHost};
 
 use crate::admin::Admin;
 use crate::admin::apps::changes::finish;
@@ -12,6 +12,17 @@ use crate::admin::security::scope::Scope;
 use crate::admin::transport::problem::{Checked, JsonBody, Problem};
 
 type Answer<T> = Result<Json<T>, Problem>;
+
+pub(crate) async fn members(State(admin): State<Admin>) -> Answer<Members> {
+    let Some(machine) = &admin.services.machine else {
+        return Ok(Json(Members::default()));
+    };
+
+    let members = machine.overview().await;
+    members
+        .map(Json)
+        .map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string()))
+}
 
 pub(crate) async fn cordon(
     State(admin): State<Admin>,

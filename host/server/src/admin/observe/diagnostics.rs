@@ -174,7 +174,11 @@ fn check_nats(nats: &NatsFacts) -> Vec<Found> {
         (
             heard < *servers,
             format!("{heard} of {servers} servers accept connections"),
-            "start the other NATS servers, or correct --nats",
+            if nats.is_managed {
+                "start the servers that `weft get members` does not show as active"
+            } else {
+                "start the other NATS servers, or correct --nats"
+            },
         ),
         (
             *slow_consumers > 0,

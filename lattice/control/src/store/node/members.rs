@@ -108,7 +108,9 @@ impl Node {
         let ready: Vec<u64> = ready.copied().collect();
         let voters = conf.voters.len();
         let wanted = if voters.is_multiple_of(2) { 1 } else { 2 };
-        if ready.len() < wanted || voters + wanted > VOTERS_MAX {
+        if ready.len() < wanted
+            || voters + wanted > self.shared.voters_max.get().copied().unwrap_or(VOTERS_MAX)
+        {
             return Ok(());
         }
         let vote = |node: &u64| {

@@ -69,7 +69,7 @@ pub(super) fn ensure_root_key(data: &std::path::Path) -> Result<(), Failure> {
 
 impl LocalLattice {
     pub(super) fn start() -> Result<Self, Failure> {
-        let program = std::env::var_os("WEFT_NATS_SERVER").unwrap_or_else(|| "nats-server".into());
+        let program = weft_machine::nats::program();
         if let Err(error) = Command::new(&program).arg("--version").output() {
             let text = format!(
                 "external providers need nats-server, but `{}` cannot be run ({error}): install it, for example with `pipx install \

@@ -199,13 +199,26 @@ pub(super) fn export(file: &Path, host: &HostArgs, output: Output) -> Result<(),
 }
 
 /// Replaces what is deployed with the content of `file`.
-pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output) -> Result<(), Failure> {
+pub(super) fn import(
+    file: &Path,
+    replace: bool,
+    is_paused: bool,
+    host: &HostArgs,
+    output: Output,
+) -> Result<(), Failure> {
     check_name(file)?;
     let archive = with_progress("checking the archive", output, || Archive::open(file));
     let archive = archive.map_err(|error| {
         let text = format!("failed to import {}: {}", file.display(), error_chain(&error));
         Failure::text(Exit::Input, text)
     })?;
+    let mut records = archive.records.clone();
+    let paused = if is_paused {
+        super::pause::pause(&mut records, archive.about.index)?
+    } else {
+        Default::default()
+    };
+
     let client = host.client()?;
     let mut request = Import {
         store: archive.about.store.clone(),
@@ -218,7 +231,7 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
     let _: Imported = client.send(&ops::IMPORT_RECORDS.body(&request))?;
     let refused = push_all(&client, &archive, archive.components(), output)?;
     request.dry_run = false;
-    request.records.clone_from(&archive.records);
+    request.records = records;
     let imported: Imported = with_progress("importing the records", output, || {
         client.send(&ops::IMPORT_RECORDS.body(&request))
     })?;
@@ -236,8 +249,14 @@ pub(super) fn import(file: &Path, replace: bool, host: &HostArgs, output: Output
         replaced,
         index,
         missing_keys: root_keys,
-        notes,
+        mut notes,
     } = imported;
+    notes.extend(paused.iter().map(|(app, revision)| {
+        format!(
+            "{app} is paused: deploy it with the drill's own servers; `weft get app {app} --manifest --revision {revision}` prints the \
+             archived manifest"
+        )
+    }));
     wait_until_applied(&client, index, output)?;
     let missing = Missing {
         components,

@@ -9,20 +9,19 @@ use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use jiff::Timestamp;
 use nkeys::{KeyPair, KeyPairType};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use weft_authority::capacity::Capacity;
+use weft_authority::certificates::{self, MANUAL_LIFETIME, Purpose};
+use weft_authority::jwt::{self, Validity, far_future};
+use weft_authority::nats_conf::{DEFAULT_LOGIN_LEN_MAX, LOGIN_LEN_MAX, Peers, Server, accounts_section};
 use weft_secrets::Keyring;
 
 use self::stores::RunningStores;
-use super::capacity::Capacity;
-use super::certificates::{self, Purpose};
 use super::jetstream::JetStream;
-use super::jwt::Validity;
-use super::nats_conf::{DEFAULT_LOGIN_LEN_MAX, LOGIN_LEN_MAX, Server};
 use super::users::{HostOptions, User};
-use super::{Kind, Written, jwt};
+use super::{Kind, Written};
 use crate::failure::{Exit, Failure};
 use crate::output::print_stderr;
 
@@ -88,11 +87,6 @@ pub(super) struct LatticeFolder {
 
 pub(super) fn failed(error: impl Error) -> Failure {
     Failure::new(Exit::Failed, &error)
-}
-
-/// NATS rejects credentials that were issued before the time of their revocation. A revoked key is never used again.
-fn far_future() -> i64 {
-    Timestamp::now().as_second() + (1 << 30)
 }
 
 fn refused(text: String) -> Failure {
@@ -414,15 +408,14 @@ impl LatticeFolder {
             let generation = jwt::new_key(KeyPairType::User)?.public_key();
             let mut revoked = self.state.revoked.clone();
             revoked.insert(generation.clone(), far_future());
-            Ok::<_, nkeys::error::Error>(format!(
-                "{GENERATION}{generation}\n# The server accepts every user whom the lattice's account has signed and not revoked.\n\
-                 operator: {:?}\nsystem_account: {system_account:?}\nresolver: MEMORY\n\
-                 resolver_preload {{\n  {system_account}: {:?}\n  {account}: {:?}\n{}}}\n",
-                self.state.operator_jwt,
-                jwt::account(&operator, system_account, "system", &BTreeMap::new(), None)?,
-                jwt::account(&operator, &account, lattice, &revoked, None)?,
-                self.account_of_stores(&operator)?,
-            ))
+
+            let of_system = jwt::account(&operator, system_account, "system", &BTreeMap::new(), None)?;
+            let of_lattice = jwt::account(&operator, &account, lattice, &revoked, None)?;
+            let mut accounts = vec![(system_account.clone(), of_system), (account, of_lattice)];
+            accounts.extend(self.account_of_stores(&operator)?);
+
+            let section = accounts_section(&self.state.operator_jwt, system_account, &accounts);
+            Ok::<_, nkeys::error::Error>(format!("{GENERATION}{generation}\n{section}"))
         };
         let accounts = accounts().map_err(failed)?;
         // A server keeps its key, because the other servers may have pinned it.
@@ -440,16 +433,21 @@ impl LatticeFolder {
                 .filter(|_| self.retired.pins_servers)
                 .map(certificates::pin),
         );
+        let peers = Peers {
+            servers,
+            gateways: servers,
+            pins: &pins,
+            may_grow: false,
+        };
         let write = |(server, key): (&Server, _)| {
             let path = format!("nats/{}", server.name());
-            // The local names are for clients that reach the server through a forwarded port.
-            let names = [&server.host, "localhost", "127.0.0.1"].map(str::to_owned);
             let pem = certificates::issue(
                 lattice,
                 &self.state.ca_key,
-                names.into(),
+                server.certificate_names(),
                 Purpose::NatsServer,
                 Some(key),
+                MANUAL_LIFETIME,
             )
             .map_err(failed)?;
             self.write(&format!("{path}/cert.pem"), &pem.certificate)?;
@@ -457,7 +455,7 @@ impl LatticeFolder {
             self.copy(CA, &format!("{path}/ca.pem"))?;
             self.write(
                 &format!("{path}/nats.conf"),
-                &server.configuration(servers, &self.jetstream.role_of(server), &accounts, &pins),
+                &server.configuration(&peers, &self.jetstream.role_of(server), &accounts),
             )?;
             Ok(Written {
                 path: self.root.join(path),
@@ -542,8 +540,15 @@ impl LatticeFolder {
 
     fn write_admin_certificate(&self, path: &str, host: &User) -> Result<(), Failure> {
         let State { lattice, ca_key, .. } = &self.state;
-        let pem = certificates::issue(lattice, ca_key, host.certificate_names(), Purpose::AdminApi, None)
-            .map_err(failed)?;
+        let pem = certificates::issue(
+            lattice,
+            ca_key,
+            host.certificate_names(),
+            Purpose::AdminApi,
+            None,
+            MANUAL_LIFETIME,
+        )
+        .map_err(failed)?;
         self.write(&format!("{path}/admin.pem"), &pem.certificate)?;
         self.write(&format!("{path}/admin.key"), &pem.key)
     }

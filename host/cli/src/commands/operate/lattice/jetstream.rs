@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use weft_authority::capacity::Capacity;
+use weft_authority::nats_conf::{Role, Server};
 use weft_providers::lattice_store::REPLICAS;
-
-use super::capacity::Capacity;
-use super::nats_conf::Server;
 
 /// The state of JetStream. It has its own file, because Weft 0.3 drops unknown fields.
 #[derive(Default, Serialize, Deserialize)]
@@ -42,15 +41,6 @@ struct Peer {
     name: String,
     /// `None` from the removal of its server until another one replaces it.
     server: Option<Server>,
-}
-
-/// The part of a server's configuration that depends on JetStream.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Role<'a> {
-    pub(super) name: String,
-    /// The folder for the data, if the server runs JetStream.
-    pub(super) folder: Option<&'a str>,
-    pub(super) capacity: Option<Capacity>,
 }
 
 fn count(region: &str, servers: &[Server]) -> usize {

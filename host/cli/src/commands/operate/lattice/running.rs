@@ -14,6 +14,8 @@ use weft_api::{
     ByName, Changed, DeleteToken, Diagnostics, HostFacts, Hosts, Providers, ReplicatedStore,
     ReplicatedStores, Token, Tokens, ops,
 };
+use weft_authority::jwt::{self, Validity};
+use weft_authority::nats_conf::Server;
 use weft_compose::capability::uses_lattice_servers;
 use weft_control_plane::mesh::LatticeSettings;
 use weft_engine::digest::Digest;
@@ -23,8 +25,6 @@ use weft_tls::Trust;
 
 use super::Kind;
 use super::folder::{CA, GENERATION, LatticeFolder, failed};
-use super::jwt::{self, Validity};
-use super::nats_conf::Server;
 use super::users::{HostOptions, User};
 use crate::client::admin::{AdminClient, Endpoint};
 use crate::client::applied::wait_until_applied;
@@ -81,6 +81,7 @@ impl<'a> RunningLattice<'a> {
         credentials.write_all(text.as_bytes()).map_err(failed)?;
         let settings = LatticeSettings {
             servers: state.servers.iter().map(Server::url).collect(),
+            current_servers: None,
             lattice: state.lattice.clone(),
             subjects: Subjects::new(&state.lattice).map_err(failed)?,
             auth: Auth::Credentials(credentials.path().to_owned()),

@@ -2,18 +2,14 @@
 
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use weft_compose::name::is_label;
-use weft_compose::{HostName, ProviderName};
+use serde_json::Value;
+use weft_authority::label;
+use weft_authority::nats_conf::Server;
+use weft_authority::permissions::{Grantee, HOST_INBOX, provider_login};
+use weft_compose::HostName;
 
 use super::Kind;
-use super::nats_conf::Server;
 use crate::failure::{Exit, Failure};
-
-/// The prefix of the inboxes of all hosts.
-const HOST_INBOX: &str = "_INBOX_weft";
-/// How long a reply stays permitted, in nanoseconds. An actor's timeout can be 24 hours, and NATS's default is 2 minutes.
-const REPLY_TTL_NS: u64 = 25 * 3_600 * 1_000_000_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 pub(crate) struct HostOptions {
@@ -57,16 +53,6 @@ pub(super) struct User {
     pub(super) host: HostOptions,
 }
 
-pub(super) fn label(text: &str) -> Result<String, String> {
-    let lower = text.trim().to_ascii_lowercase();
-    if is_label(&lower) {
-        return Ok(lower);
-    }
-    Err(format!(
-        "`{text}` is not a valid name: expected 1 to 63 letters, digits or inner hyphens"
-    ))
-}
-
 fn address(text: &str) -> Result<String, String> {
     let valid = ServerName::try_from(text.trim().trim_start_matches("*."));
     valid
@@ -88,14 +74,7 @@ impl User {
             _ if host.region.is_some() || host.controller || !host.addresses.is_empty() => {
                 Err("--region, --controller and --address apply only to a host or a pool".to_owned())
             }
-            // The inbox of a provider is named after it, and must not be the inbox of the commands or of the hosts.
-            Kind::Provider if ["cli", "weft"].contains(&name.rsplit('/').next().unwrap_or(name)) => Err(
-                format!("a provider with credentials cannot be called {name}: rename it in its manifest"),
-            ),
-            Kind::Provider => name
-                .parse::<ProviderName>()
-                .map(|name| name.as_str().replace('/', "."))
-                .map_err(|error| error.to_string()),
+            Kind::Provider => provider_login(name),
             Kind::Server => {
                 Err("a server has no credentials: retire it with `weft lattice remove`".to_owned())
             }
@@ -124,69 +103,18 @@ impl User {
 
     /// The permissions of docs/reference/wire.md, as claims of a JWT.
     pub(super) fn permissions(&self, lattice: &str) -> Value {
-        let (name, namespace) = (&self.name, self.namespace());
-        let of_lattice = |subjects: &[&str]| {
-            subjects
-                .iter()
-                .map(|subject| format!("weft.{lattice}.{subject}"))
-                .collect()
+        let grantee = match self.kind {
+            Kind::Host => Grantee::Host(&self.name),
+            Kind::Pool | Kind::Server => Grantee::Pool,
+            Kind::Operator => Grantee::Operator,
+            Kind::Team => Grantee::Team(self.namespace()),
+            Kind::Reader => Grantee::Reader(self.namespace()),
+            Kind::Provider => Grantee::Provider {
+                name: &self.name,
+                calls: &self.host.calls,
+            },
         };
-        let (inbox, mut publish, mut subscribe): (_, Vec<_>, Vec<_>) = match self.kind {
-            Kind::Host => (
-                format!("{HOST_INBOX}.{name}"),
-                of_lattice(&[">"]),
-                of_lattice(&[">"]),
-            ),
-            Kind::Pool | Kind::Server => (HOST_INBOX.to_owned(), of_lattice(&[">"]), of_lattice(&[">"])),
-            Kind::Operator => (
-                "_INBOX_cli".to_owned(),
-                of_lattice(&["api.>", "h.*.call._host", "h.*.stream", "h.*.ctl"]),
-                of_lattice(&["h.*.stream"]),
-            ),
-            Kind::Team => {
-                let subjects = [
-                    &*format!("api.read.{namespace}"),
-                    &format!("api.write.{namespace}"),
-                ];
-                (
-                    format!("_INBOX_tool_{namespace}"),
-                    of_lattice(&subjects),
-                    Vec::new(),
-                )
-            }
-            Kind::Reader => (
-                format!("_INBOX_tool_{namespace}"),
-                of_lattice(&[&format!("api.read.{namespace}")]),
-                Vec::new(),
-            ),
-            Kind::Provider => {
-                let subjects = [&*format!("p.{name} weft"), &format!("p.{name}.* weft")];
-                (
-                    format!("_INBOX_{}", name.rsplit('.').next().unwrap_or(name)),
-                    Vec::new(),
-                    of_lattice(&subjects),
-                )
-            }
-        };
-        publish.push(format!("{}.>", if self.is_host() { HOST_INBOX } else { &inbox }));
-        subscribe.push(format!("{inbox}.>"));
-        if let (Kind::Provider, Some((app, _))) = (self.kind, name.rsplit_once('.')) {
-            // The answers of actors need an inbox that no provider of another app can read.
-            let inbox = format!("_INBOX_weft_provider.{name}.>");
-            subscribe.push(inbox.clone());
-            publish.push(inbox);
-            publish.extend(
-                self.host
-                    .calls
-                    .iter()
-                    .map(|actor| format!("weft.{lattice}.front.{app}.{actor}")),
-            );
-        }
-        let mut permissions = json!({ "pub": { "allow": publish }, "sub": { "allow": subscribe } });
-        if self.is_host() || self.kind == Kind::Provider {
-            permissions["resp"] = json!({ "max": 1, "ttl": REPLY_TTL_NS });
-        }
-        permissions
+        grantee.permissions(lattice)
     }
 
     /// The names in the certificate of a host's admin API.

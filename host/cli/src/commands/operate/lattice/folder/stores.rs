@@ -96,10 +96,13 @@ impl LatticeFolder {
         Ok(())
     }
 
-    /// The line of `resolver_preload` for the account of the stores, if it exists. It revokes the same hosts as the lattice's account.
-    pub(super) fn account_of_stores(&self, operator: &KeyPair) -> Result<String, nkeys::error::Error> {
+    /// The key and the JWT of the account of the stores, if it exists. It revokes the same hosts as the lattice's account.
+    pub(super) fn account_of_stores(
+        &self,
+        operator: &KeyPair,
+    ) -> Result<Option<(String, String)>, nkeys::error::Error> {
         let Some(seed) = &self.jetstream.account_seed else {
-            return Ok(String::new());
+            return Ok(None);
         };
         let account = KeyPair::from_seed(seed)?.public_key();
         let revoked = self
@@ -107,16 +110,9 @@ impl LatticeFolder {
             .revoked
             .iter()
             .filter_map(|(key, at)| Some((self.jetstream.users.get(key)?.clone(), *at)));
-        Ok(format!(
-            "  {account}: {:?}\n",
-            jwt::account(
-                operator,
-                &account,
-                "stores",
-                &revoked.collect(),
-                Some(self.jetstream.account_limit())
-            )?
-        ))
+        let limit = Some(self.jetstream.account_limit());
+        let jwt = jwt::account(operator, &account, "stores", &revoked.collect(), limit)?;
+        Ok(Some((account, jwt)))
     }
 
     /// Writes the credentials of the host in `path`, if the account exists. `lattice_key` is the host's key in the lattice's account.

@@ -16,7 +16,7 @@ const BYTES_MAX: u64 = 1 << 60;
 
 /// The bytes of each server's disk that JetStream may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Capacity(u64);
+pub struct Capacity(u64);
 
 impl FromStr for Capacity {
     type Err = String;
@@ -33,19 +33,24 @@ impl FromStr for Capacity {
 }
 
 impl Capacity {
+    /// The capacity that is nearest to `bytes`.
+    pub fn of_bytes(bytes: u64) -> Self {
+        Self(bytes.clamp(BYTES_MIN, BYTES_MAX))
+    }
+
     /// The limit of a server.
-    pub(super) fn of_server(self) -> u64 {
+    pub fn of_server(self) -> u64 {
         self.0 / 10 * 9
     }
 
     /// The limit of the stores on one server. NATS adds up the usage of the running servers, so while one of three servers is down,
     /// each of the others takes half as much again.
-    pub(super) fn of_stores(self) -> u64 {
+    pub fn of_stores(self) -> u64 {
         self.0 / 2
     }
 
     /// Checks that the existing `stores` fit into this capacity.
-    pub(super) fn check_holds(self, stores: &[ReplicatedStore]) -> Result<(), String> {
+    pub fn check_holds(self, stores: &[ReplicatedStore]) -> Result<(), String> {
         let used: u64 = stores.iter().map(|store| store.bytes).sum();
         let reserved: u64 = stores.iter().map(|store| store.reserved_bytes).sum();
         let needed = used.max(reserved);

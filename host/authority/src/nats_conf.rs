@@ -7,23 +7,59 @@ use std::str::FromStr;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
-use super::jetstream::Role;
-use super::users::label;
+use crate::capacity::Capacity;
+use crate::label;
 
+/// The usual port for the clients of NATS.
 const CLIENT_PORT: u16 = 4222;
 /// The distances of the ports for routes and for gateways from the port for clients, as between NATS's usual ports.
 const ROUTE_OFFSET: u16 = 2000;
 const GATEWAY_OFFSET: u16 = 3000;
-const DEFAULT_REGION: &str = "default";
+/// The distance of the port at which a server of `weft lattice start` admits members.
+const JOIN_OFFSET: u16 = 1000;
+/// How often a server tries to reach a region that it has only heard of. By default, it gives up at the first failure.
+const GATEWAY_RETRIES: u32 = 1 << 30;
+pub const DEFAULT_REGION: &str = "default";
 const TLS_FILES: &str = r#"cert_file: "cert.pem", key_file: "key.pem", ca_file: "ca.pem""#;
 /// The longest login that a generated server accepts, and the default of NATS. A login contains the user's JWT.
-pub(super) const LOGIN_LEN_MAX: usize = 1 << 20;
-pub(super) const DEFAULT_LOGIN_LEN_MAX: usize = 4_096;
+pub const LOGIN_LEN_MAX: usize = 1 << 20;
+pub const DEFAULT_LOGIN_LEN_MAX: usize = 4_096;
+
+/// The part of a server's configuration that depends on JetStream.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Role<'a> {
+    pub name: String,
+    /// The folder for the data, if the server runs JetStream.
+    pub folder: Option<&'a str>,
+    pub capacity: Option<Capacity>,
+}
+
+/// The other servers, as the configuration of one server names them.
+pub struct Peers<'a> {
+    /// The servers to which routes may lead, including the configured server.
+    pub servers: &'a [Server],
+    /// The servers to which gateways lead. NATS rejects a reload that changes this list.
+    pub gateways: &'a [Server],
+    /// If there are pins, only the servers with these keys may connect.
+    pub pins: &'a [String],
+    /// Whether servers and regions are added without a restart, so that even a lone server needs the blocks for them.
+    pub may_grow: bool,
+}
+
+/// The part of the configuration that is equal on all servers. `accounts` has the public key and the JWT of each account.
+pub fn accounts_section(operator_jwt: &str, system_account: &str, accounts: &[(String, String)]) -> String {
+    let lines = String::from_iter(accounts.iter().map(|(key, jwt)| format!("  {key}: {jwt:?}\n")));
+    format!(
+        "# The server accepts every user whom the lattice's account has signed and not revoked.\n\
+         operator: {operator_jwt:?}\nsystem_account: {system_account:?}\nresolver: MEMORY\n\
+         resolver_preload {{\n{lines}}}\n"
+    )
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Server {
-    pub(super) region: String,
-    pub(super) host: String,
+pub struct Server {
+    pub region: String,
+    pub host: String,
     port: u16,
 }
 
@@ -63,7 +99,7 @@ impl FromStr for Server {
 
 impl Server {
     /// The name of the server and of its folder.
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let host = self.host.replace(':', "-");
         if self.port == CLIENT_PORT {
             host
@@ -72,12 +108,41 @@ impl Server {
         }
     }
 
-    pub(super) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("tls://{}", self.address(0))
     }
 
+    /// The address as commands take it, without the usual port.
+    pub fn short_address(&self) -> String {
+        if self.port == CLIENT_PORT {
+            self.host.clone()
+        } else {
+            self.address(0)
+        }
+    }
+
+    /// The URL at which the server's own machine reaches it, even if its public address is translated.
+    pub fn local_url(&self) -> String {
+        format!("tls://{}", self.listen(0).replace("0.0.0.0", "127.0.0.1"))
+    }
+
+    /// The port at which the server's machine admits members.
+    pub fn join_port(&self) -> u16 {
+        self.port.saturating_add(JOIN_OFFSET)
+    }
+
+    /// The ports for clients, for joining, for routes and for gateways.
+    pub fn ports(&self) -> [u16; 4] {
+        [0, JOIN_OFFSET, ROUTE_OFFSET, GATEWAY_OFFSET].map(|offset| self.port.saturating_add(offset))
+    }
+
+    /// The names in the server's certificate. The local names are for clients that reach the server through a forwarded port.
+    pub fn certificate_names(&self) -> Vec<String> {
+        [&self.host, "localhost", "127.0.0.1"].map(str::to_owned).into()
+    }
+
     fn address(&self, offset: u16) -> String {
-        let (host, port) = (&self.host, self.port + offset);
+        let (host, port) = (&self.host, self.port.saturating_add(offset));
         if host.contains(':') {
             format!("[{host}]:{port}")
         } else {
@@ -86,13 +151,13 @@ impl Server {
     }
 
     /// Whether both servers would listen on one port.
-    pub(super) fn collides_with(&self, other: &Self) -> bool {
+    pub fn collides_with(&self, other: &Self) -> bool {
         let distances = [0, ROUTE_OFFSET, GATEWAY_OFFSET, GATEWAY_OFFSET - ROUTE_OFFSET];
         self.host == other.host && distances.contains(&self.port.abs_diff(other.port))
     }
 
     /// Whether only the processes of this machine can reach the server.
-    pub(super) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.host == "localhost"
             || self
                 .host
@@ -108,21 +173,14 @@ impl Server {
         }
     }
 
-    /// The configuration of this server, which is one of `all`. `accounts` is the part that is equal on all servers. If there
-    /// are `pins`, only the servers with these keys may join.
-    pub(super) fn configuration(
-        &self,
-        all: &[Self],
-        role: &Role<'_>,
-        accounts: &str,
-        pins: &[String],
-    ) -> String {
-        let pins = if pins.is_empty() {
+    /// The configuration of this server. `accounts` is the part that is equal on all servers.
+    pub fn configuration(&self, peers: &Peers<'_>, role: &Role<'_>, accounts: &str) -> String {
+        let pins = if peers.pins.is_empty() {
             String::new()
         } else {
-            format!(", pinned_certs: {pins:?}")
+            format!(", pinned_certs: {:?}", peers.pins)
         };
-        let urls = |region: &str, offset| {
+        let urls = |all: &[Self], region: &str, offset| {
             let servers = all.iter().filter(|server| server.region == region);
             format!(
                 "{:?}",
@@ -162,25 +220,35 @@ impl Server {
                 self.address(offset),
             )
         };
-        if all.iter().filter(|server| server.region == self.region).count() > 1 {
+        if peers.may_grow
+            || peers
+                .servers
+                .iter()
+                .filter(|server| server.region == self.region)
+                .count()
+                > 1
+        {
             let routes = format!(
                 "  ping_interval: \"2s\"\n  routes: {}\n",
-                urls(&self.region, ROUTE_OFFSET)
+                urls(peers.servers, &self.region, ROUTE_OFFSET)
             );
             text += &section("cluster", ROUTE_OFFSET, routes);
         }
-        let regions: BTreeSet<_> = all.iter().map(|server| &server.region).collect();
-        if regions.len() > 1 {
+        let regions: BTreeSet<_> = peers.gateways.iter().map(|server| &server.region).collect();
+        if peers.may_grow || regions.len() > 1 {
             let entry = |region: &&String| {
                 format!(
                     "    {{ name: {region:?}, urls: {} }}\n",
-                    urls(region, GATEWAY_OFFSET)
+                    urls(peers.gateways, region, GATEWAY_OFFSET)
                 )
             };
-            let gateways = format!(
+            let mut gateways = format!(
                 "  gateways: [\n{}  ]\n",
                 regions.iter().map(entry).collect::<String>()
             );
+            if peers.may_grow {
+                gateways += &format!("  connect_retries: {GATEWAY_RETRIES}\n");
+            }
             text += &section("gateway", GATEWAY_OFFSET, gateways);
         }
         text + "\n" + accounts

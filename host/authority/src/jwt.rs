@@ -1,6 +1,7 @@
 //! The JWTs by which NATS identifies an operator, an account and its users.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,7 +10,7 @@ use nkeys::error::Error;
 use nkeys::{KeyPair, KeyPairType};
 use serde_json::{Value, json};
 
-pub(super) fn new_key(kind: KeyPairType) -> Result<KeyPair, Error> {
+pub fn new_key(kind: KeyPairType) -> Result<KeyPair, Error> {
     KeyPair::new_from_raw(kind, rand::random())
 }
 
@@ -18,9 +19,11 @@ const BRIEF_S: i64 = 15 * 60;
 
 /// Whether a user's JWT expires.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Validity {
+pub enum Validity {
     Unlimited,
     Brief,
+    /// The JWT expires after this time.
+    For(Duration),
 }
 
 fn signed(
@@ -39,8 +42,11 @@ fn signed(
         "name": name,
         "nats": claims,
     });
-    if validity == Validity::Brief {
-        claims["exp"] = (Timestamp::now().as_second() + BRIEF_S).into();
+    let now = Timestamp::now().as_second();
+    match validity {
+        Validity::Unlimited => {}
+        Validity::Brief => claims["exp"] = (now + BRIEF_S).into(),
+        Validity::For(lifetime) => claims["exp"] = now.saturating_add_unsigned(lifetime.as_secs()).into(),
     }
     let parts = [json!({ "typ": "JWT", "alg": "ed25519-nkey" }), claims];
     let text = parts
@@ -50,7 +56,7 @@ fn signed(
     Ok(format!("{text}.{signature}"))
 }
 
-pub(super) fn operator(key: &KeyPair, system_account: &str) -> Result<String, Error> {
+pub fn operator(key: &KeyPair, system_account: &str) -> Result<String, Error> {
     signed(
         key,
         &key.public_key(),
@@ -60,9 +66,14 @@ pub(super) fn operator(key: &KeyPair, system_account: &str) -> Result<String, Er
     )
 }
 
+/// NATS rejects credentials that were issued before the time of their revocation. A revoked key is never used again.
+pub fn far_future() -> i64 {
+    Timestamp::now().as_second() + (1 << 30)
+}
+
 /// An account. `revoked` has the time of revocation for each public key of a user. Only an account with a `disk_limit` can use
 /// JetStream.
-pub(super) fn account(
+pub fn account(
     operator: &KeyPair,
     id: &str,
     name: &str,
@@ -89,23 +100,41 @@ pub(super) fn account(
 }
 
 /// The content of a credentials file for `user`, who gets `permissions`.
-pub(super) fn credentials(
+pub fn credentials(
     account: &KeyPair,
     user: &KeyPair,
     name: &str,
     permissions: Value,
     validity: Validity,
 ) -> Result<String, Error> {
+    credentials_file(
+        &login(account, &user.public_key(), name, permissions, validity)?,
+        user,
+    )
+}
+
+/// The JWT of the user with `public_key`, who gets `permissions`.
+pub fn login(
+    account: &KeyPair,
+    public_key: &str,
+    name: &str,
+    permissions: Value,
+    validity: Validity,
+) -> Result<String, Error> {
+    signed(account, public_key, name, of_user(permissions), validity)
+}
+
+/// The content of a credentials file with the JWT `login` and the seed of `user`.
+pub fn credentials_file(login: &str, user: &KeyPair) -> Result<String, Error> {
     Ok(format!(
-        "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n\
+        "-----BEGIN NATS USER JWT-----\n{login}\n------END NATS USER JWT------\n\n\
          -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
-        signed(account, &user.public_key(), name, of_user(permissions), validity)?,
         user.seed()?
     ))
 }
 
 /// A JWT for the user with `public_key` that needs no seed and permits nothing. It shows whether a server refuses that user.
-pub(super) fn probe(account: &KeyPair, public_key: &str) -> Result<String, Error> {
+pub fn probe(account: &KeyPair, public_key: &str) -> Result<String, Error> {
     let claims = json!({ "bearer_token": true, "pub": { "deny": [">"] }, "sub": { "deny": [">"] } });
     signed(account, public_key, "probe", of_user(claims), Validity::Brief)
 }
