@@ -30,6 +30,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"
+      # This step also downloads nats-server from its makers, and checks it against xtask/src/package/nats.rs.
       - name: Build and try the packages
         run: cargo xtask package
       - uses: docker/setup-qemu-action@v3
@@ -42,7 +43,7 @@ jobs:
             name=${archive%-linux.tar.gz}
             version=${name#weft-}
             mkdir "$RUNNER_TEMP/$name"
-            tar -xzf "$archive" -C "$RUNNER_TEMP/$name" --strip-components 2 "$name-linux/bin/weft"
+            tar -xzf "$archive" -C "$RUNNER_TEMP/$name" --transform 's|.*/||' "$name-linux"/{bin/weft,libexec/weft/nats-server}
             docker buildx build --platform "linux/${pair#*:}" --tag "weft:${version%-*}" \
               --file "$GITHUB_WORKSPACE/host/packaging/Dockerfile" --build-context "build=$RUNNER_TEMP/$name" \
               --output "type=docker,dest=$name-image.tar" "$GITHUB_WORKSPACE"
@@ -50,6 +51,7 @@ jobs:
           done
           docker load --input weft-*-x86_64-image.tar
           docker run --rm "weft:${version%-*}" --version
+          docker run --rm --entrypoint /usr/local/libexec/weft/nats-server "weft:${version%-*}" --version
           sha256sum --check SHA256SUMS
       - uses: actions/upload-artifact@v4
         with:

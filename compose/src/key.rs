@@ -4,6 +4,7 @@
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
 //! `home-labels/NS/APP/NAME`, `store/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
+//! `https/account`, `certificate/NAME`,
 //! `lattice/id`, `token/NAME`, `fault/NS/APP/NAME/INTERFACE`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
 //! `route/HOST|PATH|METHOD|HEADERS`. Because a route's claim is its key, two apps cannot make the same claim: the
@@ -37,6 +38,8 @@ pub(crate) const HOMES: &str = "home/";
 pub(crate) const QUOTAS: &str = "quota/";
 /// The key of the [`crate::lattice::LatticeRecord`].
 pub const LATTICE: &str = "lattice/id";
+/// The key of the [`crate::https::HttpsRecord`].
+pub const HTTPS: &str = "https/account";
 
 /// The prefix of the keys of replaced revisions.
 const REVISIONS: &str = "revision/";
@@ -50,6 +53,7 @@ const TOKENS: &str = "token/";
 const HOME_LABELS: &str = "home-labels/";
 const STORES: &str = "store/";
 const POLICIES: &str = "policy/";
+const CERTIFICATES: &str = "certificate/";
 const FAULTS: &str = "fault/";
 
 /// A parsed key.
@@ -77,6 +81,10 @@ pub enum Key {
     Store(ProviderName),
     /// The key of the [`crate::lattice::LatticeRecord`].
     Lattice,
+    /// The key of the [`crate::https::HttpsRecord`].
+    Https,
+    /// The key of a [`crate::https::CertificateRecord`], with the host name.
+    Certificate(String),
     /// The key of a [`crate::policy::PolicyRecord`], with the namespace.
     Policy(String),
     /// The key of a [`crate::backup::BackupRecord`].
@@ -203,6 +211,11 @@ pub fn gone(host: &HostName) -> String {
     format!("{GONE}{host}")
 }
 
+/// The key of the certificate of a host name.
+pub fn certificate(name: &str) -> String {
+    format!("{CERTIFICATES}{name}")
+}
+
 /// The key of a token.
 pub fn token(name: &str) -> String {
     format!("{TOKENS}{name}")
@@ -243,6 +256,8 @@ pub fn parse(key: &str) -> Option<Key> {
         HOME_LABELS => Key::HomeLabels(rest.parse().ok()?),
         STORES => Key::Store(rest.parse().ok()?),
         _ if key == LATTICE => Key::Lattice,
+        _ if key == HTTPS => Key::Https,
+        CERTIFICATES => Key::Certificate(rest.to_owned()),
         POLICIES => Key::Policy(is_label(rest).then(|| rest.to_owned())?),
         BACKUPS => Key::Backup(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),

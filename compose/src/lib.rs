@@ -17,6 +17,7 @@ pub mod diff;
 pub mod encoding;
 pub mod exports;
 pub mod fault;
+pub mod https;
 pub mod injection;
 mod interface;
 pub mod journal;

@@ -81,6 +81,7 @@ pub enum Feature {
     SiteRules,
     NamedRevisions,
     ChangeLogs,
+    AutomaticHttps,
 }
 
 impl Feature {
@@ -116,6 +117,7 @@ impl Feature {
             Self::StoppingHosts => (Release::V0_4, "the early replacement of a host that stops"),
             Self::NamedRevisions => (Release::V0_5, "calls that name their revision outside a rollout"),
             Self::ChangeLogs => (Release::V0_5, "logs of changed rows"),
+            Self::AutomaticHttps => (Release::V0_5, "automatic HTTPS"),
             Self::StorePromises => (
                 Release::V0_4,
                 "markers of deleted keys, streams for single apps, or cursors that stand for a key",

@@ -16,6 +16,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends ca-certifica
     && useradd --uid 10001 --home-dir /var/lib/weft weft \
     && install --directory --owner weft --group weft /var/lib/weft /etc/weft
 COPY --from=build /weft /usr/local/bin/weft
+# A release puts nats-server beside its binary. In a build from source, this pattern matches nothing.
+COPY --from=build /nats-server* /usr/local/libexec/weft/
 USER 10001:10001
 WORKDIR /var/lib/weft
 # The data folder is a subfolder of the volume, because the volume's root may belong to another user.

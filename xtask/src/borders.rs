@@ -63,6 +63,7 @@ const BORDERS: &[(&str, &[&str])] = &[
     ),
     ("host/control-plane", &["axum", "clap", "weft-operations"]),
     ("host/authority", &["clap", "tokio*", "wasmtime*"]),
+    ("host/https", &["axum", "clap", "weft-host"]),
     ("host/machine", &["axum", "clap", "weft-host"]),
     ("host/operations", &["axum", "clap", "weft-host"]),
     (

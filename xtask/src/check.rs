@@ -185,7 +185,7 @@ fn go_format(project: &Project) -> anyhow::Result<Command> {
 
 /// The linter, the formatter and the type checker for the Python SDK, and for the other programs in Python.
 fn python_checks(project: &Project) -> anyhow::Result<[Command; 6]> {
-    const SCRIPTS: &str = "../../../xtask/lab/src/soak/scripts";
+    const SCRIPTS: &str = "../../../xtask/lab/src/soak/scripts ../../../xtask/lab/src/faults/production";
     let python = setup::venv::ensure(&Cache::open()?, &setup::venv::SDK_CHECKS, project)?;
     let ruff = |verb: &str| {
         format!(

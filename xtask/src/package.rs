@@ -1,9 +1,10 @@
 //! Makes the files that Weft is installed from, and their checksums.
 //!
-//! The tar.gz and the [`deb`] contain the binary, manual pages, completions and a systemd unit. The Python [`wheel`]
-//! and the [`npm`] package contain only the binary. Those two are tested by running them outside the checkout.
+//! The tar.gz and the [`deb`] contain weft, [`nats`]-server, manual pages, completions and a systemd unit. The Python
+//! [`wheel`] and the [`npm`] package contain only the programs. Those two are tested by running them outside the checkout.
 
 mod deb;
+mod nats;
 mod npm;
 mod wheel;
 
@@ -50,6 +51,33 @@ pub struct Args {
     /// the packages
     #[arg(long, value_parser = ["dist", "release", DEV], default_value = "dist")]
     profile: String,
+    /// Pack this nats-server for this machine's architecture, instead of downloading one from its makers
+    #[arg(long, value_name = "FILE")]
+    nats_server: Option<PathBuf>,
+}
+
+/// The programs for one architecture.
+struct Programs<'a> {
+    architecture: &'a str,
+    weft: PathBuf,
+    nats: Option<PathBuf>,
+}
+
+impl Programs<'_> {
+    /// Copies the programs into `prefix/bin` and `prefix/libexec`.
+    fn install(&self, prefix: &Path) -> anyhow::Result<()> {
+        fs::copy(&self.weft, new_file(prefix, "bin/weft")?)?;
+        nats::install(self.nats.as_deref(), prefix)
+    }
+}
+
+impl Args {
+    fn nats_for(&self, architecture: &str) -> anyhow::Result<Option<PathBuf>> {
+        match &self.nats_server {
+            Some(own) if is_native(architecture) => Ok(Some(own.clone())),
+            _ => nats::fetch(architecture),
+        }
+    }
 }
 
 pub fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
@@ -64,23 +92,32 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     crate::setup::js::check_node()?;
     let python = venv::ensure(&Cache::open()?, &venv::PACKAGING, project)?;
     let cargo_deb = deb::cargo_deb()?;
+    let servers = args
+        .architectures
+        .iter()
+        .map(|architecture| args.nats_for(architecture));
+    let servers = servers.collect::<anyhow::Result<Vec<_>>>()?;
 
     let native = build(project, &args.profile, std::env::consts::ARCH)?;
     let output = project.root().join("target/package");
     cache::remove(&output)?;
     let mut binaries = Vec::new();
     let mut native_wheel = None;
-    for architecture in &args.architectures {
+    for (architecture, nats) in args.architectures.iter().zip(servers) {
+        let programs = Programs {
+            architecture,
+            weft: build(project, &args.profile, architecture)?,
+            nats,
+        };
         let folder = output.join(format!("weft-{VERSION}-{architecture}-linux"));
         lay_out(project, &native, &folder)?;
-        let binary = new_file(&folder, "bin/weft")?;
-        fs::copy(build(project, &args.profile, architecture)?, &binary)?;
-        let glibc = glibc_of(&binary)?;
+        programs.install(&folder)?;
+
         write_archive(&folder, &output)?;
-        deb::write(&cargo_deb, architecture, glibc, &folder, &output)?;
-        let wheel = wheel::write(project, &python, architecture, glibc, &binary, &output)?;
+        deb::write(&cargo_deb, &programs, &[], &folder, &output)?;
+        let wheel = wheel::write(project, &python, &programs, &output)?;
         native_wheel = native_wheel.or(is_native(architecture).then_some(wheel));
-        binaries.push((architecture.as_str(), binary));
+        binaries.push(programs);
     }
     let npm = npm::write(project, &binaries, &output)?;
     write_checksums(&output)?;
@@ -93,6 +130,27 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<()> {
     }
     eprintln!("The packages are in {}", output.display());
     Ok(())
+}
+
+/// Writes only the Debian package into `output`, with programs for this machine that are already built.
+pub fn write_deb(project: &Project, weft: &Path, nats: &Path, output: &Path) -> anyhow::Result<()> {
+    let programs = Programs {
+        architecture: std::env::consts::ARCH,
+        weft: weft.to_owned(),
+        nats: Some(nats.to_owned()),
+    };
+    let folder = output.join("contents");
+    lay_out(project, weft, &folder)?;
+    programs.install(&folder)?;
+
+    deb::write(
+        &deb::cargo_deb()?,
+        &programs,
+        &["--fast", "--compress-type", "gz"],
+        &folder,
+        output,
+    )?;
+    cache::remove(&folder)
 }
 
 /// Checks that the C compiler for another architecture is installed, and adds its Rust target.

@@ -44,7 +44,7 @@ pub enum Tool {
     PageScan,
     /// Rust's standard library for wasm32-wasip2
     Wasm,
-    /// nats-server 2.11.5 or newer
+    /// nats-server 2.15 or newer
     Nats,
     /// Postgres 15 or newer
     Postgres,
@@ -68,6 +68,8 @@ pub enum Tool {
     Collector,
     /// Mosquitto, an MQTT broker
     Mosquitto,
+    /// Pebble, a certificate authority for tests
+    Pebble,
     /// PgBouncer
     Pgbouncer,
     /// Prometheus 3, promtool and VictoriaMetrics
@@ -150,6 +152,7 @@ impl Tool {
             Self::Azure => one("azurite", services::azurite(cache)?),
             Self::Collector => servers::COLLECTOR.ensure(cache)?,
             Self::Mosquitto => servers::MOSQUITTO.ensure(cache)?,
+            Self::Pebble => servers::PEBBLE.ensure(cache)?,
             Self::Pgbouncer => servers::PGBOUNCER.ensure(cache)?,
             Self::Prometheus => servers::PROMETHEUS.ensure(cache)?,
             Self::Registry => servers::REGISTRY.ensure(cache)?,

@@ -17,7 +17,7 @@ pub enum Suite {
     Default,
     /// Load, long waits, simulations and rarer paths
     Slow,
-    /// S3, Azure, PgBouncer, MQTT, a registry and Prometheus
+    /// S3, Azure, PgBouncer, MQTT, Pebble, a registry and Prometheus
     Services,
     /// Actors and providers in other languages than Rust, and projects that are built as users build them
     Languages,
@@ -60,6 +60,7 @@ impl Suite {
                 Tool::Node,
                 Tool::Azure,
                 Tool::Mosquitto,
+                Tool::Pebble,
                 Tool::Pgbouncer,
                 Tool::Prometheus,
                 Tool::Registry,

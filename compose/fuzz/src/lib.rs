@@ -123,6 +123,8 @@ pub fn texts(text: &str) {
         Some(Key::Migration(provider)) => assert_eq!(key::migration(&provider), text),
         Some(Key::Home(provider)) => assert_eq!(key::home(&provider), text),
         Some(Key::HomeLabels(provider)) => assert_eq!(key::home_labels(&provider), text),
+        Some(Key::Https) => assert_eq!(key::HTTPS, text),
+        Some(Key::Certificate(name)) => assert_eq!(key::certificate(&name), text),
         Some(Key::Lattice) => assert_eq!(key::LATTICE, text),
         Some(Key::Store(provider)) => assert_eq!(key::store(&provider), text),
         Some(Key::Policy(namespace)) => assert_eq!(key::policy(&namespace), text),

@@ -69,6 +69,12 @@ impl RouteScope {
         }
     }
 
+    /// The name or the wildcard of this scope.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        self.host.as_deref()
+    }
+
     /// Whether `other` lies within this scope. A scope without a host contains only routes without a host.
     fn contains(&self, other: &Self) -> bool {
         let mut inner = segments(&other.path);

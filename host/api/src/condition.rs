@@ -24,6 +24,10 @@ pub enum ConditionKind {
     Expiry,
     /// The NATS server, the renewal, the join or the eviction of a member fails, or a reusable token expires soon.
     Member,
+    /// The automatic certificate of a host name cannot be ordered, renewed or served.
+    Certificate,
+    /// Automatic HTTPS is enabled, but the lattice orders no certificates.
+    Https,
     /// A host runs a version that ignores placements.
     Placements,
     /// The host has not applied a change in time.
@@ -120,6 +124,8 @@ impl ConditionKind {
             Self::NatsLogin => "NATS login",
             Self::Expiry => "expiry of",
             Self::Member => "member",
+            Self::Certificate => "certificate of",
+            Self::Https => "certificate orders",
             Self::Placements => "placements",
             Self::Host => "host",
             Self::Recordings => "recordings",

@@ -12,6 +12,7 @@ mod artifact;
 mod backup;
 mod call;
 mod capacity;
+mod certificate;
 mod change;
 mod condition;
 mod controller;
@@ -57,6 +58,7 @@ pub use backup::{
 };
 pub use call::{Call, Called};
 pub use capacity::{Capacity, CapacityQuery, RegionCapacity};
+pub use certificate::{Certificate, CertificateState, Certificates, DEFAULT_ACME_DIRECTORY, EnableHttps};
 pub use change::{
     Applied, AppliedQuery, Changed, DeleteAppQuery, DeleteLink, Deploy, LinkTo, Placement, PutLink, Reset,
     Restore, TakenOver,

@@ -177,6 +177,15 @@ operations! {
     DELETE_QUOTA: <Empty, DeleteQuota, Changed> = DELETE("/v1/quotas", Admin, Leader, ById).brief()
         .summary("Deletes the quota of a namespace")
         .answers("The quota is deleted, and this host has applied the change.");
+    LIST_CERTIFICATES: <Empty, Empty, Certificates> = GET("/v1/certificates", Namespace, AnyHost, Safe).reading_records()
+        .summary("Lists the host names of routes, and the state of their certificates")
+        .answers("The names. No private key is ever returned.");
+    ENABLE_HTTPS: <Empty, EnableHttps, Changed> = PUT("/v1/https", Admin, Leader, Never)
+        .summary("Accepts the terms of a certificate authority, and orders a certificate for each host name of a route")
+        .answers("The lattice has an account at the authority. `GET /v1/certificates` shows the orders.");
+    DISABLE_HTTPS: <Empty, Empty, Changed> = DELETE("/v1/https", Admin, Leader, Never)
+        .summary("Stops ordering and renewing certificates")
+        .answers("Nothing is ordered any more. Hosts serve their certificates until these expire.");
     LIST_CONDITIONS: <ConditionQuery, Empty, Conditions> = GET("/v1/conditions", Namespace, AnyHost, Safe)
         .summary("Lists conditions: where the actual state differs from the desired one")
         .about("Lists the conditions of the responding host, or with `hosts` the conditions of all hosts.")

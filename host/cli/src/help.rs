@@ -64,6 +64,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 4] = [
             "controller",
             "lattice",
             "token",
+            "https",
             "policy",
             "quota",
             "provider",

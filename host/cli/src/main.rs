@@ -29,8 +29,8 @@ use self::commands::develop::{
 };
 use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
 use self::commands::operate::{
-    actor, controller, cordon, drain, fault, jobs, lattice, messages, policy, provider, quota, schedule,
-    stores, token,
+    actor, controller, cordon, drain, fault, https, jobs, lattice, messages, policy, provider, quota,
+    schedule, stores, token,
 };
 use self::commands::serve::{host, run, settings_file, up};
 use self::failure::{Exit, Failure};
@@ -141,6 +141,8 @@ enum Command {
     /// A provider is a named store or message broker in an app. Its backend, such as `sqlite` or `redis`, determines
     /// where the data is.
     Provider(provider::Provider),
+    /// Turn automatic certificates for HTTPS on or off.
+    Https(https::HttpsArgs),
     /// Set or delete the quota of a namespace.
     ///
     /// A namespace is a group of apps. Its quota limits the resources that these apps can use on each host.
@@ -297,6 +299,7 @@ fn run_command() -> ExitCode {
         Command::Provider(provider) => provider::run(&provider, output),
         Command::Policy(command) => policy::run(command, output),
         Command::Lattice(command) => lattice::run(command, output),
+        Command::Https(command) => https::run(&command, output),
         Command::Quota(quota) => quota::run(&quota, output),
         Command::Jobs(command) => jobs::run(&command, output),
         Command::Fault(command) => fault::run(&command, output),

@@ -131,10 +131,6 @@ impl Config {
             }
         };
         fault(
-            self.https.is_some() && self.tls.is_empty(),
-            "--https needs a certificate: add --tls CERT:KEY".to_owned(),
-        );
-        fault(
             self.https.is_none() && !self.tls.is_empty(),
             "--tls does nothing without --https ADDR".to_owned(),
         );

@@ -384,7 +384,7 @@ impl Deployer {
     }
 
     /// Waits until this host has applied `index`.
-    async fn wait_until_applied(&self, index: Index, change: &Change) -> Deployed {
+    pub async fn wait_until_applied(&self, index: Index, change: &Change) -> Deployed {
         Deployed::new(index, change, self.conditions_at(index).await)
     }
 

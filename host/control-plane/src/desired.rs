@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use weft_compose::backup::{BackupPolicy, BackupRecord};
 use weft_compose::deploy::rollout::Canary;
 use weft_compose::encoding::{RecordError, decode};
+use weft_compose::https::{CertificateRecord, HttpsRecord};
 use weft_compose::injection::FaultRecord;
 use weft_compose::key::{self, Key};
 use weft_compose::lattice::LatticeRecord;
@@ -79,6 +80,10 @@ pub struct Desired {
     pub stores: BTreeMap<ProviderName, Arc<StoreRecord>>,
     /// The random part of the lattice's id, by its key.
     pub lattice: BTreeMap<String, Arc<LatticeRecord>>,
+    /// The settings of automatic HTTPS.
+    pub https: Option<Arc<HttpsRecord>>,
+    /// The automatic certificates, by host name.
+    pub certificates: BTreeMap<String, Arc<CertificateRecord>>,
     /// The policies that admins have set for namespaces.
     pub policies: BTreeMap<String, Arc<PolicyRecord>>,
     /// The results of scheduled backups.
@@ -196,6 +201,11 @@ impl Desired {
             Key::HomeLabels(name) => put(&mut self.home_labels, name, key, value),
             Key::Store(name) => put(&mut self.stores, name, key, value),
             Key::Lattice => put(&mut self.lattice, key.to_owned(), key, value),
+            Key::Https => {
+                self.https = value.map(|value| decode(key, value)).transpose()?.map(Arc::new);
+                Ok(())
+            }
+            Key::Certificate(name) => put(&mut self.certificates, name, key, value),
             Key::Policy(namespace) => put(&mut self.policies, namespace, key, value),
             Key::Backup(name) => put(&mut self.backups, name, key, value),
             Key::Fault(..) => put(&mut self.faults, key.to_owned(), key, value),
@@ -271,7 +281,7 @@ impl Desired {
     }
 
     /// The routes that are deployed or being rolled out. A deployed route appears once for each of its claims.
-    pub(crate) fn all_routes(&self) -> impl Iterator<Item = &weft_compose::RouteRecord> {
+    pub fn all_routes(&self) -> impl Iterator<Item = &weft_compose::RouteRecord> {
         let deployed = self.triggers.values().filter_map(|trigger| trigger.as_route());
         deployed.chain(self.canaries.values().flat_map(|canary| canary.manifest.routes()))
     }

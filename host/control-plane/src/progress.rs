@@ -65,6 +65,8 @@ pub struct Reported {
     pub of_moves: Vec<Condition>,
     /// The faults of a joined machine and of other members.
     pub of_machine: Vec<Condition>,
+    /// The faults of automatic certificates.
+    pub of_certificates: Vec<Condition>,
 }
 
 impl Reported {
@@ -78,6 +80,7 @@ impl Reported {
         outdated
             .chain(&self.of_moves)
             .chain(&self.of_machine)
+            .chain(&self.of_certificates)
             .cloned()
             .collect()
     }

@@ -35,7 +35,7 @@ use super::answer::{Refusal, failed, refuse};
 use super::body::{IntoRequestBody, RequestBody, ResponseBody, without_forbidden_content};
 use super::forward::{Sender, forward};
 use super::forwarded::Peer;
-use super::https::HttpsRedirect;
+use super::https::HttpsRules;
 use super::invoke::{GuestTasks, answer};
 use super::push::handover::Handover;
 use super::push::hub::Hub;
@@ -52,8 +52,8 @@ pub struct Handler {
     pub limits: IngressLimits,
     /// Networks whose clients may name the revision that they get.
     pub previews: Vec<ipnet::IpNet>,
-    /// Set if requests over HTTP are redirected to HTTPS.
-    pub https_redirect: Option<HttpsRedirect>,
+    /// Answers challenges, and redirects to HTTPS.
+    pub https: Arc<HttpsRules>,
     /// Runs guests after their response's head.
     pub tasks: GuestTasks,
     /// Starts the spans of requests.
@@ -250,6 +250,9 @@ impl Client {
                 }
                 Ok(without_forbidden_content(&method, response).map(|body| body.of_stream(stream)))
             };
+            if let Some(answer) = handler.https.answer_challenge(peer, &request) {
+                return finish(answer);
+            }
             let routed = match handler.route(&state, peer, &mut request) {
                 Ok(routed) => routed,
                 Err(refusal) => return finish(handler.reject(refusal)),
@@ -314,9 +317,7 @@ impl Handler {
                 "the request must specify exactly one valid host name",
             ));
         }
-        if let Some(redirect) = &self.https_redirect {
-            redirect.check(peer, request)?;
-        }
+        self.https.check(peer, request)?;
         // An actor may have routes with and without `jwt`, so no route passes this header on.
         remove_claims(request.headers_mut());
         if let Some(route) = preflight_route(state, request) {

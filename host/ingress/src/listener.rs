@@ -128,11 +128,6 @@ impl Ingress {
 
     /// Accepts on `listener` until the host drains.
     pub fn serve(self: &Arc<Self>, listener: TcpListener, tls: Option<TlsAcceptor>) {
-        if let (Some(redirect), Some(_), Ok(address)) =
-            (&self.handler.https_redirect, &tls, listener.local_addr())
-        {
-            redirect.port.get_or_init(|| address.port());
-        }
         let ingress = self.clone();
         let accept = async move {
             loop {

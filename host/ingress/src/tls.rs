@@ -3,7 +3,7 @@
 //! A client gets the first certificate that covers the DNS name it asks for. A client that sends no name, typically
 //! because it connects to an IP address, gets the first certificate that lists an address. The fallback is the first
 //! certificate. The files are checked every [`CHECK_INTERVAL`]. If a changed pair is invalid, the error is logged and
-//! the old pair stays in use.
+//! the old pair stays in use. A name that no file covers gets its automatic certificate, if it has one.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -89,10 +89,20 @@ pub enum TlsError {
     },
 }
 
+/// A certificate that the lattice has obtained for one name.
+#[derive(Clone)]
+pub struct AutomaticCertificate {
+    /// The chain with its private key.
+    pub key: Arc<CertifiedKey>,
+    /// When it expires.
+    pub expires: SystemTime,
+}
+
 /// All certificates of a host.
 pub struct Certificates {
     files: Vec<CertificateFiles>,
     loaded: ArcSwap<Loaded>,
+    automatic: ArcSwap<HashMap<String, AutomaticCertificate>>,
     metrics: Option<HostMetrics>,
 }
 
@@ -133,6 +143,7 @@ impl Certificates {
         Ok(Arc::new(Self {
             files,
             loaded: ArcSwap::from_pointee(Loaded::new(certificates)),
+            automatic: ArcSwap::default(),
             metrics,
         }))
     }
@@ -168,6 +179,30 @@ impl Certificates {
         }
     }
 
+    /// Replaces the automatic certificates. Open connections are not affected.
+    pub fn set_automatic(&self, by_name: HashMap<String, AutomaticCertificate>) {
+        self.automatic.store(Arc::new(by_name));
+    }
+
+    /// The names and wildcards that the files cover.
+    pub fn names_in_files(&self) -> Vec<String> {
+        let loaded = self.loaded.load();
+        loaded
+            .certificates
+            .iter()
+            .flat_map(|certificate| certificate.names.clone())
+            .collect()
+    }
+
+    pub(super) fn has_file_for(&self, name: &str) -> bool {
+        self.loaded.load().find(name).is_some()
+    }
+
+    /// Whether a client that asks for `name` gets a certificate for that name.
+    pub(super) fn covers(&self, name: &str) -> bool {
+        self.has_file_for(name) || self.automatic.load().contains_key(name)
+    }
+
     /// Each name, with the expiry time of its certificate.
     pub fn expiries(&self) -> Vec<(String, SystemTime)> {
         let loaded = self.loaded.load();
@@ -179,7 +214,11 @@ impl Certificates {
                 .map(move |name| (name.clone(), expires))
                 .collect::<Vec<_>>()
         };
-        loaded.certificates.iter().flat_map(each).collect()
+
+        let automatic = self.automatic.load();
+        let served = automatic.iter().filter(|(name, _)| loaded.find(name).is_none());
+        let served = served.map(|(name, certificate)| (name.clone(), certificate.expires));
+        loaded.certificates.iter().flat_map(each).chain(served).collect()
     }
 
     /// The digest of each certificate that is served.
@@ -270,10 +309,21 @@ impl Loaded {
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let loaded = self.loaded.load();
+        if let Some(name) = hello.server_name().filter(|name| loaded.find(name).is_none())
+            && let Some(automatic) = self.automatic.load().get(&canonical_name(name))
+        {
+            return Some(automatic.key.clone());
+        }
+
         loaded
             .choose(hello.server_name())
             .map(|certificate| certificate.key.clone())
     }
+}
+
+/// A DNS name as routes store it.
+pub(super) fn canonical_name(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
 }
 
 fn stamp(files: &CertificateFiles) -> Stamp {

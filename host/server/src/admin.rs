@@ -90,6 +90,8 @@ pub(crate) struct Services {
     pub(crate) commands: Option<Arc<ProviderProcesses>>,
     /// The machine, if it has started or joined its lattice with `weft lattice`.
     pub(crate) machine: Option<Arc<weft_machine::Machine>>,
+    /// Obtains and serves automatic certificates.
+    pub(crate) https: Arc<weft_https::AutomaticHttps>,
 }
 
 /// The admin API could not be started. The message names the file that caused the failure.
@@ -304,6 +306,9 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::LIST_FILES, backups::files),
         route(ops::FETCH_FILE, backups::fetch),
         route(ops::SEND_BLOCKS, backups::send_blocks),
+        route(ops::LIST_CERTIFICATES, security::https::list),
+        route(ops::ENABLE_HTTPS, security::https::enable),
+        route(ops::DISABLE_HTTPS, security::https::disable),
         route(ops::LIST_MEMBERS, hosts::members),
         route(ops::LIST_CONTROLLERS, controllers::list),
         route(ops::REMOVE_CONTROLLER, controllers::remove),

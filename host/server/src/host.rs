@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::future::join;
+use futures::future::join3;
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ use weft_control_plane::mesh::{self, FetchFromHosts, Mesh};
 use weft_control_plane::progress::Progress;
 use weft_control_plane::shutdown::Shutdown;
 use weft_control_plane::utilization::Utilization;
+use weft_https::AutomaticHttps;
 use weft_machine::Machine;
 use weft_observability::trace::step::fail;
 use weft_observability::{HostMetrics, Telemetry, step};
@@ -142,6 +143,7 @@ impl Host {
                 status: &status,
                 records: &records,
                 progress: &plane.progress,
+                certificates: clients.rules.certificates(),
                 provenance: &plane.provenance,
             };
             joining.run(&guests, api).await?;
@@ -166,6 +168,7 @@ impl Host {
             host.drain().await;
             return Err(error);
         }
+        host.services.https.refresh();
         clients.serve(&host.status.ingress, &host.shutdown);
         // No other host could take the calls of schedules, or of a client that waits for the start.
         if host.status.mesh.is_none() {
@@ -178,6 +181,10 @@ impl Host {
             );
         }
         host.serve_as_controller().await;
+        let lacks_certificates = config.tls.is_empty() && plane.progress.borrow().desired.https.is_none();
+        if config.https.is_some() && lacks_certificates {
+            tracing::info!("HTTPS has no certificate yet: run `weft https enable`, or add --tls CERT:KEY");
+        }
         for advice in &host.status.engine().report().advice {
             tracing::info!("{advice}");
         }
@@ -192,7 +199,7 @@ impl Host {
         let (services, stop) = (self.services.clone(), self.shutdown.drain.clone());
         let duties = async move {
             let backups = services.backups.follow_schedules(&services.leader);
-            stop.run_until_cancelled(join(services.leader.run(), backups))
+            stop.run_until_cancelled(join3(services.leader.run(), backups, services.https.lead()))
                 .await;
         };
         self.shutdown
@@ -434,7 +441,7 @@ fn start_status(
         admin_socket: setup.data.admin_socket(),
         utilization,
         capacity_target: setup.config.capacity_target,
-        ingress: guests.start_ingress(setup, Arc::clone(&is_serving))?,
+        ingress: guests.start_ingress(setup, clients.rules.clone(), Arc::clone(&is_serving))?,
         leaving: setup.shutdown.leaving.clone(),
         is_serving,
         mesh: setup.mesh.clone(),
@@ -474,7 +481,9 @@ fn start_services(
         monitoring: Arc::new(monitoring),
         commands: plane.commands.clone(),
         machine: setup.machine.clone(),
+        https: AutomaticHttps::new(plane.leader.clone(), plane.vault.clone(), clients.rules.clone()),
     });
+    setup.shutdown.spawn_until_end(services.https.clone().serve());
     if let Some((machine, mesh)) = setup.machine.as_ref().zip(setup.mesh.clone()) {
         machine.attach(mesh, plane.deployer.clone());
     }

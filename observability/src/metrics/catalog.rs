@@ -65,6 +65,8 @@ catalog! {
             "Open client connections.";
         HTTP_CONNECTIONS_REFUSED: Counter, count("{connection}"), "weft.http.connections.refused", [],
             "Client connections that were closed at once because the limit was reached.";
+        TLS_ORDERS: Counter, count("{attempt}"), "weft.tls.orders", [WEFT_OUTCOME],
+            "Attempts of the leader to obtain a certificate: `ok`, `limited` if the authority has asked to wait, or `failed`.";
         TLS_CERTIFICATE_EXPIRY: Gauge, Unit::Seconds, "weft.tls.certificate.expiry", [WEFT_TLS_SERVER_NAME] up to usize::MAX,
             "Expiry of the certificate of a server name, as a Unix time.";
         TLS_RELOAD: Counter, count("{reload}"), "weft.tls.reload", [WEFT_OUTCOME],

@@ -17,6 +17,7 @@ mod disk;
 mod failures;
 mod handover;
 mod load;
+mod production;
 mod releases;
 mod site;
 mod testbed;
@@ -83,6 +84,10 @@ enum Part {
     Jobs,
     /// Two regions that are 80 ms apart: Conduit's round trips, 2,000 reads of own writes, a failover of Postgres, and the loss of machines with replicas
     Regions,
+    /// Joins and evictions during which machines are killed, reboots in any order, and ten renewals under load
+    Members,
+    /// The page "Go to production" with the .deb, in containers with systemd. It needs root, and runs only if it is named
+    Production,
 }
 
 /// The longest time for which changes may be blocked while a majority of the controllers is available.
@@ -92,6 +97,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let tests = match args.only {
         Some(Part::Signals) => return long_tests::signals(project),
+        Some(Part::Members) => return long_tests::members(project),
+        Some(Part::Production) => return production::run(project, args),
         Some(Part::Jobs) => return long_tests::jobs(project),
         Some(Part::Regions) => return long_tests::regions(project, None),
         Some(Part::Backends) => return backends(project, args),
@@ -116,6 +123,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let has_missed = args.only.is_none() && long_tests::jobs(project)? != ExitCode::SUCCESS || has_missed;
     let has_missed =
         args.only.is_none() && long_tests::regions(project, None)? != ExitCode::SUCCESS || has_missed;
+    let has_missed = args.only.is_none() && long_tests::members(project)? != ExitCode::SUCCESS || has_missed;
     Ok(if has_missed { ExitCode::FAILURE } else { tests })
 }
 

@@ -55,6 +55,11 @@ pub(crate) fn signals(project: &Project) -> anyhow::Result<ExitCode> {
     test::run(project, &ignored(&filters))
 }
 
+/// Runs the long tests of joins, evictions and renewals.
+pub(crate) fn members(project: &Project) -> anyhow::Result<ExitCode> {
+    test::run(project, &ignored(&["lattice::members::"]))
+}
+
 /// Runs the long tests of durable calls.
 pub(crate) fn jobs(project: &Project) -> anyhow::Result<ExitCode> {
     test::run(project, &ignored(&["jobs::across_hosts::"]))

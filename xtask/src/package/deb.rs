@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{LIMIT, VERSION, new_file, target};
+use super::{LIMIT, Programs, VERSION, glibc_of, new_file, target};
 use crate::cache::Cache;
 use crate::sh;
 
@@ -30,16 +30,22 @@ pub(super) fn cargo_deb() -> anyhow::Result<PathBuf> {
     Ok(root.join("bin/cargo-deb"))
 }
 
-/// Packs the files in `folder`. The package needs version 2.`glibc` of the C library.
+/// Packs the files in `folder`. `flags` are passed to cargo-deb.
 pub(super) fn write(
     cargo_deb: &Path,
-    architecture: &str,
-    glibc: u32,
+    programs: &Programs<'_>,
+    flags: &[&str],
     folder: &Path,
     output: &Path,
 ) -> anyhow::Result<()> {
+    let (architecture, glibc) = (programs.architecture, glibc_of(&programs.weft)?);
+    let nats = programs
+        .nats
+        .as_ref()
+        .map(|_| r#"["libexec/weft/nats-server", "usr/libexec/weft/", "755"],"#);
     let manifest = include_str!("../../../host/packaging/debian/deb.toml")
         .replace("{{version}}", VERSION)
+        .replace("# {{nats}}", nats.unwrap_or_default())
         .replace("{{libc}}", &format!("2.{glibc}"));
     fs::write(folder.join("Cargo.toml"), manifest)?;
     fs::write(new_file(folder, "src/lib.rs")?, "")?;
@@ -59,7 +65,8 @@ pub(super) fn write(
         &target(architecture),
         "--output",
     ])
-    .arg(output);
+    .arg(output)
+    .args(flags);
     sh::run(
         &format!("Writing the .deb for {architecture}"),
         LIMIT,

@@ -4,24 +4,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{LIMIT, VERSION, new_file, prints_version};
+use super::{LIMIT, Programs, VERSION, new_file, prints_version};
 use crate::cache;
 use crate::project::Project;
 use crate::sh;
 
-/// Writes the package into `output`, and returns its path. `binaries` has each architecture with its binary.
-pub(super) fn write(
-    project: &Project,
-    binaries: &[(&str, PathBuf)],
-    output: &Path,
-) -> anyhow::Result<PathBuf> {
+/// Writes the package into `output`, and returns its path.
+pub(super) fn write(project: &Project, binaries: &[Programs<'_>], output: &Path) -> anyhow::Result<PathBuf> {
     let folder = output.join("npm");
     cache::remove(&folder)?;
     let mut cpus = Vec::new();
-    for (architecture, binary) in binaries {
-        fs::copy(binary, new_file(&folder, &format!("bin/{architecture}/weft"))?)?;
+    for programs in binaries {
+        programs.install(&folder.join(programs.architecture))?;
         // These are Node's names for the architectures.
-        cpus.push(match *architecture {
+        cpus.push(match programs.architecture {
             "x86_64" => "x64",
             "aarch64" => "arm64",
             other => other,
@@ -29,7 +25,7 @@ pub(super) fn write(
     }
     fs::copy(
         project.root().join("host/packaging/npm/weft"),
-        folder.join("bin/weft"),
+        new_file(&folder, "bin/weft")?,
     )?;
     fs::copy(project.root().join("LICENSE"), folder.join("LICENSE"))?;
     let manifest = include_str!("../../../host/packaging/npm/package.json.in")

@@ -1,29 +1,35 @@
-//! Writes the Python wheel, whose only content is the binary as a script, and tries it with pipx and uvx.
+//! Writes the Python wheel, which has weft as a script and nats-server as data, and tries it with pipx and uvx.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{LIMIT, VERSION, new_file, prints_version};
+use super::{LIMIT, Programs, VERSION, glibc_of, nats, new_file, prints_version};
 use crate::cache;
 use crate::project::Project;
 use crate::sh;
 
-/// Writes the wheel into `output`, and returns its path. `binary` needs version 2.`glibc` of the C library.
+/// Writes the wheel into `output`, and returns its path.
 pub(super) fn write(
     project: &Project,
     python: &Path,
-    architecture: &str,
-    glibc: u32,
-    binary: &Path,
+    programs: &Programs<'_>,
     output: &Path,
 ) -> anyhow::Result<PathBuf> {
+    let (architecture, glibc) = (programs.architecture, glibc_of(&programs.weft)?);
     let version = python_version(VERSION);
     let name = format!("weft_cli-{version}");
     let tag = format!("py3-none-manylinux_2_{glibc}_{architecture}");
     let folder = output.join(&name);
     cache::remove(&folder)?;
-    fs::copy(binary, new_file(&folder, &format!("{name}.data/scripts/weft"))?)?;
+    fs::copy(
+        &programs.weft,
+        new_file(&folder, &format!("{name}.data/scripts/weft"))?,
+    )?;
+    nats::install(
+        programs.nats.as_deref(),
+        &folder.join(format!("{name}.data/data")),
+    )?;
     let info = |file: &str| new_file(&folder, &format!("{name}.dist-info/{file}"));
     fs::copy(project.root().join("LICENSE"), info("licenses/LICENSE")?)?;
     let metadata = include_str!("../../../host/packaging/python/METADATA");

@@ -5,6 +5,7 @@ pub(crate) mod controller;
 pub(crate) mod cordon;
 pub(crate) mod drain;
 pub(crate) mod fault;
+pub(crate) mod https;
 pub(crate) mod jobs;
 pub(crate) mod lattice;
 pub(crate) mod messages;

@@ -1,5 +1,6 @@
 //! How a host serves HTTP: protocols, responses and the options of routes.
 
 mod answers;
+mod certificates;
 mod http;
 pub(crate) mod web;

@@ -9,6 +9,7 @@ mod faults;
 mod idle;
 mod local_lattice;
 mod malformed_messages;
+mod members;
 mod nats;
 mod placement;
 mod recovery;

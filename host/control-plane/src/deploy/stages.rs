@@ -358,6 +358,22 @@ impl Deployer {
         ));
         warnings.extend(draft.start_ups.warnings.iter().cloned());
         warnings.extend(self.warnings(manifest, &draft.homes, &draft.desired));
+
+        if draft
+            .desired
+            .https
+            .as_ref()
+            .is_some_and(|https| https.lattice.is_some())
+        {
+            let names = std::collections::BTreeSet::from_iter(
+                manifest.routes().filter_map(|route| route.host.as_ref()),
+            );
+            warnings.extend(
+                names
+                    .into_iter()
+                    .filter_map(|name| Some(format!("{name}: {}", weft_compose::https::obstacle(name)?))),
+            );
+        }
         warnings
     }
 }

@@ -88,6 +88,9 @@ pub struct Details {
     /// Whether it has yet to compile, for the first time since its start, the actors that it would take over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_takeovers: bool,
+    /// The names in its certificates of `--tls`, if it listens for HTTPS. Versions up to 0.4 do not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_names: Option<Vec<String>>,
 }
 
 /// A store whose identity differs from its record.
@@ -109,6 +112,15 @@ impl Details {
 
     /// Leaves out reports of stores until the details fit into a heartbeat. They follow when the first ones are recorded.
     pub(super) fn shortened(mut self) -> Self {
+        // The names leave room for those reports. An omitted name may get an automatic certificate that no host needs.
+        let mut names_len = 0;
+        if let Some(names) = &mut self.tls_names {
+            names.retain(|name| {
+                names_len += name.len() + r#""","#.len();
+                names_len <= DETAILS_LEN_MAX / 4
+            });
+        }
+
         while self.to_bytes().len() > DETAILS_LEN_MAX && self.unrecorded_stores.pop().is_some() {}
         self
     }

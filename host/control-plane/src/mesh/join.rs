@@ -156,6 +156,8 @@ pub struct JoinContext {
     pub provenance: FolderProvenance,
     /// The address at which it serves HTTP.
     pub http: String,
+    /// Its certificates, if it listens for HTTPS.
+    pub certificates: Option<Arc<weft_ingress::tls::Certificates>>,
     /// How busy it is.
     pub utilization: Utilization,
 }
@@ -368,6 +370,7 @@ impl Mesh {
             name: self.name.to_string(),
             labels: self.settings.labels.clone(),
             http: links.http.clone(),
+            tls_names: links.certificates.as_ref().map(|all| all.names_in_files()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: crate::build::commit(),
             applied: if progress.has_started {

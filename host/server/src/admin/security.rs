@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod confinement;
+pub(super) mod https;
 pub(crate) mod member;
 pub(super) mod policies;
 pub(super) mod quotas;

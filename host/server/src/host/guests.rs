@@ -86,6 +86,7 @@ impl Guests {
     pub(super) fn start_ingress(
         &self,
         setup: &Setup<'_>,
+        https: Arc<weft_ingress::https::HttpsRules>,
         is_serving: Arc<AtomicBool>,
     ) -> Result<Arc<Ingress>, HostError> {
         let Setup { config, shutdown, .. } = setup;
@@ -105,7 +106,7 @@ impl Guests {
             state: self.invoker.state.clone(),
             limits: config.ingress.clone(),
             previews: config.preview_from.clone(),
-            https_redirect: config.redirect_http.then(Default::default),
+            https,
             websocket_hint: std::sync::Once::new(),
             tasks: self.invoker.tasks.clone(),
             tracer: setup.telemetry.tracer(),

@@ -33,6 +33,7 @@ pub(super) struct Joining<'a> {
     pub(super) status: &'a HostStatus,
     pub(super) records: &'a Records,
     pub(super) progress: &'a watch::Receiver<Progress>,
+    pub(super) certificates: Option<&'a Arc<weft_ingress::tls::Certificates>>,
     pub(super) provenance: &'a FolderProvenance,
 }
 
@@ -77,6 +78,7 @@ impl Joining<'_> {
             provider_folder: self.setup.data.providers(),
             utilization: self.status.utilization.clone(),
             http: format!("http://{}", self.status.http),
+            certificates: self.certificates.cloned(),
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use weft_control_plane::shutdown::Shutdown;
+use weft_ingress::https::{HttpsListener, HttpsRules};
 use weft_ingress::listener::Ingress;
 use weft_ingress::tls::Certificates;
 
@@ -15,6 +16,7 @@ use super::{HostError, Setup};
 pub(super) struct ClientListeners {
     pub(super) http: TcpListener,
     pub(super) https: Option<TlsListener>,
+    pub(super) rules: Arc<HttpsRules>,
 }
 
 pub(super) struct TlsListener {
@@ -30,21 +32,36 @@ pub(super) struct OperatorListeners {
     pub(super) admin_tls: Option<TlsAcceptor>,
 }
 
-impl ClientListeners {
-    pub(super) async fn bind(setup: &Setup<'_>) -> Result<Self, HostError> {
-        let http = listen("HTTP", setup.config.http, "--http").await?;
-        let Some(address) = setup.config.https else {
-            return Ok(Self { http, https: None });
-        };
+impl TlsListener {
+    async fn bind(setup: &Setup<'_>, address: SocketAddr) -> Result<Self, HostError> {
         let listener = listen("HTTP over TLS", address, "--https").await?;
         let certificates = Certificates::load(setup.config.tls.clone(), Some(setup.metrics().clone()))?;
         let acceptor = certificates.acceptor().map_err(HostError::TlsSetup)?;
-        let https = Some(TlsListener {
+        Ok(Self {
             listener,
             certificates,
             acceptor,
+        })
+    }
+}
+
+impl ClientListeners {
+    pub(super) async fn bind(setup: &Setup<'_>) -> Result<Self, HostError> {
+        let http = listen("HTTP", setup.config.http, "--http").await?;
+        let https = match setup.config.https {
+            Some(address) => Some(TlsListener::bind(setup, address).await?),
+            None => None,
+        };
+
+        let rules = Arc::new(HttpsRules {
+            listener: https.as_ref().map(|https| HttpsListener {
+                port: address_of(&https.listener).port(),
+                certificates: https.certificates.clone(),
+            }),
+            redirects_all: setup.config.redirect_http,
+            automatic: Default::default(),
         });
-        Ok(Self { http, https })
+        Ok(Self { http, https, rules })
     }
 
     /// Starts to accept connections on all listeners. Before the apps are loaded, their routes would answer 404.

@@ -64,6 +64,7 @@ pub(super) fn observe(
         readings.add(&MOVE_KEYS, [], services.mover.reports.keys());
         readings.add(&MOVE_REMAINING, [], services.mover.reports.remaining());
         readings.add_each(&SCHEDULE_RUNS, services.leader.runs.report());
+        services.https.report(readings);
         for (name, expiry) in services.monitoring.expiries() {
             readings.add(&TLS_CERTIFICATE_EXPIRY, [&name], expiry);
         }

@@ -1,5 +1,6 @@
 //! `weft get`: lists what is deployed, and its state.
 
+mod certificates;
 mod lifecycle;
 mod members;
 mod recordings;
@@ -105,6 +106,9 @@ pub(crate) enum Kind {
     /// Watches: which actor is notified when which keys change.
     #[value(alias = "watch")]
     Watches,
+    /// Host names of routes, and the state of their certificates.
+    #[value(alias = "certificate")]
+    Certificates,
     /// Hosts of the lattice.
     #[value(alias = "host")]
     Hosts,
@@ -255,6 +259,9 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                 .into_iter()
                 .chain(list.gone.into_iter().map(lifecycle::gone_host))
                 .collect()
+        }),
+        Kind::Certificates => lister.print(ops::LIST_CERTIFICATES.request(), certificates::COLUMNS, |list| {
+            list.certificates
         }),
         Kind::Members => lister.print(ops::LIST_MEMBERS.request(), members::COLUMNS, members::rows),
         Kind::Controllers => lister.print(ops::LIST_CONTROLLERS.request(), CONTROLLERS, |list| {
@@ -430,6 +437,7 @@ impl Lister<'_> {
 fn keep_named(kind: Kind, name: &str, answer: &mut Value) -> Result<(), Failure> {
     let (noun, field, command) = match kind {
         Kind::Controllers => ("controller", "controllers", "controllers"),
+        Kind::Certificates => ("certificate", "certificates", "certificates"),
         Kind::Members => ("member", "members", "members"),
         Kind::Capacity => ("region", "regions", "capacity"),
         _ => return Ok(()),

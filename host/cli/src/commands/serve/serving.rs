@@ -32,7 +32,7 @@ pub(crate) struct Serving {
         help_heading = "Network"
     )]
     http: SocketAddr,
-    /// Address to serve apps on over HTTPS.
+    /// Address to serve apps on over HTTPS. Its certificates come from `weft https enable` or from --tls.
     #[arg(long, value_name = "ADDR", env = "WEFT_HTTPS", value_parser = address, help_heading = "Network")]
     https: Option<SocketAddr>,
     /// Certificate and private key for --https, as two PEM files. Repeat the flag to serve more host names. Changed

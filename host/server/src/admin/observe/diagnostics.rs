@@ -140,7 +140,7 @@ fn check(facts: &HostFacts, reference: &str) -> Vec<Found> {
         found.push((
             "certificate",
             problem,
-            "replace the certificate and key files, or run `weft lattice renew` if `weft lattice` wrote them; hosts reload them automatically, and NATS servers after SIGHUP",
+            "see `weft get certificates` for an automatic certificate; otherwise replace the certificate and key files, or run `weft lattice renew` if `weft lattice` wrote them; hosts reload them automatically, and NATS servers after SIGHUP",
         ));
     }
     found

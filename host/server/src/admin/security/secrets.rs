@@ -158,12 +158,26 @@ pub(crate) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
         let reload = tokio::task::spawn_blocking(move || vault.reload());
         reload.await.map_err(failed)?;
         check_keys_of_hosts(&admin, &scope, &sender).await?;
+        let private_keys = admin
+            .services
+            .https
+            .reseal(&by)
+            .await
+            .map_err(super::https::problem)?;
         let resealed = admin
             .services
             .deployer
             .reseal_secrets(&admin.services.vault, &by)
             .await;
-        resealed.map_err(|error| Problem::of_change(&error, ""))
+
+        let mut resealed = resealed.map_err(|error| Problem::of_change(&error, ""))?;
+        if private_keys > 0 {
+            resealed.changed = true;
+            resealed.summary.push(format!(
+                "~ private keys of automatic HTTPS: {private_keys} resealed"
+            ));
+        }
+        Ok(resealed)
     };
     finish(&scope, &by, "resealing of secrets", resealed.await)
 }

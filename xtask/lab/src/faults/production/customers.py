@@ -1,0 +1,66 @@
+"""Clients that buy in the checkout and write to a replicated store, and remember what was acknowledged."""
+
+import http.client
+import json
+import random
+import threading
+import time
+import uuid
+from collections.abc import Callable
+from contextlib import closing
+
+SHOP = "shop.example.com"
+NOTES = "notes.internal"
+
+
+def send(address: str, host: str, method: str, path: str, body: str | None = None) -> tuple[int, str]:
+    """Returns the status and the body. The status is 0 if the connection has failed."""
+    try:
+        with closing(http.client.HTTPConnection(address, timeout=60)) as connection:
+            connection.request(method, path, body, {"host": host, "content-type": "application/json"})
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+    except (OSError, http.client.HTTPException) as error:
+        return 0, repr(error)
+
+
+def buy(address: str, key: str) -> tuple[int, str]:
+    purchase = {"id": key, "product": "rug", "quantity": 1, "country": "DE", "card": "visa"}
+    return send(address, SHOP, "POST", "/checkout", json.dumps(purchase))
+
+
+def write_note(address: str, key: str) -> tuple[int, str]:
+    return send(address, NOTES, "PUT", f"/default/{key}", key)
+
+
+class Customers:
+    def __init__(self) -> None:
+        # The machines to which a load balancer would send requests.
+        self.addresses: list[str] = []
+        self.orders: list[str] = []
+        self.notes: list[str] = []
+        self.failures: list[str] = []
+        self.closed = threading.Event()
+        self.threads: list[threading.Thread] = []
+
+    def start(self, visit: Callable[[str, str], tuple[int, str]], acknowledged: list[str]) -> None:
+        def repeat() -> None:
+            while not self.closed.wait(0.1):
+                address, key = random.choice(self.addresses), str(uuid.uuid4())
+                status, text = visit(address, key)
+                if 200 <= status < 300:
+                    acknowledged.append(key)
+                else:
+                    self.failures.append(f"{time.strftime('%X')} {visit.__name__} at {address}: {status} {text}")
+
+        self.threads.append(threading.Thread(target=repeat, daemon=True))
+        self.threads[-1].start()
+
+    def stop(self) -> None:
+        self.closed.set()
+        for thread in self.threads:
+            thread.join()
+
+    def lost_writes(self, address: str) -> list[str]:
+        orders = [key for key in self.orders if '"paid"' not in send(address, SHOP, "GET", f"/orders/{key}")[1]]
+        return orders + [key for key in self.notes if send(address, NOTES, "GET", f"/default/{key}") != (200, key)]
