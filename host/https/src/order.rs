@@ -17,7 +17,7 @@ use weft_observability::trace::step::traced;
 
 use crate::acme::Transport;
 use crate::error::{Error, Result};
-use crate::plan::{DAY_S, HOUR_S};
+use crate::plan::HOUR_S;
 use crate::records::{BY_LEADER, RecordSlot};
 use crate::{AutomaticHttps, chain, renewal};
 
@@ -36,10 +36,10 @@ fn back_off_s(count: u32) -> u64 {
     }
 }
 
-/// Whether the next attempt needs a successful probe. Without one, a failed validation is repeated after one hour for
-/// each attempt so far, and at least daily.
+/// Whether the next attempt needs a successful probe. Without one, a failed validation is repeated hourly at first.
+/// The pause then grows, because Let's Encrypt blocks a name after about a thousand failures in a row.
 pub(crate) fn needs_probe(attempts: &OrderAttempts, https: &HttpsRecord, now: u64) -> bool {
-    let pause_s = (u64::from(attempts.count) * HOUR_S).min(DAY_S);
+    let pause_s = if attempts.count < 48 { HOUR_S } else { 6 * HOUR_S };
     attempts.thumbprint == https.thumbprint
         && attempts.has_failed_validation
         && now < attempts.last_at.saturating_add(pause_s)

@@ -58,9 +58,11 @@ impl AutomaticHttps {
         self.apply(&slot, change, by).await
     }
 
-    /// Keeps the account's key where possible, because a new account orders all certificates again.
+    /// Keeps the account's key where possible, because a new account orders all certificates again. Disabling
+    /// gives the account up, so that stolen keys can be replaced.
     async fn account_for(&self, request: &EnableHttps, before: Option<&HttpsRecord>) -> Result<HttpsRecord> {
-        if let Some(before) = before.filter(|before| before.directory == request.directory)
+        if let Some(before) =
+            before.filter(|before| before.lattice.is_some() && before.directory == request.directory)
             && let Ok(key) = self.keys.open(key::HTTPS, &before.key)
         {
             match self.register(request, key).await {
@@ -99,7 +101,7 @@ impl AutomaticHttps {
         })
     }
 
-    /// Stops orders, renewals and redirects. The account and the certificates are kept.
+    /// Stops orders, renewals and redirects. The certificates are kept.
     ///
     /// # Errors
     /// Fails if the control store does.
@@ -118,7 +120,7 @@ impl AutomaticHttps {
             ));
             change.summary.push(Sign::Removed, "automatic HTTPS", Vec::new());
             change.warnings.push(
-                "hosts serve the present certificates until these expire, and nothing renews them".to_owned(),
+                "hosts serve the present certificates until these expire, and nothing renews them; `weft https enable` replaces them all, with a new account and new keys".to_owned(),
             );
         }
         self.apply(&slot, change, by).await

@@ -25,6 +25,8 @@ impl Pebble {
         let folder = tempfile::tempdir().unwrap();
         let certificate = Certificate::make(folder.path());
         let [port, management_port, dns_port] = [(); 3].map(|()| free_port());
+        // `free_port` reserves a port by taking it for UDP on 127.0.0.1.
+        let dns = format!("127.0.0.2:{dns_port}");
 
         let settings = json!({ "pebble": {
             "listenAddress": local(port),
@@ -41,7 +43,7 @@ impl Pebble {
 
         let mut pebble = Command::new(program("pebble", "pebble"));
         pebble
-            .args(["-config", "pebble.json", "-dnsserver", &local(dns_port)])
+            .args(["-config", "pebble.json", "-dnsserver", &dns])
             .current_dir(folder.path());
         pebble.envs([
             ("PEBBLE_VA_NOSLEEP", "1"),
@@ -49,7 +51,7 @@ impl Pebble {
             ("PEBBLE_AUTHZREUSE", "0"),
         ]);
         let processes = [
-            Process::listening(&mut dns_server(dns_port), folder.path(), dns_port),
+            Process::listening(&mut dns_server(&dns, &local(dns_port)), folder.path(), dns_port),
             Process::listening(&mut pebble, folder.path(), port),
         ];
 
@@ -93,15 +95,10 @@ fn local(port: u16) -> String {
 }
 
 /// The flags of this program differ between versions, and each server that is not turned off listens on all addresses.
-fn dns_server(port: u16) -> Command {
+fn dns_server(dns: &str, management: &str) -> Command {
     let program = program("pebble", "pebble-challtestsrv");
     let usage = String::from_utf8(Command::new(&program).arg("-help").output().unwrap().stderr).unwrap();
-    let (dns, management) = (local(port), local(free_port()));
-    let wanted = [
-        ("-dns01", &*dns),
-        ("-dnsserver", &dns),
-        ("-management", &management),
-    ];
+    let wanted = [("-dns01", dns), ("-dnsserver", dns), ("-management", management)];
     let unwanted = ["-defaultIPv6", "-doh", "-http01", "-https01", "-tlsalpn01"].map(|flag| (flag, ""));
 
     let mut command = Command::new(program);

@@ -21,8 +21,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long before an expiry it becomes a condition, in seconds. The alert has the same threshold.
 const NOTICE_S: u64 = 14 * 86_400;
 const AUTHORITY: &str = "NATS authority";
-const REMEDY: &str =
-    "run `weft lattice renew` and follow its output, or replace the files if another tool has issued them";
+const REMEDY: &str = "run `weft lattice renew` and follow its output, or replace the files if another tool has issued them; the authority of `weft lattice start` cannot be renewed, so move its apps to a new lattice";
 
 /// The times of expiry in seconds since 1970, by a name for people.
 #[derive(Default)]

@@ -53,7 +53,7 @@ impl ServerState {
             let reason = self.waits.lock().of_members.get(name).cloned();
             not_yet!(
                 "{}",
-                reason.unwrap_or_else(|| format!("the eviction of {name} has begun"))
+                reason.unwrap_or_else(|| format!("the eviction of {name} is under way"))
             );
         }
         let revocation = roster

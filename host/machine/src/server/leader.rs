@@ -143,7 +143,9 @@ impl ServerState {
                 self.release_vote(name, member, situation).await?;
                 (Stage::Stopping, "has handed its work over, and stops")
             }
-            Stage::Stopping if situation.runs(name) => not_yet!("{name} finishes its requests, and stops"),
+            Stage::Stopping if situation.runs(name) || situation.finishing.contains(name) => {
+                not_yet!("{name} finishes its requests, and stops")
+            }
             Stage::Stopping => (Stage::Revoked, "is revoked"),
             Stage::Revoked => return self.remove(name, member, situation).await,
         };

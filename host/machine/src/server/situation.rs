@@ -7,6 +7,7 @@ use weft_compose::HostName;
 use weft_compose::capability::has_files;
 use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::{Member, Mesh};
+use weft_lattice::envelope::Standing;
 
 use super::ServerState;
 use super::survey::Report;
@@ -23,6 +24,8 @@ pub(super) struct Situation {
     pub(super) hosts: BTreeMap<String, bool>,
     /// The running hosts that were drained, and may stop at any moment.
     pub(super) drained: BTreeSet<String>,
+    /// The hosts that take no new calls, and finish their last requests.
+    pub(super) finishing: BTreeSet<String>,
     pub(super) voters: BTreeSet<String>,
     pub(super) learners: BTreeSet<String>,
     /// The providers whose files are on each host.
@@ -45,7 +48,12 @@ impl ServerState {
         let controllers = host.mesh.controllers();
         let status = controllers.status().unwrap_or_default();
         let voters = BTreeSet::from_iter(status.voters().map(|voter| voter.name.clone()));
+        let members = host.mesh.members();
+        let finishing = members
+            .iter()
+            .filter(|member| member.standing == Standing::Leaving);
         let mut situation = Situation {
+            finishing: finishing.map(|member| member.host.name.clone()).collect(),
             roster: self.roster(),
             reports,
             learners: &BTreeSet::from_iter(status.members.iter().map(|member| member.name.clone())) - &voters,

@@ -4,6 +4,7 @@ import { appOf, clock, count, percent, seconds, sender, short, size, span } from
 import { map } from "../map.js";
 import { findProblems, isDown, problemsOf } from "../problems.js";
 import { charts } from "../charts.js";
+import { certificatesOf } from "./certificates.js";
 import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { recordingsOf } from "./recordings.js";
 import {
@@ -120,6 +121,7 @@ export async function apps(reader) {
       stats,
       25,
     ),
+    await certificatesOf(reader),
     pushTable(stats),
     section("Actors", actorTable(stats)),
   ];
@@ -193,6 +195,7 @@ export async function app(reader, params) {
     ]),
     recordings,
     app.routes.length ? section("Routes", routeTable(app.routes, stats)) : "",
+    await certificatesOf(reader, name),
     pushTable(stats),
     section("Actors", actorTable(stats)),
     section(

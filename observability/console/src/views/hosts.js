@@ -16,6 +16,7 @@ import {
   windowS,
 } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
+import { membersOf } from "./members.js";
 
 /** Groups both live and gone hosts by region. @param {Api["Hosts"]} listed */
 function byRegion({ hosts, gone = [] }) {
@@ -65,10 +66,11 @@ const sizeOrDash = (bytes) => (bytes == null ? "–" : size(bytes));
 
 /** @type {View} */
 export async function hosts(reader) {
-  const [listed, stats, diagnostics] = await Promise.all([
+  const [listed, stats, diagnostics, members] = await Promise.all([
     reader.get("/v1/hosts"),
     reader.stats(windowS()),
     reader.optional("/v1/diagnostics", {}, 10),
+    membersOf(reader),
   ]);
   const controllers = listed.hosts.some((host) => host.controller)
     ? await reader.optional("/v1/controllers")
@@ -102,5 +104,5 @@ export async function hosts(reader) {
         )
       : "";
   });
-  return [heading("Hosts", input("Filter hosts"), windows()), tables];
+  return [heading("Hosts", input("Filter hosts"), windows()), tables, members];
 }

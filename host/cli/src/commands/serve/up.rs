@@ -258,9 +258,15 @@ async fn serve(
         }
         finished
     };
+    let second_signal = async {
+        if signal == Some(EVICTION) {
+            signals.next().await;
+        }
+        signals.next().await
+    };
     let finished = tokio::select! {
         finished = stopped => finished,
-        signal = signals.next() => {
+        signal = second_signal => {
             return Err(Failure::text(Exit::Failed, format!("quit by a second signal ({signal}) while draining")));
         }
     };

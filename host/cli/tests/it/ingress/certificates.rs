@@ -214,6 +214,7 @@ mod services {
             format!("https://{SHOP}/a?b")
         );
         assert_eq!(plain(&host, "db.internal", "/").await.status, 200);
+        let of_actor = plain(&host, "db.internal", "/unknown").await;
         for (name, token, is_answered) in [
             ("Shop.Example.com:80", "a-B_1", true),
             (SHOP, "a.html", false),
@@ -222,10 +223,11 @@ mod services {
         ] {
             let reply = plain(&host, name, &format!("/.well-known/acme-challenge/{token}")).await;
             assert_eq!(
-                (reply.status, reply.text().starts_with(&format!("{token}."))),
-                (200, is_answered),
+                reply.text().starts_with(&format!("{token}.")),
+                is_answered,
                 "{name} {token}"
             );
+            assert_eq!(reply.text() != of_actor.text(), is_answered, "{name} {token}");
         }
 
         host.cli(&["delete", "app", "site"]).await;
@@ -457,6 +459,22 @@ mod services {
             wait_for_https(&host, "new.example.com", &authority).await;
             assert_eq!(authority.requests(NEW_ORDER), before + 1);
         }
+    }
+
+    #[tokio::test]
+    async fn disabling_and_enabling_replaces_the_account_and_the_certificates() {
+        const CHALLENGE: &str = "/.well-known/acme-challenge/token";
+        let authority = Authority::start(LONG_S).await;
+        let host = secured_shop(&authority).await;
+        let before = plain(&host, SHOP, CHALLENGE).await;
+
+        host.cli(&["https", "disable"]).await;
+        curl(&host, SHOP, &authority.pebble.root()).await.unwrap();
+        enable(&host, &authority, &[]).await;
+
+        wait_for_state(&host, SHOP, "valid").await;
+        assert_ne!(plain(&host, SHOP, CHALLENGE).await.text(), before.text());
+        assert_eq!(authority.pebble.issued(), 2);
     }
 
     #[tokio::test]

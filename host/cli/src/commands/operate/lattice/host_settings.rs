@@ -22,8 +22,8 @@ pub(super) struct HostSettings {
     /// Address to serve apps on. By default, 0.0.0.0:80, or 0.0.0.0:8080 with --foreground.
     #[arg(long, value_name = "ADDR", value_parser = address)]
     http: Option<SocketAddr>,
-    /// Address for HTTPS. The default is 0.0.0.0:443, and none with --foreground.
-    #[arg(long, value_name = "ADDR")]
+    /// Address to serve apps on over HTTPS. By default, 0.0.0.0:443, or none with --foreground.
+    #[arg(long, value_name = "ADDR", value_parser = address)]
     https: Option<SocketAddr>,
     /// Address to serve /metrics, /live and /ready on, for Prometheus and load balancers. The host then keeps serving for 15 s after
     /// /ready has announced its stop. By default, only this machine reaches them.

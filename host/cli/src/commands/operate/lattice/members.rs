@@ -55,7 +55,7 @@ pub(crate) struct Invite {
     role: InvitedRole,
     /// NAMESPACE[/PERSON] of a team or a reader, NAMESPACE/APP/NAME of a provider, or optionally the name of any other member.
     name: Option<String>,
-    /// Admit any number of hosts, for an autoscaling group. Such a host gets no embedded store by default, and is evicted after a day's absence.
+    /// Admit any number of hosts, for an autoscaling group. Such a host is the last choice for an embedded store, and is evicted after a day's absence.
     #[arg(long, conflicts_with_all = ["uses", "name"])]
     reusable: bool,
     /// Number of members that the token admits.
