@@ -513,9 +513,48 @@ pub(crate) async fn update(
     struct Whole {
         config: serde_json::Map<String, serde_json::Value>,
     }
-    let Whole { mut config } = info(connection, stream).await?;
-    change(&mut config);
-    ask(connection, &format!("STREAM.UPDATE.{stream}"), &config).await
+    let Whole { config: before } = info(connection, stream).await?;
+    let mut wanted = before.clone();
+    change(&mut wanted);
+
+    let is_applied = |now: &serde_json::Value| {
+        let mut keys = before.keys().chain(wanted.keys());
+        // The server omits some settings while they are zero.
+        let is_set = |value: &&serde_json::Value| **value != 0;
+        keys.all(|key| {
+            before.get(key) == wanted.get(key)
+                || now.get(key).filter(is_set) == wanted.get(key).filter(is_set)
+        })
+    };
+    change_stream(connection, "UPDATE", stream, &wanted, is_applied).await
+}
+
+/// Creates or updates a stream. If several hosts do that at once, a cluster answers only one of them. The others
+/// therefore watch the stream's configuration until the change `is_applied`.
+async fn change_stream<T: DeserializeOwned>(
+    connection: &Connection,
+    verb: &str,
+    stream: &str,
+    config: &impl Serialize,
+    is_applied: impl Fn(&serde_json::Value) -> bool,
+) -> Result<T, Failure> {
+    const LOOK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
+    let observed = async {
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            if let Ok(found) = info::<serde_json::Value>(connection, stream).await
+                && is_applied(&found["config"])
+            {
+                return serde_json::from_value(found).map_err(|error| Failure::Unreadable(Box::new(error)));
+            }
+        }
+    };
+
+    let subject = format!("STREAM.{verb}.{stream}");
+    tokio::select! {
+        answer = ask(connection, &subject, config) => answer,
+        found = Box::pin(observed), if connection.lattice().is_some() => found,
+    }
 }
 
 /// How full a stream is.
@@ -632,7 +671,7 @@ pub(crate) async fn create_stream<T: DeserializeOwned>(
     name: &str,
     config: &serde_json::Value,
 ) -> Result<T, Failure> {
-    match ask(connection, &format!("STREAM.CREATE.{name}"), config).await {
+    match change_stream(connection, "CREATE", name, config, |_| true).await {
         Err(Failure::Refused(refusal)) if refusal.err_code == code::STREAM_EXISTS => {}
         created => return created,
     }
