@@ -42,9 +42,12 @@ impl AutomaticHttps {
             }
 
             let desired = self.leader.wait_for(|desired| desired.https.is_some()).await;
-            if !self.leader.leads() || plan::enabled(&desired).is_none() {
+            let leads = self.leader.leads();
+            if !leads || plan::enabled(&desired).is_none() {
                 running.clear();
                 busy.clear();
+            }
+            if !leads {
                 continue;
             }
 
@@ -103,7 +106,7 @@ impl AutomaticHttps {
             return Ok(POLL_INTERVAL);
         }
 
-        if order::needs_probe(&record.attempts, https, seconds_now()) {
+        if seconds_now() < order::needs_probe_until(&record.attempts, https) {
             let policy = policy::of(desired, &claim.namespace);
             if !probe::leads_here(&self.http, &policy, &plan.name, &https.thumbprint).await {
                 return Ok(PAUSE);

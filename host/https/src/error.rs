@@ -56,8 +56,8 @@ pub enum Error {
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-/// The number of characters of an authority's explanation that a record keeps.
-const DETAIL_LEN_MAX: usize = 400;
+/// The number of characters of an authority's explanation that a record keeps. It may contain a long link.
+const DETAIL_LEN_MAX: usize = 1_500;
 
 impl Error {
     pub(crate) fn certificate(error: impl ToString) -> Self {
@@ -105,7 +105,9 @@ fn one_line(text: &str) -> String {
 
 fn remedy(kind: &str) -> &'static str {
     match kind {
-        "rateLimited" => "wait until the authority's limit allows it",
+        "rateLimited" => {
+            "wait until the authority's limit allows it, or follow its link if it has paused the name"
+        }
         "accountDoesNotExist" | "unauthorized" | "userActionRequired" => {
             "run `weft https enable` again, with the same options"
         }

@@ -63,6 +63,14 @@ impl Keys {
         if key.root_key == newest {
             return Ok(false);
         }
+        // Such a key is no reason to keep any of the present root keys. If it is still needed, hosts report a condition.
+        if let Err(Error::Seal(SealError::UnknownKey(_))) = self.open(record_key, key) {
+            tracing::warn!(
+                record = record_key,
+                "a private key was not resealed, because its root key is lost"
+            );
+            return Ok(false);
+        }
 
         *key = self.seal(
             record_key,

@@ -36,13 +36,15 @@ fn back_off_s(count: u32) -> u64 {
     }
 }
 
-/// Whether the next attempt needs a successful probe. Without one, a failed validation is repeated hourly at first.
+/// Until when the next attempt needs a successful probe. Without one, a failed validation is repeated hourly at first.
 /// The pause then grows, because Let's Encrypt blocks a name after about a thousand failures in a row.
-pub(crate) fn needs_probe(attempts: &OrderAttempts, https: &HttpsRecord, now: u64) -> bool {
+pub(crate) fn needs_probe_until(attempts: &OrderAttempts, https: &HttpsRecord) -> u64 {
+    if attempts.thumbprint != https.thumbprint || !attempts.has_failed_validation {
+        return 0;
+    }
+
     let pause_s = if attempts.count < 48 { HOUR_S } else { 6 * HOUR_S };
-    attempts.thumbprint == https.thumbprint
-        && attempts.has_failed_validation
-        && now < attempts.last_at.saturating_add(pause_s)
+    attempts.last_at.saturating_add(pause_s)
 }
 
 pub(crate) struct Attempt<'a> {
@@ -192,10 +194,10 @@ impl<'a> Attempt<'a> {
             account.order(open.url.clone()).await,
             self.transport.last_answer().status,
         ) {
-            (
-                Err(instant_acme::Error::Api(_)),
-                Some(StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED),
-            ) => Ok(None),
+            (Err(_), Some(StatusCode::NOT_FOUND | StatusCode::GONE))
+            | (Err(instant_acme::Error::Api(_)), Some(StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED)) => {
+                Ok(None)
+            }
             (order, _) => Ok(Some(order?)),
         }
     }

@@ -29,12 +29,17 @@ pub(crate) struct Surroundings {
     pub(crate) outdated_host: Option<String>,
 }
 
+/// Whether one of the names and wildcards `in_files` fits `name`.
+pub(crate) fn covers(in_files: &[String], name: &str) -> bool {
+    let parent = name.split_once('.').map(|(_, parent)| parent);
+    in_files
+        .iter()
+        .any(|own| own == name || parent.is_some() && own.strip_prefix("*.") == parent)
+}
+
 impl Surroundings {
     fn has_files_for(&self, name: &str) -> bool {
-        let parent = name.split_once('.').map(|(_, parent)| parent);
-        let covers = |own: &String| own == name || parent.is_some() && own.strip_prefix("*.") == parent;
-
-        !self.listeners.is_empty() && self.listeners.iter().all(|names| names.iter().any(covers))
+        !self.listeners.is_empty() && self.listeners.iter().all(|in_files| covers(in_files, name))
     }
 
     /// Why the lattice orders nothing, although automatic HTTPS is enabled.
@@ -58,7 +63,7 @@ impl Surroundings {
     }
 }
 
-/// What the leader has to do for a name now.
+/// The leader's next task for a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Task {
     Order,
@@ -206,8 +211,21 @@ impl NamePlan {
         let renew_at = issued.map_or(0, |issued| issued.renew_at);
         let next_order = renew_at.max(attempts.map_or(0, |attempts| attempts.retry_at));
 
-        self.note = attempts.and_then(|attempts| attempts.failure.clone());
-        self.next_order = Some(next_order.max(around.now));
+        let has_expired = record
+            .issued
+            .as_ref()
+            .is_some_and(|issued| issued.not_after < around.now);
+        let expiry = if has_expired {
+            "the certificate has expired; "
+        } else {
+            ""
+        };
+        self.note = attempts.and_then(|attempts| Some(format!("{expiry}{}", attempts.failure.as_ref()?)));
+        self.next_order = Some(
+            next_order
+                .max(around.now)
+                .max(crate::order::needs_probe_until(&record.attempts, https)),
+        );
         self.state = if self.note.is_some() {
             CertificateState::Failing
         } else if around.now < renew_at {

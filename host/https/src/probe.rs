@@ -8,7 +8,7 @@ use http::Request;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use weft_compose::policy::PolicyRecord;
 use weft_http::{AllowList, HttpClient, Options, Policy, Verdict};
-use weft_ingress::https::ACME_CHALLENGE;
+use weft_ingress::https::{ACME_CHALLENGE, PROBE_TOKEN};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -57,7 +57,7 @@ pub(crate) async fn leads_here(
     name: &str,
     thumbprint: &str,
 ) -> bool {
-    let token = format!("weft-probe-{:016x}", rand::random::<u64>());
+    let token = format!("{PROBE_TOKEN}{:016x}", rand::random::<u64>());
     let expected = format!("{token}.{thumbprint}");
 
     let fetch = async {

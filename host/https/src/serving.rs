@@ -10,7 +10,7 @@ use weft_compose::key;
 use weft_control_plane::condition::{Condition, ConditionKind};
 use weft_control_plane::desired::Desired;
 use weft_control_plane::mesh::seconds_now;
-use weft_ingress::https::AutomaticNames;
+use weft_ingress::https::{AutomaticNames, Challenges};
 use weft_ingress::tls::AutomaticCertificate;
 
 use crate::error::{Error, Result};
@@ -50,32 +50,37 @@ impl AutomaticHttps {
         let routes = desired.https.iter().flat_map(|_| desired.all_routes());
         let names = BTreeSet::from_iter(routes.filter_map(|route| route.host.as_deref()));
 
-        let token_of = |name: &str| {
-            desired
-                .certificates
-                .get(name)?
-                .attempts
-                .order
-                .as_ref()?
-                .token
-                .clone()
-        };
-        let eligible = names.iter().filter(|name| obstacle(name).is_none());
-        self.rules.automatic.store(plan::enabled(&desired).map(|https| {
-            Arc::new(AutomaticNames {
-                thumbprint: https.thumbprint.clone(),
-                tokens: eligible
-                    .map(|name| ((*name).to_owned(), token_of(name)))
-                    .collect(),
-                redirects_http: https.redirects_http,
-            })
-        }));
+        let automatic = plan::enabled(&desired).map(|https| AutomaticNames {
+            thumbprint: https.thumbprint.clone(),
+            challenges: self.challenges(&desired, &names),
+            redirects_http: https.redirects_http,
+        });
+        self.rules.automatic.store(automatic.map(Arc::new));
 
+        // A leader of an older version reports nothing.
+        let reports_plan = || self.leader.leads() || self.outdated_host().is_some();
         let mut conditions = self.serve_certificates(&mut served, &desired, &names);
-        if self.leader.leads() && plan::enabled(&desired).is_some() {
+        if plan::enabled(&desired).is_some() && reports_plan() {
             conditions.extend(self.plan(&desired).conditions());
         }
         self.report_conditions(conditions);
+    }
+
+    fn challenges(&self, desired: &Desired, names: &BTreeSet<&str>) -> HashMap<String, Challenges> {
+        let listeners = Vec::from_iter(self.tls_names().into_values().flatten());
+        let of_name = |name: &str| {
+            if !listeners.is_empty() && !listeners.iter().any(|in_files| plan::covers(in_files, name)) {
+                return Challenges::All;
+            }
+            let order = desired
+                .certificates
+                .get(name)
+                .and_then(|record| record.attempts.order.as_ref());
+            Challenges::OnlyOwn(order.and_then(|order| order.token.clone()))
+        };
+
+        let eligible = names.iter().filter(|name| obstacle(name).is_none());
+        eligible.map(|name| ((*name).to_owned(), of_name(name))).collect()
     }
 
     /// Returns a condition for each certificate that cannot be opened. Its predecessor stays in use.

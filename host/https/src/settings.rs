@@ -47,6 +47,15 @@ impl AutomaticHttps {
             "HTTP is not redirected"
         };
         let mut change = Change::default();
+        if before
+            .as_ref()
+            .is_some_and(|before| before.thumbprint != record.thumbprint)
+        {
+            change.warnings.push(
+                "the account is new, so all certificates are ordered again; the old ones are not revoked"
+                    .to_owned(),
+            );
+        }
         if before.as_ref() != Some(&record) {
             change.puts.push((slot.key.clone(), encode(&record)));
             change.summary.push(
@@ -61,9 +70,19 @@ impl AutomaticHttps {
     /// Keeps the account's key where possible, because a new account orders all certificates again. Disabling
     /// gives the account up, so that stolen keys can be replaced.
     async fn account_for(&self, request: &EnableHttps, before: Option<&HttpsRecord>) -> Result<HttpsRecord> {
-        if let Some(before) =
-            before.filter(|before| before.lattice.is_some() && before.directory == request.directory)
-            && let Ok(key) = self.keys.open(key::HTTPS, &before.key)
+        let before = before.filter(|before| before.lattice.is_some());
+        let key = before
+            .map(|before| self.keys.open(key::HTTPS, &before.key))
+            .transpose()
+            .map_err(|error| {
+                Error::Refused(format!(
+                    "{error}; only if that key is permanently lost, run `weft https disable` first"
+                ))
+            })?;
+
+        if let Some((before, key)) = before
+            .zip(key)
+            .filter(|(before, _)| before.directory == request.directory)
         {
             match self.register(request, key).await {
                 // The authority has deactivated the account.
@@ -145,7 +164,7 @@ impl AutomaticHttps {
     /// Seals all private keys with the newest root key, and returns the number of records that have changed.
     ///
     /// # Errors
-    /// Fails if a key cannot be opened, or the control store fails. Repeating the call completes the work.
+    /// Fails if a key is damaged, or the control store fails. Repeating the call completes the work.
     pub async fn reseal(&self, by: &str) -> Result<usize> {
         let mut changed = 0;
         let mut slot = RecordSlot::new(self.leader.deployer.control(), key::HTTPS);

@@ -17,6 +17,17 @@ use super::tls::{Certificates, canonical_name};
 /// A certificate authority requests this path over HTTP, before the host has a valid certificate.
 pub const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
 
+/// The start of the tokens with which the leader checks that a name leads to the lattice.
+pub const PROBE_TOKEN: &str = "weft-probe-";
+
+/// The challenges that hosts answer for a name.
+pub enum Challenges {
+    /// Any token gets an answer, so that a host need not know of the order.
+    All,
+    /// Another ACME client may use a route, so only probes and the token of the lattice's open order get an answer.
+    OnlyOwn(Option<String>),
+}
+
 /// A host's listener for HTTPS.
 pub struct HttpsListener {
     /// Its port.
@@ -29,8 +40,8 @@ pub struct HttpsListener {
 pub struct AutomaticNames {
     /// The digest of the account's key, which completes the answer to a challenge.
     pub thumbprint: String,
-    /// The names that get certificates, each with the token of its open order.
-    pub tokens: HashMap<String, Option<String>>,
+    /// The names that get certificates.
+    pub challenges: HashMap<String, Challenges>,
     /// Whether HTTP requests are redirected for the names that have a certificate.
     pub redirects_http: bool,
 }
@@ -65,11 +76,10 @@ impl HttpsRules {
 
         let automatic = self.automatic.load_full()?;
         let name = canonical_name(without_port(authority_of(peer, request)));
-        let own_token = automatic.tokens.get(&name)?;
-
-        // Another ACME client may renew the file through a route.
-        let has_file = self.certificates().is_some_and(|all| all.has_file_for(&name));
-        if has_file && own_token.as_deref() != Some(token) {
+        if let Challenges::OnlyOwn(own) = automatic.challenges.get(&name)?
+            && own.as_deref() != Some(token)
+            && !token.starts_with(PROBE_TOKEN)
+        {
             return None;
         }
 

@@ -194,13 +194,9 @@ impl Certificates {
             .collect()
     }
 
-    pub(super) fn has_file_for(&self, name: &str) -> bool {
-        self.loaded.load().find(name).is_some()
-    }
-
     /// Whether a client that asks for `name` gets a certificate for that name.
     pub(super) fn covers(&self, name: &str) -> bool {
-        self.has_file_for(name) || self.automatic.load().contains_key(name)
+        self.loaded.load().find(name).is_some() || self.automatic.load().contains_key(name)
     }
 
     /// Each name, with the expiry time of its certificate.

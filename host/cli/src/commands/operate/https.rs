@@ -34,7 +34,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 struct Enable {
-    /// URL of the authority's ACME directory. The default is the one that was last used, and at first Let's Encrypt.
+    /// URL of the authority's ACME directory. The default is the previous directory, and at first Let's Encrypt.
     #[arg(long, value_name = "URL")]
     directory: Option<String>,
     /// Redirect HTTP requests for the names that have a certificate. This loops behind a proxy that ends TLS, unless the
@@ -102,6 +102,13 @@ fn consequences(before: &Certificates, request: &EnableHttps) -> Vec<String> {
             "These hosts serve no HTTPS until they are started with --https: {}.",
             before.hosts_without_https.join(", ")
         ));
+    }
+    if before
+        .directory
+        .as_ref()
+        .is_some_and(|last| !before.enabled || *last != request.directory)
+    {
+        lines.push("All certificates will be ordered again with a new account, which counts against the authority's limits.".to_owned());
     }
     if before.redirect_http && !request.redirect_http {
         lines.push("HTTP will no longer be redirected. Add --redirect-http to keep that.".to_owned());

@@ -478,6 +478,68 @@ mod services {
     }
 
     #[tokio::test]
+    async fn an_order_that_the_authority_has_forgotten_is_replaced() {
+        let authority = Authority::start(LONG_S).await;
+        let host = single_host(&authority, &[], fresh());
+        deploy(&host, "default", &[SHOP]).await;
+        authority.script.lock().forgotten = Some("/authZ/");
+        enable(&host, &authority, &[]).await;
+        wait_for_state(&host, SHOP, "failing").await;
+
+        authority.script.lock().forgotten = Some("/my-order/");
+        wait_for_https(&host, SHOP, &authority).await;
+        assert_eq!(authority.requests(NEW_ORDER), 2);
+    }
+
+    #[tokio::test]
+    async fn while_any_host_has_a_file_all_hosts_pass_foreign_challenges_on() {
+        let (site, hosts) = Site::with_three_controllers().await;
+        let own = Certificate::for_name(site.keys.path(), SHOP);
+        let with_file = site.host(
+            "h4",
+            &[
+                "--tls",
+                &format!("{}:{}", own.certificate.display(), own.key.display()),
+            ],
+            fresh(),
+        );
+        site.authority.script.lock().challenged = Some(with_file.http);
+        deploy(&hosts[0], "default", &[SHOP]).await;
+
+        wait_for_https(&hosts[0], SHOP, &site.authority).await;
+        curl(&with_file, SHOP, &own.authority).await.unwrap();
+        for host in hosts.iter().chain([&with_file]) {
+            assert_eq!(
+                plain(host, SHOP, "/.well-known/acme-challenge/foreign")
+                    .await
+                    .status,
+                404
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn another_root_key_replaces_the_certificates_only_on_request() {
+        let authority = Authority::start(LONG_S).await;
+        let data = secured_shop(&authority).await.stop();
+        std::fs::remove_file(data.path().join("root.key")).unwrap();
+        let host = single_host(&authority, &[], data);
+
+        let refusal = host
+            .cli_fails(
+                3,
+                &["https", "enable", "--yes", "--directory", &authority.directory],
+            )
+            .await;
+        assert_has(&refusal, "permanently lost");
+
+        host.cli(&["https", "disable"]).await;
+        host.cli(&["secret", "reseal"]).await;
+        enable(&host, &authority, &[]).await;
+        wait_for_https(&host, SHOP, &authority).await;
+    }
+
+    #[tokio::test]
     async fn after_a_reseal_no_key_needs_the_old_root_key() {
         let authority = Authority::start(LONG_S).await;
         let host = secured_shop(&authority).await;

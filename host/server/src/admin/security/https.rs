@@ -27,6 +27,7 @@ pub(crate) async fn enable(
     let by = sender.with_note(None);
     let enabled = async {
         admin.refuse_when_draining()?;
+        super::secrets::check_keys_of_hosts(&admin, &scope, &sender, "changed").await?;
         Box::pin(admin.services.https.enable(&request, &by))
             .await
             .map_err(problem)

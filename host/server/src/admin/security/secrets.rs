@@ -157,7 +157,7 @@ pub(crate) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
         let vault = admin.services.vault.clone();
         let reload = tokio::task::spawn_blocking(move || vault.reload());
         reload.await.map_err(failed)?;
-        check_keys_of_hosts(&admin, &scope, &sender).await?;
+        check_keys_of_hosts(&admin, &scope, &sender, "resealed").await?;
         let private_keys = admin
             .services
             .https
@@ -183,7 +183,12 @@ pub(crate) async fn reseal(State(admin): State<Admin>, scope: Scope, sender: Sen
 }
 
 /// Checks that every other host with a root key has this host's newest one. A host without any key opens no secret anyway.
-async fn check_keys_of_hosts(admin: &Admin, scope: &Scope, sender: &Sender) -> Result<(), Problem> {
+pub(super) async fn check_keys_of_hosts(
+    admin: &Admin,
+    scope: &Scope,
+    sender: &Sender,
+    action: &str,
+) -> Result<(), Problem> {
     let (Some(mesh), Some(newest)) = (&admin.status.mesh, admin.services.vault.recipient()) else {
         return Ok(());
     };
@@ -207,7 +212,7 @@ async fn check_keys_of_hosts(admin: &Admin, scope: &Scope, sender: &Sender) -> R
         if Instant::now() >= until {
             hosts.sort();
             let detail = format!(
-                "nothing was resealed, because these hosts have not confirmed that their newest root key is {newest}: {}; copy the key \
+                "nothing was {action}, because these hosts have not confirmed that their newest root key is {newest}: {}; copy the key \
                  file to them, and try again",
                 hosts.join(", ")
             );

@@ -22,12 +22,14 @@ use weft_servers::Pebble;
 pub(super) const NEW_ORDER: &str = "/order-plz";
 const RENEWAL_INFORMATION: &str = "/renewal-information";
 
-/// What the authority does, and what it has seen.
+/// The behaviour of the authority, and the requests that it has seen.
 #[derive(Default)]
 pub(super) struct Script {
     /// The host that port 80 of every name leads to. Without one, connections are closed.
     pub(super) challenged: Option<SocketAddr>,
     pub(super) is_down: bool,
+    /// The next request below this path gets a bare 404. The field is then cleared.
+    pub(super) forgotten: Option<&'static str>,
     /// The `Retry-After` with which new orders are refused.
     pub(super) rate_limit_s: Option<u64>,
     /// The next request below this path takes effect, but gets no answer. The field is then cleared.
@@ -133,6 +135,14 @@ impl Script {
                     .status(503)
                     .body("<h1>Maintenance</h1>".into()),
             );
+        }
+
+        if self
+            .forgotten
+            .take_if(|prefix| path.starts_with(*prefix))
+            .is_some()
+        {
+            return Some(Response::builder().status(404).body("".into()));
         }
 
         if let Some(seconds) = self.rate_limit_s.filter(|_| path == NEW_ORDER) {
