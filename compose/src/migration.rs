@@ -384,7 +384,7 @@ fn next(record: &MigrationRecord, seen: &Observed) -> Action {
 
     match record.step {
         Step::Copying if is_missing => Action::Wait(missing(&seen.missing, has_one_host)),
-        Step::Copying if !seen.applied => Action::Wait("hosts are starting to track writes".to_owned()),
+        Step::Copying if !seen.applied => Action::Wait("hosts are starting to track writes; if this lasts, start, reconnect or evict the hosts that `weft get hosts` shows as gone".to_owned()),
         Step::Copying if !seen.copied => Action::Copy,
         Step::Copying => Action::Put(record.at(Step::Holding)),
         _ if seen.applied && record.step == Step::Holding => Action::Put(record.at(Step::Draining)),

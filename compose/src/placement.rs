@@ -81,6 +81,9 @@ pub struct GoneRecord {
     pub labels: BTreeMap<String, String>,
     /// The actors that were placed on the host. A long list is truncated.
     pub actors: Vec<ActorName>,
+    /// Whether the host has announced its stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_orderly: bool,
 }
 
 pub(crate) static KEYS: Object = Object {

@@ -14,13 +14,26 @@ groups:
           runbook: "{{ $externalURL }}/user/runbooks.html#weftallhostsgone"
       - alert: WeftHostDown
         expr: |
-          count by (job, instance) (present_over_time(weft_build_info[1h]))
+          count by (job, instance) (present_over_time(weft_build_info[1h]) unless on (job, weft_host) weft_host_stopped)
           unless on (job, instance) present_over_time(weft_build_info[3m])
           unless on (job, instance) last_over_time(weft_host_state{weft_state="draining"}[1h]) == 1
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has not reported metrics for 3 minutes."
           runbook: "{{ $externalURL }}/user/runbooks.html#wefthostdown"
+      - alert: WeftHostCrashing
+        expr: max by (job, instance) (max_over_time(weft_host_crashes[3m])) >= 3
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has crashed 3 or more times in 15 minutes."
+          runbook: "{{ $externalURL }}/user/runbooks.html#wefthostcrashing"
+      - alert: WeftMemberFault
+        expr: max by (job, weft_subject) (weft_condition_active{weft_kind="member"} and present_over_time(weft_condition_active{weft_kind="member"}[3m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A member of the lattice has a fault: {{ $labels.weft_subject }}."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftmemberfault"
       - alert: WeftNatsLost
         expr: min by (job, instance) (weft_lattice_connected and present_over_time(weft_lattice_connected[3m])) == 0
         for: 1m
@@ -149,8 +162,24 @@ groups:
           / sum by (job, weft_actor) (increase(weft_http_results_total[10m])) > 0.05
         labels: { severity: critical }
         annotations:
-          summary: "Over 5 % of the requests to {{ $labels.weft_actor }} got a 5xx response."
+          summary: "Over 5 % of the requests to {{ $labels.weft_actor }} failed."
           runbook: "{{ $externalURL }}/user/runbooks.html#weftroutefailing"
+      - alert: WeftRouteRateLimited
+        expr: |
+          (sum by (job, weft_actor, http_route) (increase(http_server_request_duration_seconds_count{http_response_status_code="429"}[5m])) >= 20)
+          / sum by (job, weft_actor, http_route) (increase(http_server_request_duration_seconds_count[5m])) >= 0.5
+        labels: { severity: warning }
+        annotations:
+          summary: "A rate limit rejects most requests to {{ $labels.http_route }} of {{ $labels.weft_actor }}."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftrouteratelimited"
+      - alert: WeftServerFailing
+        expr: |
+          (sum by (job, weft_server) (increase(weft_server_duration_seconds_count{weft_server!="", weft_outcome="failed"}[10m])) >= 20)
+          / sum by (job, weft_server) (increase(weft_server_duration_seconds_count[10m])) > 0.05
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 5 % of the requests to the server {{ $labels.weft_server }} failed."
+          runbook: "{{ $externalURL }}/user/runbooks.html#weftserverfailing"
       - alert: WeftAppBelowMinimum
         expr: min by (job, weft_app) (weft_app_below_minimum and present_over_time(weft_app_below_minimum[3m])) > 0
         for: 2m

@@ -35,6 +35,8 @@ tests:
   - input_series:
       - { series: 'weft_build_info{job="bad", instance="a"}', values: 1x5 stale }
       - { series: 'weft_build_info{job="good", instance="a"}', values: 1x20 }
+      - { series: 'weft_build_info{job="bad", instance="b", weft_host="b"}', values: 1x5 stale }
+      - { series: 'weft_host_stopped{job="bad", instance="c", weft_host="b"}', values: _x6 1x9 }
       - { series: 'weft_build_info{job="drained", instance="a"}', values: 1x5 stale }
       - { series: 'weft_host_state{job="drained", instance="a", weft_state="draining"}', values: 0x4 1 stale }
     alert_rule_test:
@@ -267,7 +269,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: bad, severity: critical, weft_actor: a }
             exp_annotations:
-              summary: "Over 5 % of the requests to a got a 5xx response."
+              summary: "Over 5 % of the requests to a failed."
               runbook: /user/runbooks.html#weftroutefailing
   - input_series:
       - { series: 'weft_app_below_minimum{weft_app="a", job="bad"}', values: 1x9 }
@@ -354,3 +356,49 @@ tests:
             exp_annotations:
               summary: "a has had a problem for 3 minutes: keys of route /."
               runbook: /user/runbooks.html#weftrouteimpaired
+  - input_series:
+      - { series: 'weft_host_crashes{job="bad", instance="a"}', values: 3x9 }
+      - { series: 'weft_host_crashes{job="good", instance="a"}', values: 2x9 }
+    alert_rule_test:
+      - alertname: WeftHostCrashing
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: bad, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a has crashed 3 or more times in 15 minutes."
+              runbook: /user/runbooks.html#wefthostcrashing
+  - input_series:
+      - { series: 'weft_condition_active{job="bad", weft_kind="member", weft_subject="b"}', values: 1x9 }
+      - { series: 'weft_condition_active{job="brief", weft_kind="member", weft_subject="b"}', values: _x6 1x3 }
+    alert_rule_test:
+      - alertname: WeftMemberFault
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: bad, weft_subject: b, severity: warning }
+            exp_annotations:
+              summary: "A member of the lattice has a fault: b."
+              runbook: /user/runbooks.html#weftmemberfault
+  - input_series:
+      - { series: 'http_server_request_duration_seconds_count{job="bad", weft_actor="a", http_route="/", http_response_status_code="429"}', values: 0+60x9 }
+      - { series: 'http_server_request_duration_seconds_count{job="good", weft_actor="a", http_route="/", http_response_status_code="429"}', values: 0+60x9 }
+      - { series: 'http_server_request_duration_seconds_count{job="good", weft_actor="a", http_route="/", http_response_status_code="200"}', values: 0+600x9 }
+    alert_rule_test:
+      - alertname: WeftRouteRateLimited
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: bad, weft_actor: a, http_route: /, severity: warning }
+            exp_annotations:
+              summary: "A rate limit rejects most requests to / of a."
+              runbook: /user/runbooks.html#weftrouteratelimited
+  - input_series:
+      - { series: 'weft_server_duration_seconds_count{job="bad", weft_server="api", weft_outcome="failed"}', values: 0+6x9 }
+      - { series: 'weft_server_duration_seconds_count{job="good", weft_server="api", weft_outcome="failed"}', values: 0+6x9 }
+      - { series: 'weft_server_duration_seconds_count{job="good", weft_server="api", weft_outcome="ok"}', values: 0+600x9 }
+    alert_rule_test:
+      - alertname: WeftServerFailing
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: bad, weft_server: api, severity: warning }
+            exp_annotations:
+              summary: "Over 5 % of the requests to the server api failed."
+              runbook: /user/runbooks.html#weftserverfailing

@@ -96,3 +96,5 @@ pub(crate) const WEFT_KIND: &str = "weft.kind";
 pub(crate) const WEFT_SUBJECT: &str = "weft.subject";
 /// `traces`, `logs` or `metrics`.
 pub(crate) const WEFT_SIGNAL: &str = "weft.signal";
+/// The address of a server outside the lattice.
+pub(crate) const WEFT_SERVER: &str = "weft.server";

@@ -26,7 +26,7 @@ pub(crate) mod text;
 use std::time::Duration;
 
 pub use actor::{ActorMetrics, InvocationRecord};
-pub(crate) use buckets::CALL_NANOS;
+pub use buckets::CALL_NANOS;
 pub use details::{Details, EndpointRecord, StatementRecord, UNLISTED, Wait};
 pub use host::HostMetrics;
 pub use http_series::{HttpRequest, NO_STATUS, method_name};
@@ -35,8 +35,8 @@ pub use instrument::Timing;
 pub use latency::Latency;
 pub use operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
 pub use outcome::{
-    CacheResult, CallResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, ShedReason,
-    StartUpOutcome,
+    CacheResult, CallResult, CompileOutcome, DiscardReason, Eviction, MessageOutcome, Outcome, RequestResult,
+    ShedReason, StartUpOutcome,
 };
 pub use readings::Readings;
 pub use snapshot::Value;
@@ -72,6 +72,11 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &TRACE_RETENTION,
         &LATTICE_SERVERS,
         &LATTICE_BUILDS,
+        &HOST_CRASHES,
+        &HOST_STOPPED,
+        &MACHINE_NATS_FAILURES,
+        &MACHINE_PORT_REQUESTS,
+        &TLS_ORDERS,
         &CLOCK_SKEW,
         &LINK_CALLS,
         &FAULTS_INJECTED,
@@ -258,6 +263,7 @@ mod tests {
             Duration::ZERO.into(),
         );
         actor.record_call("default/hello/other", false, Duration::ZERO.into());
+        actor.record_server("example.com:443", RequestResult::Good, Duration::ZERO.into());
         record_details(actor.details().unwrap());
         metrics.synced(Duration::ZERO);
         ObjectBytes::ALL

@@ -3,6 +3,7 @@
 //! All signals go through `sender.rs`. One task exports each queue, and recording never waits for these tasks. If a queue
 //! is full, the item is dropped and counted.
 
+mod deltas;
 mod ledger;
 mod logs;
 mod queue;
@@ -23,6 +24,7 @@ use serde_json::Value as Json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use self::deltas::Deltas;
 use self::ledger::Ledger;
 pub(crate) use self::logs::LogQueues;
 pub(crate) use self::queue::Queue;
@@ -136,14 +138,17 @@ impl Exporters {
             return Ok(());
         };
         let temporality = environment.get("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE");
-        if let Some(other) = temporality.filter(|variable| !variable.is("cumulative")) {
-            return Err(other.expected("cumulative"));
-        }
+        let deltas = match temporality.filter(|variable| !variable.is("cumulative")) {
+            Some(variable) if variable.is("delta") || variable.is("lowmemory") => Some(Deltas::default()),
+            Some(other) => return Err(other.expected("cumulative, delta or lowmemory")),
+            None => None,
+        };
         let interval = environment.millis("OTEL_METRIC_EXPORT_INTERVAL", METRICS_INTERVAL)?;
         self.tasks.spawn(export_metrics(
             self.metrics.clone(),
             sender,
             interval,
+            deltas,
             self.stop.clone(),
         ));
         Ok(())
@@ -157,7 +162,13 @@ impl Exporters {
 }
 
 /// Exports all metrics after each `interval`, and once more after `stop`.
-async fn export_metrics(metrics: HostMetrics, sender: Sender, interval: Duration, stop: CancellationToken) {
+async fn export_metrics(
+    metrics: HostMetrics,
+    sender: Sender,
+    interval: Duration,
+    mut deltas: Option<Deltas>,
+    stop: CancellationToken,
+) {
     let (mut previous, mut ledger) = (SystemTime::UNIX_EPOCH, Ledger::default());
     loop {
         let is_last = stop
@@ -184,7 +195,8 @@ async fn export_metrics(metrics: HostMetrics, sender: Sender, interval: Duration
         (requests, ledger) = read.await.unwrap_or_default();
         // While the receiver is unavailable, the remaining parts are dropped. The next export includes their numbers.
         let mut outage: Option<String> = None;
-        for request in requests {
+        for mut request in requests {
+            let totals = deltas.as_mut().map(|deltas| deltas.convert(&mut request));
             let delivery = match &outage {
                 Some(reason) => Err(reason.clone()),
                 None => {
@@ -196,6 +208,9 @@ async fn export_metrics(metrics: HostMetrics, sender: Sender, interval: Duration
                 }
             };
             sender.report.finished(data_points(&request), &delivery);
+            if let Some((deltas, totals)) = deltas.as_mut().zip(totals).filter(|_| delivery.is_ok()) {
+                deltas.confirm(totals);
+            }
         }
         previous = now;
         if is_last {
@@ -231,6 +246,14 @@ pub(crate) async fn export_once(
             .attempt(spans::encode_sdk_spans(vec![span], resource))
             .await;
     }
+}
+
+/// Whether `environment` names a receiver for spans.
+pub(crate) fn exports_spans(environment: Environment<'_>) -> bool {
+    matches!(
+        Receiver::of("traces", environment),
+        Ok(Some(_)) | Err(InitError::NoRuntime)
+    )
 }
 
 pub(crate) fn attributes<'k>(pairs: impl IntoIterator<Item = (&'k str, Value)>) -> Vec<KeyValue> {

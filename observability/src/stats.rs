@@ -29,6 +29,8 @@ pub enum Series {
     Route(Arc<str>, Arc<str>),
     /// The calls from an actor to another.
     Call(Arc<str>, Arc<str>),
+    /// The requests of an actor to a server outside the lattice.
+    Server(Arc<str>, Arc<str>),
     /// The operations of a provider.
     Provider(Arc<str>),
     /// The operations of an actor on a provider in another region.
@@ -121,6 +123,10 @@ pub struct Counts {
     pub errors: u64,
     /// Errors that are refusals for overload.
     pub shed: u64,
+    /// Requests with a 4xx status, which are no errors.
+    pub rejected: u64,
+    /// The rejected requests of a route that have the status 429.
+    pub limited: u64,
     /// The sum of the durations.
     pub nanos: u64,
     /// For a statement, the invocations that ran it.
@@ -193,6 +199,8 @@ impl Counts {
             by(self.errors, other.errors),
             by(self.shed, other.shed),
         );
+        self.rejected = by(self.rejected, other.rejected);
+        self.limited = by(self.limited, other.limited);
         self.nanos = by(self.nanos, other.nanos);
         self.invocations = by(self.invocations, other.invocations);
         self.loops = by(self.loops, other.loops);

@@ -146,7 +146,7 @@ pub fn write_deb(project: &Project, weft: &Path, nats: &Path, output: &Path) -> 
     deb::write(
         &deb::cargo_deb()?,
         &programs,
-        &["--fast", "--compress-type", "gz"],
+        &["--fast", "--compress-system", "--compress-type", "gz"],
         &folder,
         output,
     )?;

@@ -44,6 +44,12 @@ fn completed(block: &str) -> String {
     let mut text = "apiVersion: weft/v1\nname: example\n".to_owned();
     // The documents abbreviate digests.
     let block = block.replace("sha256:4be1ff1a...", &format!("sha256:{}", "4b".repeat(32)));
+    if block.starts_with("routes:") && !block.contains("\nactors:") && block.contains("actor: ") {
+        text += "actors:\n";
+        for actor in BTreeSet::from_iter(named(&block, "actor: ")) {
+            writeln!(text, "  {actor}: {{ component: {actor}.wasm }}").unwrap();
+        }
+    }
     let Some(links) = block.strip_prefix("    links:\n") else {
         return text + &block;
     };

@@ -32,7 +32,7 @@ pub struct Certificate {
     pub state: CertificateState,
     /// When the certificate expires, in seconds since 1970.
     pub expires: Option<u64>,
-    /// The earliest time of the next order, in seconds since 1970.
+    /// The time of the next order, in seconds since 1970. After a failed validation, a successful probe brings it forward.
     pub next_order: Option<u64>,
     /// The number of attempts since the last certificate was issued.
     pub attempts: u32,

@@ -29,6 +29,9 @@ pub struct HostFacts {
     pub time_ms: i64,
     /// Lower bound on how far the host's clock differs from the responding host's clock. Positive if it is ahead.
     pub clock_skew_ms: i64,
+    /// Starts in the last 15 minutes whose previous run has ended without an orderly stop. Versions up to 0.4 do not report it.
+    #[serde(default)]
+    pub recent_crashes: Option<u64>,
     /// Time since the host's start, in seconds. Versions up to 0.2 report neither this field nor the next four.
     #[serde(default)]
     pub uptime_s: Option<u64>,

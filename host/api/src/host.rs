@@ -164,6 +164,9 @@ pub struct GoneHost {
     /// Whether the host was drained before it went, so that its absence is probably intended.
     #[serde(default)]
     pub drained: bool,
+    /// Whether the host has announced its stop, as it does after SIGTERM.
+    #[serde(default)]
+    pub stopped: bool,
 }
 
 /// Keeps the planner from choosing a host.

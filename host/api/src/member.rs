@@ -14,7 +14,7 @@ pub struct Members {
     pub stores_region: Option<String>,
     /// The bytes that all replicated stores together may have.
     pub stores_bytes_max: Option<u64>,
-    /// What would happen now if a server, a host with data, or a region were lost.
+    /// The effects that the loss of a server, a host with data, or a region would have now.
     pub failures: Vec<FailureEffect>,
 }
 
@@ -59,8 +59,8 @@ pub struct FailureEffect {
     pub kind: String,
     /// Name of the machine or the region.
     pub name: String,
-    /// What would stop working; empty if the lattice survives the loss.
+    /// The things that would stop working; empty if the lattice survives the loss.
     pub effects: Vec<String>,
-    /// What would improve that.
+    /// The steps that would improve that.
     pub remedies: Vec<String>,
 }

@@ -9,6 +9,7 @@ mod causes;
 mod conditions;
 mod distance;
 mod hosts;
+mod servers;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -39,6 +40,8 @@ pub enum ProblemKind {
     Region,
     /// A host is gone or does not answer.
     Host,
+    /// A host crashes again and again.
+    Crashes,
     /// A disk is full. A disk that is only nearly full explains no failure, so it ranks after `messages`.
     Disk,
     /// The controllers or their records are not in order.
@@ -47,6 +50,8 @@ pub enum ProblemKind {
     Store,
     /// A provider is slow.
     Slow,
+    /// A server outside the lattice is failing. If no actor fails because of that, it ranks after `messages`.
+    Server,
     /// An actor has begun to fail after a deploy.
     Release,
     /// An actor rejects calls, or its calls wait.
@@ -55,6 +60,8 @@ pub enum ProblemKind {
     Failing,
     /// A route answers with errors, although its actor does not fail.
     Route,
+    /// A rate limit rejects most requests of a route.
+    Rejected,
     /// A rollout was rolled back. This kind and the later kinds do not necessarily affect any call.
     Rollout,
     /// A rollout or a move is waiting.
@@ -69,7 +76,7 @@ pub enum ProblemKind {
     Far,
     /// A check of the hosts' environment has a finding.
     Advice,
-    /// A host has stopped after a drain.
+    /// A host has stopped after a drain, or has announced its stop and is not needed.
     Drained,
     /// Errors have ended.
     Ended,
@@ -226,9 +233,11 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     let mut all = hosts::problems(evidence);
     all.extend(conditions::problems(&evidence.conditions.conditions));
     all.extend(calls::problems(evidence));
+    all.extend(servers::problems(evidence));
     all.extend(distance::problems(evidence));
     all.extend(work::problems(evidence));
     causes::assign(evidence, &mut all);
+    calls::blame_releases(evidence, &mut all);
     all.sort_by_key(|problem| rank(problem, evidence));
     all
 }
@@ -238,6 +247,7 @@ fn rank(problem: &LatticeProblem, evidence: &Evidence) -> (ProblemKind, bool) {
     match problem.kind {
         ProblemKind::Condition => (ProblemKind::Release, true),
         ProblemKind::Disk if !hosts::has_full_disk(evidence, &problem.hosts) => (ProblemKind::Messages, true),
+        ProblemKind::Server if !problem.needs_person => (ProblemKind::Messages, true),
         kind => (kind, false),
     }
 }

@@ -44,10 +44,13 @@ pub struct Stats {
     pub actors: Vec<StatsRow>,
     /// Invocations by host.
     pub hosts: Vec<StatsRow>,
-    /// HTTP requests by actor and route. A status of 500 or higher counts as an error.
+    /// HTTP requests by actor and route. A status of 500 or higher counts as an error, and so does a client that has left after 5 s.
     pub routes: Vec<StatsRow>,
     /// Calls between actors by caller and callee, as the caller saw them.
     pub calls: Vec<StatsRow>,
+    /// Requests to servers outside the lattice, by actor and address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<StatsRow>,
     /// Operations by provider.
     pub providers: Vec<StatsRow>,
     /// Operations on stores in another region, by actor and provider.
@@ -94,7 +97,7 @@ pub struct Stats {
 pub struct StatsRow {
     /// Full name of the app, actor, caller or provider, or name of the host.
     pub name: String,
-    /// The route, the callee, the provider, the endpoint, or the statement.
+    /// The route, the callee, the server, the provider, the endpoint, or the statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Calls that ended in the window.
@@ -107,6 +110,12 @@ pub struct StatsRow {
     pub last_error_age_ms: Option<u64>,
     /// Failed calls that were rejected because of overload.
     pub shed: u64,
+    /// In `routes` and `servers`: requests with a 4xx status, which are no errors. It is missing if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<u64>,
+    /// In `routes`: the rejected requests that have the status 429.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited: Option<u64>,
     /// Calls per second.
     pub rate: f64,
     /// Median duration, interpolated in the buckets of the metrics; null if none was measured.
@@ -181,7 +190,7 @@ pub struct StatsSample {
     pub calls: u64,
     /// Invocations that failed.
     pub errors: u64,
-    /// HTTP requests that were answered with a status of 500 or more.
+    /// HTTP requests that failed.
     pub failed_requests: u64,
     /// Median duration; null if none was measured.
     #[serde(default)]

@@ -33,7 +33,7 @@ pub(crate) fn member_failure(error: weft_machine::Error) -> Failure {
     let exit = match &error {
         Error::Refused(_) => Exit::Input,
         // systemd does not restart a host that exits with this code.
-        Error::Evicted => Exit::Usage,
+        Error::Evicted | Error::Forgotten => Exit::Usage,
         Error::Machine(_) => Exit::Environment,
         Error::Unreachable(_) => Exit::Unreachable,
         Error::NotYet(_) | Error::AskLeader(_) => Exit::Failed,

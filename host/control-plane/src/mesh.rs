@@ -179,6 +179,7 @@ struct Roster {
     /// Whether no other host was in the lattice when this one joined.
     was_first: AtomicBool,
     losses: Mutex<Losses>,
+    evicted: Mutex<BTreeSet<String>>,
     departures: Mutex<Departures>,
     /// The mount ids of present and former members.
     mount_ids: Mutex<BTreeSet<String>>,
@@ -370,6 +371,11 @@ impl Mesh {
             .into_iter()
             .map(|(member, _)| member.host.name)
             .collect()
+    }
+
+    /// Names the hosts that can never return, so that nothing waits for them as it would for a region that is cut off.
+    pub fn set_evicted(&self, names: BTreeSet<String>) {
+        *self.roster.evicted.lock() = names;
     }
 
     /// The hosts that fell silent in the last hour, each with the approximate time since then. Only a leader records hosts as

@@ -177,6 +177,7 @@ impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         let Self(asked, span, metrics) = self;
         span.set_attributes(asked.attributes());
+        span.abandon(Instant::now());
         metrics.record_route(
             name_of(asked.route),
             asked.request,

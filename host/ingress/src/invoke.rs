@@ -29,6 +29,7 @@ use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{Error, WasiHttpView as _};
 use weft_engine::admission::Permit;
 use weft_engine::engine::Abi;
+use weft_observability::metrics::RequestResult;
 use weft_runtime::artifact::lazy::ComponentGuard;
 use weft_runtime::error::{CallError, ErrorKind};
 use weft_runtime::instance::{LiveInstance, watch_threads};
@@ -198,10 +199,10 @@ impl ResponseCell {
     }
 
     fn answer(&self) -> Answer {
-        match self.0.lock().status {
-            500.. => Answer::Failure,
-            400.. => Answer::Rejection,
-            _ => Answer::Other,
+        match RequestResult::of(self.0.lock().status, std::time::Duration::ZERO) {
+            RequestResult::Failed => Answer::Failure,
+            RequestResult::Rejected => Answer::Rejection,
+            RequestResult::Good => Answer::Other,
         }
     }
 

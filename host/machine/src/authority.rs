@@ -176,9 +176,15 @@ impl Authority {
     }
 
     /// The accounts in the configuration of NATS.
-    pub(crate) fn accounts(&self, revoked: &[String], capacity: Option<Capacity>) -> Result<String> {
+    pub(crate) fn accounts(
+        &self,
+        revoked: &[String],
+        restored_at: Option<u64>,
+        capacity: Option<Capacity>,
+    ) -> Result<String> {
         let operator = KeyPair::from_seed(&self.operator_seed)?;
-        let revoked = BTreeMap::from_iter(revoked.iter().map(|key| (key.clone(), jwt::far_future())));
+        let mut revoked = BTreeMap::from_iter(revoked.iter().map(|key| (key.clone(), jwt::far_future())));
+        revoked.extend(restored_at.map(|at| ("*".to_owned(), at.cast_signed())));
         let disk_limit =
             capacity.and_then(|capacity| (capacity.of_stores() * QUORUM_SIZE as u64).try_into().ok());
 

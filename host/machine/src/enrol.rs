@@ -30,7 +30,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// The files by which a data folder shows that a host has used it.
 const SIGNS_OF_USE: [&str; 5] = ["control.redb", "records", "providers", "root.key", "host-id"];
 
-/// What the operator has said about a new member.
+/// The operator's choices for a new member.
+#[derive(Clone)]
 pub struct Applicant {
     /// The data folder.
     pub data: PathBuf,
@@ -116,8 +117,29 @@ impl Applicant {
         if let Some(member) = folder.membership()?
             && pin_of(&member.ca)? == token.authority
         {
-            return self.join_again(&folder, member, servers, token).await;
+            return match self
+                .join_again(&folder, member.clone(), servers.clone(), token)
+                .await
+            {
+                Err(Error::Forgotten) if member.role == Role::Server => Err(Error::Evicted),
+                Err(Error::Forgotten) => {
+                    let same = Self {
+                        name: Some(member.name),
+                        region: Some(member.region),
+                        ..self.clone()
+                    };
+                    same.apply(servers, token, on_wait).await
+                }
+                repeated => repeated,
+            };
         }
+
+        self.apply(servers, token, on_wait).await
+    }
+
+    /// Asks for admission with the saved keys, or with new ones.
+    async fn apply(&self, servers: Vec<Server>, token: &Token, on_wait: impl Fn(&str)) -> Result<Membership> {
+        let folder = MemberFolder::of(&self.data);
 
         let keys = self.keys_for(&folder, Some(&token.authority))?;
         let mut client = Client {
@@ -294,8 +316,8 @@ impl Founding {
         roster.jetstream.region = None;
         roster.jetstream.capacity = None;
 
-        // The members may know any later version of the lost servers.
-        roster.version += seconds_now() << 10;
+        roster.recover(seconds_now());
+        roster.restored_at = Some(seconds_now() - 1);
         Ok((authority, roster))
     }
 }

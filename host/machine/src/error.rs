@@ -27,6 +27,11 @@ pub enum Error {
         "this member was evicted from its lattice: to join again, move its data folder away, and use a new token"
     )]
     Evicted,
+    /// The sender has joined in a history that a restore or a recovery has lost.
+    #[error(
+        "the lattice was restored without this member: repeat `weft lattice join` with a new token, which keeps the member's data"
+    )]
+    Forgotten,
     /// No answer has arrived. The request may have had its effect.
     #[error("{0}")]
     Unreachable(String),

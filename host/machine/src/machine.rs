@@ -229,10 +229,25 @@ impl Machine {
                 refreshed = Instant::now();
             }
 
+            self.forget_evicted_hosts();
             let lasting = failure
                 .as_ref()
                 .filter(|(since, _)| since.elapsed() > FAILING_MAX);
             self.publish_conditions(lasting.map(|(_, error)| error));
+        }
+    }
+
+    /// Keeps this server's host from waiting for the return of a lost machine that is evicted.
+    fn forget_evicted_hosts(&self) {
+        if let Some((server, host)) = self.server.as_ref().zip(self.host.get()) {
+            let roster = server.roster();
+            let revoked = roster.revoked.values().map(|revoked| &revoked.name);
+            host.mesh.set_evicted(
+                revoked
+                    .filter(|name| !roster.members.contains_key(*name))
+                    .cloned()
+                    .collect(),
+            );
         }
     }
 

@@ -197,7 +197,11 @@ impl<'a> Run<'a> {
             pins: &wanted.pins,
             may_grow: true,
         };
-        let accounts = self.server.authority.accounts(&wanted.revoked, wanted.capacity)?;
+        let accounts = self.server.authority.accounts(
+            &wanted.revoked,
+            self.server.roster().restored_at,
+            wanted.capacity,
+        )?;
 
         let folder = &self.server.folder;
         folder.write("key.pem", &folder.keys()?.tls)?;

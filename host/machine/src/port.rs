@@ -120,7 +120,7 @@ pub struct Evict {
 /// The result of an eviction.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Evicted {
-    /// What the member may still have.
+    /// The keys and tokens that the member may still have.
     pub holds: Vec<String>,
     /// The servers that do not run. They apply the revocation when they start.
     pub servers_down: Vec<String>,

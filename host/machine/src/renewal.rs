@@ -59,7 +59,10 @@ pub async fn settings_for_command(folder: &MemberFolder, member: &Membership) ->
             urls.sort_by_key(|url| *url != renewed.by.url());
             urls
         }
-        Err(error) if matches!(error, crate::Error::Evicted) || expiry(folder) <= seconds_now() => {
+        Err(error)
+            if matches!(error, crate::Error::Evicted | crate::Error::Forgotten)
+                || expiry(folder) <= seconds_now() =>
+        {
             return Err(error);
         }
         Err(_) => member.urls(),

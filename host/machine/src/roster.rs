@@ -23,7 +23,7 @@ pub const QUORUM_SIZE: usize = 3;
 /// Every server asks every other server for its state.
 const SERVERS_MAX: usize = 32;
 
-/// What a member may do.
+/// The rights of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
@@ -99,7 +99,7 @@ impl std::fmt::Display for Role {
 pub enum Stage {
     /// The server is admitted, but the others have not seen it run.
     Joining,
-    /// The member takes part.
+    /// The member has joined.
     Active,
     /// The machine hands its vote and its replicas over.
     Leaving,
@@ -181,9 +181,15 @@ pub(crate) struct Roster {
     /// The revocations by public key.
     pub(crate) revoked: BTreeMap<String, Revocation>,
     pub(crate) jetstream: JetStream,
+    /// The latest control stores that have ordered its changes, newest first. A recovery gives the store a new id.
+    pub(crate) control_stores: Vec<String>,
+    /// The first version after the last restore or recovery. A member that knows only earlier ones may have been forgotten.
+    pub(crate) recovered_version: u64,
+    /// Logins that were issued until this time are revoked, because an export does not know all of them.
+    pub(crate) restored_at: Option<u64>,
 }
 
-/// What a joining machine or person asks for.
+/// The request of a joining machine or person.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Application {
     pub(crate) name: String,
@@ -384,6 +390,56 @@ impl Roster {
             until,
         };
         self.revoked.insert(member.key, revocation);
+    }
+
+    /// Makes this roster newer than any that lost servers may have written.
+    pub(crate) fn recover(&mut self, now: u64) {
+        self.version = self.version.max(now << 10) + 1;
+        self.recovered_version = self.version;
+    }
+
+    /// Notes the id of the leader's control store, and returns whether that store has replaced another.
+    pub(crate) fn follow_store(&mut self, id: &str) -> bool {
+        const KEPT_MAX: usize = 16;
+        if self.control_stores.iter().any(|known| known == id) {
+            return false;
+        }
+
+        self.control_stores.insert(0, id.to_owned());
+        self.control_stores.truncate(KEPT_MAX);
+        self.control_stores.len() > 1
+    }
+
+    /// The next version, if this roster lacks revocations of an `older` one. That happens only after a recovery.
+    pub(crate) fn with_revocations_of(&self, older: &Self, now: u64) -> Option<Self> {
+        /// A server whose clock is ahead drops a revocation a little earlier.
+        const MARGIN_S: u64 = 3_600;
+        let mut merged = self.clone();
+
+        for (key, revocation) in older
+            .revoked
+            .iter()
+            .filter(|(key, revocation)| !self.revoked.contains_key(*key) && revocation.until > now + MARGIN_S)
+        {
+            if let Some((name, _)) = self.by_key(key) {
+                merged.advance(name, Stage::Revoked, now);
+            }
+            merged.revoked.insert(key.clone(), revocation.clone());
+        }
+        for (name, invitation) in &mut merged.invitations {
+            if older
+                .invitations
+                .get(name)
+                .is_some_and(|known| known.digest.is_empty())
+            {
+                invitation.digest.clear();
+            }
+        }
+
+        (merged != *self).then(|| Self {
+            version: self.version + 1,
+            ..merged
+        })
     }
 
     /// Drops the invitations and revocations that have no effect any more.

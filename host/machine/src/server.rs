@@ -156,25 +156,44 @@ impl ServerState {
             .ok_or(Error::Evicted)
     }
 
-    /// Uses `signed` from now on, if the authority has signed it and it is newer.
+    /// Uses `signed` from now on, if the authority has signed it and it is newer. The revocations of both rosters stay.
     fn adopt(&self, signed: Signed) -> Result<()> {
         if self.trusted.borrow().signed == signed {
             return Ok(());
         }
-        let roster = Arc::new(self.authority.verify(&signed)?);
+        let offered = Trusted {
+            roster: Arc::new(self.authority.verify(&signed)?),
+            signed,
+        };
 
-        // After `weft controller recover`, two rosters can have one version. All servers then choose the same one.
-        let mut saved = Ok(());
+        let mut result = Ok(());
         self.trusted.send_if_modified(|known| {
-            let is_newer =
-                (roster.version, &signed.signature) > (known.roster.version, &known.signed.signature);
-            if is_newer {
-                saved = self.folder.save(ROSTER, &signed);
-                *known = Trusted { roster, signed };
-            }
-            is_newer
+            let before = known.signed.signature.clone();
+            result = self.merge(known, offered);
+            known.signed.signature != before
         });
-        saved
+        result
+    }
+
+    fn merge(&self, known: &mut Trusted, mut other: Trusted) -> Result<()> {
+        // After `weft controller recover`, two rosters can have one version. All servers then choose the same one.
+        let is_newer =
+            (other.roster.version, &other.signed.signature) > (known.roster.version, &known.signed.signature);
+        if is_newer {
+            std::mem::swap(known, &mut other);
+        }
+
+        match known.roster.with_revocations_of(&other.roster, seconds_now()) {
+            Some(merged) => {
+                *known = Trusted {
+                    signed: self.authority.sign(&merged)?,
+                    roster: Arc::new(merged),
+                }
+            }
+            None if is_newer => {}
+            None => return Ok(()),
+        }
+        self.folder.save(ROSTER, &known.signed)
     }
 
     pub(crate) fn certificate(&self) -> String {
@@ -223,7 +242,8 @@ impl ServerState {
             Request::AwaitJoined => json!(self.check_joined(&self.authorize(sender, is_any)?).await?),
             Request::Renew { wants_logins } => {
                 self.authorize(sender, is_any)?;
-                json!(self.renewed(&sender.key, wants_logins)?)
+                let may_be_revoked = sender.version < self.roster().recovered_version;
+                json!(self.renewed(&sender.key, wants_logins || may_be_revoked)?)
             }
             Request::Report { roster } => {
                 self.authorize(sender, |role| *role == Role::Server)?;
@@ -255,7 +275,9 @@ impl ServerState {
                 "{name} has the role `{}`: run this command as an operator, or on a server",
                 member.role
             ),
-            None if is_behind && !roster.revoked.contains_key(&sender.key) => {
+            None if roster.revoked.contains_key(&sender.key) => Err(Error::Evicted),
+            None if sender.version < roster.recovered_version => Err(Error::Forgotten),
+            None if is_behind => {
                 not_yet!("the server {} does not know this member yet", self.name)
             }
             None => Err(Error::Evicted),

@@ -13,7 +13,7 @@ use weft_capabilities::sql::STATEMENT_LEN_MAX;
 use weft_capabilities::sql::tables::Dialect;
 use weft_observability::trace::Statement;
 
-pub use self::message::without_values;
+pub use self::message::{is_schema_mismatch, without_values};
 
 /// The most bytes of the known statements of an actor. An app that writes values into its statements reaches this
 /// limit often, and the cache then starts again.

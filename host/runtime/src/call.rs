@@ -233,6 +233,7 @@ async fn resolve_and_run<'a>(
             let called = custom::run(caller, link, at, types, &observed.span, args, due);
             return without_cpu_charge(caller, Box::pin(called)).await;
         }
+        observed.unreachable = links.unreachable_actor(&import.interface);
         return Err(unlinked(links, &import.interface));
     };
     let state = &caller.state;

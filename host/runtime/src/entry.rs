@@ -10,7 +10,7 @@ use weft_capabilities::sql::consistency::Consistency;
 use weft_compose::{ActorName, Limits};
 use weft_engine::admission::Permit;
 use weft_lattice::envelope::{Failure, FailureKind};
-use weft_observability::metrics::ShedReason;
+use weft_observability::metrics::{RequestResult, ShedReason};
 
 use crate::callee::{ActorIndex, Callee};
 use crate::error::{CallError, ErrorKind};
@@ -84,7 +84,9 @@ impl CallEnding {
 
     /// The ending of an HTTP request. The host answers a request that it rejects with a status of 500 or more.
     pub fn of_status(status: http::StatusCode) -> Self {
-        Self::failed_if(status.is_server_error())
+        Self::failed_if(
+            RequestResult::of(status.as_u16(), std::time::Duration::ZERO) == RequestResult::Failed,
+        )
     }
 
     /// Like `self`, but a served call has failed if the guest has reported a failure.

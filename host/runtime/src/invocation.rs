@@ -169,6 +169,15 @@ impl Invocation {
         self.may_stream.store(true, Ordering::Relaxed);
     }
 
+    /// Whether a client or an actor has yet to get its answer. Nobody waits for a job, a message or a schedule.
+    pub(crate) fn is_awaited(&self) -> bool {
+        let has_sender = self.may_stream.load(Ordering::Relaxed) || self.caller.is_some();
+        has_sender
+            && self.stream_end.get().is_none()
+            && self.jobs.current().is_none()
+            && !self.causes.is_unattended()
+    }
+
     /// Notes that the guest has given the head of its response. Returns the deadline of the stream.
     pub fn begin_stream(&self) -> Instant {
         *self

@@ -111,6 +111,8 @@ pub struct Links {
     pub http_routes: [HttpRoute; HTTP_IMPORTS.len()],
     /// Links to another app that does not allow calls from this app.
     denied: Vec<InterfacePattern>,
+    /// Links to actors that do not exist, or that do not allow calls from this app.
+    unreachable: Vec<(InterfacePattern, ActorName)>,
     /// Links to providers that this host has not opened, for example because it is starting.
     unopened: Vec<(InterfacePattern, ProviderName)>,
 }
@@ -339,6 +341,9 @@ impl LinkTable {
                 &mut named.links
             };
             links.denied.push(interface.clone());
+            if let LinkTarget::Actor { name } = &link.target {
+                links.unreachable.push((interface.clone(), name.clone()));
+            }
         }
     }
 
@@ -504,6 +509,12 @@ impl Links {
         self.find_unopened(|link| link.matches(import))
     }
 
+    /// The actor that `import` is linked to in vain.
+    pub(crate) fn unreachable_actor(&self, import: &str) -> Option<&ActorName> {
+        let (_, name) = self.unreachable.iter().find(|(link, _)| link.matches(import))?;
+        Some(name)
+    }
+
     fn find_unopened(&self, is_wanted: impl Fn(&InterfacePattern) -> bool) -> Option<String> {
         let (_, name) = self.unopened.iter().find(|(link, _)| is_wanted(link))?;
         Some(format!(
@@ -577,6 +588,13 @@ impl Links {
             faults.extend(differing.map(|fault| fault.to_string()));
             before.push(link);
 
+            if let LinkTarget::Actor { name } = &link.target
+                && targets.callee(name).is_none()
+            {
+                resolved
+                    .unreachable
+                    .push((link.interface.interface.clone(), name.clone()));
+            }
             if let LinkTarget::Provider { name, .. } = &link.target
                 && !targets.providers.contains_key(name)
             {

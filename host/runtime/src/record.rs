@@ -152,7 +152,13 @@ impl Record {
                 Answer::Other
             };
         }
-        let result = self.judge(outcome, uncaught.as_ref());
+        let of_answer = self.judge(outcome, uncaught.as_ref());
+        let is_abandoned = outcome == Outcome::Cancelled && call.is_awaited() && call.span.abandon(now);
+        let result = if is_abandoned {
+            CallResult::Failed
+        } else {
+            of_answer
+        };
         if !call.span.is_probe() {
             call.actor.metrics.count_result(result);
         }
@@ -172,7 +178,7 @@ impl Record {
             call.span.describe(|| [("weft.caller", caller.as_str().into())]);
         }
         if let Some(capture) = &self.capture {
-            capture.end(outcome, result, total.duration);
+            capture.end(outcome, of_answer, total.duration);
         }
         if let Some(tape) = &call.tape {
             let job = call.jobs.current();
@@ -199,7 +205,7 @@ impl Record {
             // Nobody handles an error that a schedule's function returns.
             tape.end(
                 ending,
-                result == CallResult::Failed || returned_error && call.caller.is_none(),
+                of_answer == CallResult::Failed || returned_error && call.caller.is_none(),
             );
         }
         call.end_open_guest_spans(now);

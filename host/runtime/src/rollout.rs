@@ -17,10 +17,6 @@ use weft_compose::rollout::{Affinity, Counts, Percent};
 use crate::callee::{ActorIndex, Callee};
 use crate::routes::Routes;
 
-/// A call counts as failed if its caller leaves after this long. It may be hanging, and proxies give up before its
-/// deadline.
-const ABANDONED_AFTER: Duration = Duration::from_secs(5);
-
 /// The revisions of an app that other hosts may call.
 #[derive(Default)]
 pub struct Revisions {
@@ -151,7 +147,7 @@ impl CanaryStats {
     }
 }
 
-/// A call during a rollout. If its caller leaves early, it is counted only after [`ABANDONED_AFTER`].
+/// A call during a rollout. If its caller leaves early, it is counted only if that is a failure.
 pub(crate) struct CanaryCall<'a> {
     counters: &'a Counters,
     slow_after: Option<Duration>,
@@ -175,9 +171,11 @@ impl CanaryCall<'_> {
 impl Drop for CanaryCall<'_> {
     fn drop(&mut self) {
         let stats = self.counters;
-        let failed = self
-            .failed
-            .or((self.started.elapsed() > ABANDONED_AFTER).then_some(true));
+        let failed =
+            self.failed.or(
+                weft_observability::metrics::RequestResult::is_abandoned(self.started.elapsed())
+                    .then_some(true),
+            );
         let is_slow = self
             .slow_after
             .is_some_and(|bound| self.started.elapsed() > bound);

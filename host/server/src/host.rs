@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use futures::future::join3;
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
@@ -181,6 +182,10 @@ impl Host {
             );
         }
         host.serve_as_controller().await;
+        if config.purpose == Purpose::Service {
+            host.services.monitoring.runs.begin();
+        }
+
         let lacks_certificates = config.tls.is_empty() && plane.progress.borrow().desired.https.is_none();
         if config.https.is_some() && lacks_certificates {
             tracing::info!("HTTPS has no certificate yet: run `weft https enable`, or add --tls CERT:KEY");
@@ -353,6 +358,9 @@ impl Host {
             data,
         } = self;
         shutdown.leaving.cancel();
+        if weft_ingress::panics::fatal().now_or_never().is_none() {
+            services.monitoring.runs.end();
+        }
         tokio::time::sleep(shutdown_delay).await;
         // All waits share one deadline, so that the timeout counts once.
         let mut rest = drain_timeout;

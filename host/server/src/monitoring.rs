@@ -4,6 +4,7 @@
 mod copies;
 mod disk_limits;
 mod readings;
+mod runs;
 mod store_sizes;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -64,6 +65,7 @@ pub(crate) struct Monitoring {
     sent: tokio::sync::Mutex<Sent>,
     copies: Mutex<Copies>,
     measured: Mutex<Measured>,
+    pub(crate) runs: runs::Runs,
 }
 
 #[derive(Clone, Default)]
@@ -124,6 +126,7 @@ impl Monitoring {
             sent: Default::default(),
             copies: Mutex::default(),
             measured: Mutex::default(),
+            runs: runs::Runs::read(data.path(), seconds_now()),
         }
     }
 
@@ -301,6 +304,7 @@ impl Monitoring {
         let processors_used = self.measured.lock().processors_used;
         HostFacts {
             uptime_s: self.status.describe().uptime_s,
+            recent_crashes: Some(self.runs.recent_crashes(seconds_now())),
             processors: Some(system.cpus),
             processors_used,
             memory_bytes: resident_memory(),

@@ -37,6 +37,19 @@ export function duration(ms) {
   return ms < 1000 ? `${ms.toFixed(1)} ms` : `${(ms / 1000).toFixed(2)} s`;
 }
 
+/** The bounds of the buckets in which hosts count durations, in milliseconds. */
+const BOUNDS_MS = [
+  0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1e3, 2.5e3, 5e3, 1e4, 2e4, 3e4, 6e4, 12e4, 3e5, 9e5,
+];
+
+/** A percentile as the upper bound of its bucket, because the buckets tell no more. @param {number | null | undefined} ms */
+export function percentile(ms) {
+  if (ms == null) return "–";
+  const bound = BOUNDS_MS.find((bound) => ms <= bound);
+  if (!bound) return ">15 min";
+  return bound < 1000 ? `≤${bound} ms` : `≤${bound / 1000} s`;
+}
+
 /** @param {number} length In seconds. */
 export function span(length) {
   if (length < 90) return `${Math.max(0, Math.round(length))} s`;

@@ -1,6 +1,6 @@
-// The call graph of an app: routes, actors and providers, with their statistics on the arrows.
+// The call graph of an app: routes, actors, providers and outside servers, with their statistics on the arrows.
 
-import { appOf, duration, percent, rate, short, isBuiltIn } from "./format.js";
+import { appOf, isBuiltIn, percent, percentile, rate, short } from "./format.js";
 import { isDown } from "./problems.js";
 import { address, matches } from "./ui.js";
 import { Graph, layout } from "./vendor/dagre.esm.js";
@@ -12,6 +12,8 @@ const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX] = [44, 8, 28];
 
 /** A node or an arrow stays red for this long after its last error. */
 const FAILING_MS = 15_000;
+/** An arrow is slow if its 95th percentile is longer. */
+const SLOW_MS = 1000;
 /** Below this width of the window, the map runs from top to bottom. */
 const NARROW = 860;
 
@@ -37,6 +39,7 @@ function arrowsOf(app, links, subscriptions, stats) {
   }
   for (const row of stats.routes) add(`route ${row.target}`, `actor ${row.name}`, row);
   for (const row of stats.calls) add(`actor ${row.name}`, `actor ${row.target}`, row);
+  for (const row of stats.servers ?? []) add(`actor ${row.name}`, `server ${row.target}`, row);
   for (const row of stats.jobs ?? []) {
     // One arrow cannot show both the calls and the jobs between two actors.
     if (!arrows.get(`actor ${row.name} actor ${row.target}`)?.row)
@@ -66,12 +69,14 @@ export function map(app, links, subscriptions, stats, state) {
     graph.setEdge(from, to, {
       row,
       things,
+      // Hosts count the operations of a provider for all of its actors together.
+      measured: row ?? stats.providers.find(({ name }) => to === `provider ${name}`),
       condition: links.find(
         ({ actor, target, condition }) =>
           condition && from === `actor ${actor}` && "name" in target && to === `${target.kind} ${target.name}`,
       )?.condition,
       labelpos: "c",
-      width: (things || to.startsWith("actor")) && innerWidth >= NARROW ? 116 : 0,
+      width: (things || !to.startsWith("provider")) && innerWidth >= NARROW ? 116 : 0,
       height: 32,
     });
   }
@@ -86,22 +91,27 @@ export function map(app, links, subscriptions, stats, state) {
       </svg>
     </div>
     <p class="muted">
-      Figures show the rate and the 95th
-      percentile.${all.length > shown.size ? ` ${shown.size} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
+      Figures show the rate and the 95th percentile. An amber arrow takes over a second, and a dotted one is
+      idle.${all.length > shown.size ? ` ${shown.size} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
     </p>`;
 }
 
 /** @param {Api["StatsRow"]} row */
-const figures = (row) => `${rate(row.rate)} · ${duration(row.p95_ms)}`;
+const figures = (row) => `${rate(row.rate)} · ${percentile(row.p95_ms)}`;
 
 /** @param {string} id @param {Api["App"]} app @param {Api["Stats"]} stats @param {State} state */
 function nodeOf(id, app, stats, { actors, problems }) {
   const [kind, name] = id.split(" ");
   const label = short(name.replace(`${app.name}/`, "")).slice(-NAME_LEN_MAX);
-  const row = (kind === "actor" ? stats.actors : stats.providers).find((row) => row.name === name);
+  const row =
+    kind === "server"
+      ? stats.servers?.find((row) => row.target === name)
+      : (kind === "actor" ? stats.actors : stats.providers).find((row) => row.name === name);
   const isUnavailable = isDown(problems, name);
   // The red box is the end of the chain of failures, so a caller is not red if its callees explain its errors.
-  const ofCallees = stats.calls.filter((call) => call.name === name && call.target !== name && fails(call));
+  const ofCallees = [...stats.calls, ...(stats.servers ?? [])].filter(
+    (call) => call.name === name && call.target !== name && fails(call),
+  );
   const isFailing =
     isUnavailable || (fails(row) && 2 * ofCallees.reduce((sum, call) => sum + call.errors, 0) < Number(row?.errors));
   const hosts = actors.find((actor) => actor.name === name)?.placed_on;
@@ -121,11 +131,13 @@ function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
   const box = svg`<g class="node ${kind} ${isFailing ? "failing" : ""}" transform="translate(${x} ${y})">
     <rect x=${-width / 2} y=${-height / 2} width=${width} height=${height} rx=${kind === "provider" ? 22 : 6} />
     <text class="name" y="-3">${label}</text><text y="13">${detail}</text></g>`;
-  return kind === "route" || isBuiltIn(name) ? box : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
+  return kind === "route" || kind === "server" || isBuiltIn(name)
+    ? box
+    : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
 }
 
-/** @param {{ row?: Api["StatsRow"], things?: string, condition?: string, points: { x: number, y: number }[], x: number, y: number }} edge */
-function arrow({ row, things, condition, points, x, y }) {
+/** @param {{ row?: Api["StatsRow"], measured?: Api["StatsRow"], things?: string, condition?: string, points: { x: number, y: number }[], x: number, y: number }} edge */
+function arrow({ row, measured, things, condition, points, x, y }) {
   // Draw the line horizontally where it passes below its label.
   const corners = points.flatMap((at) =>
     innerWidth >= NARROW && at.x === x && at.y === y
@@ -136,6 +148,7 @@ function arrow({ row, things, condition, points, x, y }) {
     row &&
     svg`<text x=${x} y=${y - 6}>${things ? `${rate(row.rate)} ${things}` : figures(row)}</text>
     <text x=${x} y=${y + 15}>${row.errors ? `${percent(row)} errors` : ""}</text>`;
-  return svg`<g class="arrow ${fails(row) || condition ? "failing" : ""}"><title>${condition}</title>
+  const pace = !measured?.calls ? "idle" : Number(measured.p95_ms) > SLOW_MS ? "slow" : "";
+  return svg`<g class="arrow ${fails(row) || condition ? "failing" : pace}"><title>${condition}</title>
     <polyline points=${corners.map((at) => `${at.x},${at.y}`).join(" ")} marker-end="url(#tip)" />${label}</g>`;
 }

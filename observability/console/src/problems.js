@@ -24,8 +24,11 @@ export async function findProblems(reader) {
   return problems;
 }
 
+/** @param {Problem} problem */
+const isMinor = ({ kind, needs_person }) => MINOR.has(kind) || (kind === "server" && !needs_person);
+
 /** Whether a problem affects calls now. @param {Problem} problem */
-export const isSerious = (problem) => !hasEnded(problem) && !MINOR.has(problem.kind);
+export const isSerious = (problem) => !hasEnded(problem) && !isMinor(problem);
 
 /** The kinds of problems that each kind of cause refers to. @type {Record<string, string[]>} */
 const KINDS_OF_CAUSES = { region: ["region"], host: ["host"], provider: ["store", "slow"] };
@@ -59,6 +62,7 @@ export const isDown = (problems, name) =>
 /** The page with more about a problem. @param {Problem} problem @returns {Query | undefined} */
 function pageOf({ kind, app, object }) {
   if (kind === "disk" || kind === "advice") return undefined;
+  if (kind === "crashes") return { view: "host", name: object };
   if (kind === "schedule") return { view: "schedules" };
   if (kind === "messages") return { view: "messages" };
   if (["saturated", "failing", "route"].includes(kind)) return { view: "actor", name: object };
@@ -78,6 +82,14 @@ function textOf({ reason, remedy, effects }, withEffects) {
       ${prose(capital(withoutSubjects(reason)))}${affected?.length ? `. Affected: ${some(affected)}.` : ""}
     </p>
     ${remedy ? html`<p><b>What to do:</b> ${prose(capital(remedy))}.</p>` : ""}`;
+}
+
+/** Links to the failed traces and the log of the actor that a problem makes fail. @param {Problem} problem */
+function evidenceOf({ kind, affects: [actor] = [] }) {
+  if (!actor || !["server", "release", "saturated", "failing", "route"].includes(kind)) return "";
+  return html`<p>
+    ${link({ view: "traces", failed: true, q: actor }, "Failed traces")} · ${link({ view: "logs", actor }, "Log")}
+  </p>`;
 }
 
 /** @param {Problem[]} explained */
@@ -105,12 +117,12 @@ export function card(problem) {
     hosts?.length && `on ${some(hosts)}`,
     attempts && `tried ${count(attempts, "time")}`,
   ];
-  return html`<article class="card ${hasEnded(problem) ? "ended" : MINOR.has(kind) ? "minor" : ""}">
+  return html`<article class="card ${hasEnded(problem) ? "ended" : isMinor(problem) ? "minor" : ""}">
     <div>
       <h2>${titleOf(problem)}</h2>
       <span class="muted">${facts.filter(Boolean).join(" · ")}</span>
     </div>
-    ${textOf(problem, kind !== "host")}${explained.length ? folded(explained) : ""}
+    ${textOf(problem, kind !== "host")}${evidenceOf(problem)}${explained.length ? folded(explained) : ""}
   </article>`;
 }
 

@@ -1,7 +1,7 @@
 // Elements that all pages use. The URL contains the entire state of a page.
 
 import { post, search } from "./api.js";
-import { count, duration, percent, rate, short, isBuiltIn } from "./format.js";
+import { count, isBuiltIn, percent, percentile, rate, short } from "./format.js";
 import { html } from "./vendor/lit-html.js";
 
 /** The number of rows that a table shows before it offers a "Show all" button. */
@@ -156,9 +156,12 @@ export const FIGURES = [
   ["Calls", (row) => row.calls.toLocaleString("en"), "number wide"],
   ["Rate", (row) => rate(row.rate), "number"],
   ["Errors", (row) => (row.errors ? html`<b class="bad">${row.errors} (${percent(row)})</b>` : 0), "number"],
-  ["p50", (row) => duration(row.p50_ms), "number wide"],
-  ["p95", (row) => duration(row.p95_ms), "number"],
+  ["p50", (row) => percentile(row.p50_ms), "number wide"],
+  ["p95", (row) => percentile(row.p95_ms), "number"],
 ];
+
+/** The figures of HTTP requests. @type {Column<Api["StatsRow"]>[]} */
+export const REQUEST_FIGURES = FIGURES.toSpliced(3, 0, ["Rejected", (row) => row.rejected ?? 0, "number wide"]);
 
 /** @type {Column<Api["StatsRow"]>[]} */
 export const LOAD = [

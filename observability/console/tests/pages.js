@@ -64,8 +64,8 @@ const SCENARIOS = {
     );
     const row = await top();
     assert.equal(row.errors, errors);
-    const p95 = parseFloat(cells[5]) * ({ µs: 0.001, s: 1000 }[cells[5].split(" ")[1]] ?? 1);
-    assert(Math.abs(p95 / row.p95_ms - 1) < 0.06, `${cells[5]} is not ${row.p95_ms} ms, rounded`);
+    const bound = parseFloat(cells[5].replace("≤", "")) * (cells[5].endsWith(" s") ? 1000 : 1);
+    assert(row.p95_ms <= bound && bound <= 2.5 * row.p95_ms, `${cells[5]} is not the bucket of ${row.p95_ms} ms`);
   },
 
   async navigation() {

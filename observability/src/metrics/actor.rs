@@ -21,7 +21,7 @@ use super::instrument::{Counter, Histogram, Timing};
 use super::latency::{LastError, Latencies};
 use super::nanos;
 use super::operation::{CallPath, ObjectBytes, Operation, OperationOutcome};
-use super::outcome::{CallResult, DiscardReason, MessageOutcome, Outcome, ShedReason};
+use super::outcome::{CallResult, DiscardReason, MessageOutcome, Outcome, RequestResult, ShedReason};
 use crate::stats::{Counts, Series, Total};
 
 /// The maximum number of actors with separate histograms, which together render to about 4 MB of text. The first actors
@@ -85,6 +85,7 @@ struct Measures {
     request_overflow: Histogram,
     routes: Latencies,
     callees: Latencies,
+    servers: Latencies,
     far_providers: Latencies,
     queue_duration: Histogram,
     duration: [Histogram; Outcome::ALL.len()],
@@ -101,6 +102,8 @@ pub(super) struct SharedMeasures {
     owners: AtomicUsize,
     /// The callees and routes that have series.
     names: AtomicUsize,
+    /// The servers that have series. Guests choose these names, so they must not displace the others.
+    server_names: AtomicUsize,
     rest: Measures,
     rooms: Arc<Rooms>,
 }
@@ -207,10 +210,16 @@ impl ActorMetrics {
 
     /// Like [`Self::record_http`], for a request that has matched the route with this host name and path.
     pub fn record_route(&self, route: [&str; 2], request: HttpRequest, status: u16, duration: Timing) {
-        self.requests[usize::from(status >= 500)].add(1);
+        let result = RequestResult::of(status, duration.duration);
+        self.requests[usize::from(result == RequestResult::Failed)].add(1);
+
         let own = self.measures();
         let (position, latency) = own.routes.with_position(route, self.names());
-        latency.record(status >= 500, duration);
+        latency.record_request(result, duration);
+        if status == http::StatusCode::TOO_MANY_REQUESTS {
+            latency.limited.add(1);
+        }
+
         match position.and_then(|route| {
             own.routed_requests.of(HttpKey {
                 request,
@@ -229,6 +238,18 @@ impl ActorMetrics {
             .callees
             .of(["", callee], self.names())
             .record(has_failed, duration);
+    }
+
+    /// Records how long this actor waited for a server outside the lattice.
+    pub fn record_server(&self, address: &str, result: RequestResult, duration: Timing) {
+        /// The length of the longest DNS name with a port.
+        const ADDRESS_LEN_MAX: usize = 260;
+        let servers = &self.measures().servers;
+        let has_series = self.names().is_some() && address.len() <= ADDRESS_LEN_MAX;
+
+        servers
+            .of(["", address], has_series.then_some(&self.shared.server_names))
+            .record_request(result, duration);
     }
 
     /// Counts a call to `callee` as an error, because its answer reported a failure. Call it in addition to
@@ -282,6 +303,7 @@ impl ActorMetrics {
             };
             add(&own.routes, Series::Route);
             add(&own.callees, Series::Call);
+            add(&own.servers, Series::Server);
             add(&own.far_providers, Series::Far);
         }
         totals.push((
@@ -403,6 +425,9 @@ impl Drop for ActorMetrics {
                 own.routes.names_len() + own.callees.names_len() + own.far_providers.names_len(),
                 Ordering::Relaxed,
             );
+            self.shared
+                .server_names
+                .fetch_sub(own.servers.names_len(), Ordering::Relaxed);
             self.shared.owners.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -426,6 +451,7 @@ impl Default for Measures {
             request_overflow: Histogram::new(CALL_NANOS),
             routes: Latencies::default(),
             callees: Latencies::default(),
+            servers: Latencies::default(),
             far_providers: Latencies::default(),
             queue_duration: Histogram::new(CALL_NANOS),
             duration: [const { Histogram::new(CALL_NANOS) }; Outcome::ALL.len()],

@@ -3,7 +3,7 @@
 use super::instrument::Bounds;
 
 /// From 50 us, about the time of a local call, to one hour, the length of a long job.
-pub(crate) const CALL_NANOS: Bounds = &[
+pub const CALL_NANOS: &[u64] = &[
     50_000,
     100_000,
     250_000,

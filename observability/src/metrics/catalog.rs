@@ -49,13 +49,13 @@ catalog! {
              reported as `_OTHER`. A request whose client has given up has no status, and its `error.type` is `cancelled`.";
         HTTP_ROUTE_DURATION: Histogram, SECONDS, "weft.http.route.duration", [WEFT_ACTOR, HTTP_ROUTE, WEFT_OUTCOME],
             "Time from the request headers to the response headers, by route. The outcome is `failed` for a status of \
-             500 or higher, and otherwise `ok`.";
+             500 or higher and for a client that has left after 5 s, and otherwise `ok`.";
         HTTP_ENDPOINT_DURATION: Histogram, SECONDS, "weft.http.endpoint.duration",
             [WEFT_ACTOR, HTTP_REQUEST_METHOD, HTTP_ROUTE, WEFT_OUTCOME],
             "Time of the whole invocation for a request, on the host that runs the actor. The route is the framework's route if \
              the SDK has reported one, and otherwise the manifest's route. The outcome is `ok` or `failed`.";
         HTTP_RESULTS: Counter, count("{request}"), "weft.http.results", [WEFT_ACTOR, WEFT_OUTCOME],
-            "Requests for the routes of an actor: `failed` for a status of 500 or higher, and otherwise `ok`. Both \
+            "Requests for the routes of an actor: `failed` for a status of 500 or higher and for a client that has left after 5 s, and otherwise `ok`. Both \
              series exist as soon as the actor is deployed.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
@@ -125,6 +125,10 @@ catalog! {
              `published` to a provider, or a message that it `consumed` from a provider. The outcome is `ok` or `failed`.";
         ACTOR_UNLISTED: Counter, count("{measurement}"), "weft.actor.unlisted", [WEFT_ACTOR, WEFT_KIND],
             "Measurements without their own series or row, because a limit was reached: `endpoint`, `statement`, `summary` or `handover`.";
+        SERVER_DURATION: Histogram, SECONDS, "weft.server.duration", [WEFT_ACTOR, WEFT_SERVER, WEFT_OUTCOME],
+            "Time that an actor waited for a server outside the lattice. The outcome is `failed` for an error, a status of 500 \
+             or higher and a request that was given up after 5 s, and otherwise `ok`. The first 64 servers of an actor have \
+             series, up to 1,024 on a host.";
         CALL_DROPPED_VALUES: Counter, count("{value}"), "weft.call.dropped_values", [WEFT_ACTOR],
             "Optional fields and parameters with a value that were dropped, because the receiver's version of the \
              interface lacks them. The actor is the receiver, or the caller of a custom provider.";
@@ -324,6 +328,10 @@ catalog! {
     "Host" {
         BUILD_INFO: Gauge, count("{host}"), "weft.build.info", [WEFT_HOST, WEFT_REGION, WEFT_VERSION, WEFT_FEATURE_LEVEL],
             "Always 1. A join on `job` and `instance` gives other series the host's name and region.";
+        HOST_CRASHES: Gauge, count("{run}"), "weft.host.crashes", [],
+            "Starts of this host in the last 15 minutes whose previous run has ended without an orderly stop.";
+        HOST_STOPPED: Gauge, count("{host}"), "weft.host.stopped", [WEFT_HOST],
+            "1 for each other host that has announced its stop within the last two hours, and has not returned.";
         HOST_STATE: Gauge, count("{host}"), "weft.host.state", [WEFT_STATE],
             "1 for the state that the host is in, 0 for the others: `starting`, `ready`, `cordoned`, `draining`.";
         PROCESS_CPU_TIME: Counter, SECONDS, "process.cpu.time", [],

@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use super::buckets::CALL_NANOS;
 use super::instrument::{Counter, Histogram, HistogramValue, Timing};
+use super::outcome::RequestResult;
 use crate::stats::{Counts, Total};
 
-/// The maximum number of callees of one actor that have series. The same limit applies to its routes.
+/// The maximum number of callees of one actor that have series. The same limit applies to its routes and its servers.
 const NAMES_PER_ACTOR_MAX: usize = 64;
 /// The maximum number of callees and routes with series on a host, which render to about 8 MB of text.
 pub(super) const NAMES_MAX: usize = 1_024;
@@ -20,6 +21,9 @@ pub struct Latency {
     failed: Histogram,
     /// Calls in `ok` whose answer reported a failure.
     failed_answers: Counter,
+    /// Requests in `ok` that were rejected, and those of them that a rate limit has rejected.
+    rejected: Counter,
+    pub(super) limited: Counter,
     last_error: LastError,
 }
 
@@ -46,6 +50,8 @@ impl Default for Latency {
             ok: Histogram::new(CALL_NANOS),
             failed: Histogram::new(CALL_NANOS),
             failed_answers: Counter::default(),
+            rejected: Counter::default(),
+            limited: Counter::default(),
             last_error: LastError::default(),
         }
     }
@@ -58,6 +64,13 @@ impl Latency {
             self.last_error.set();
         } else {
             self.ok.record_time(timing);
+        }
+    }
+
+    pub(super) fn record_request(&self, result: RequestResult, timing: Timing) {
+        self.record(result == RequestResult::Failed, timing);
+        if result == RequestResult::Rejected {
+            self.rejected.add(1);
         }
     }
 
@@ -83,6 +96,8 @@ impl Latency {
         let mut counts = Counts {
             calls: ok.count() + failed.count(),
             errors: failed.count() + self.failed_answers.value(),
+            rejected: self.rejected.value(),
+            limited: self.limited.value(),
             nanos: ok.sum.saturating_add(failed.sum),
             ..Counts::default()
         };

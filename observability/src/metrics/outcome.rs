@@ -2,6 +2,10 @@
 //!
 //! Owns closed sets of values, so that a metric has a known number of series. Must not know what is measured.
 
+use std::time::Duration;
+
+use super::http_series::NO_STATUS;
+
 /// How an invocation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
@@ -76,6 +80,35 @@ impl CallResult {
             Self::Failed => "failed",
             Self::Shed => "shed",
         }
+    }
+}
+
+/// The result of a request or a call for its sender. Metrics, traces, problems and rollouts all use this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestResult {
+    Good,
+    /// The response has a 4xx status.
+    Rejected,
+    Failed,
+}
+
+impl RequestResult {
+    /// Proxies and people give up long before an actor's deadline, so a hanging app may never answer with an error.
+    const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+
+    /// Classifies a request by its status, which is [`NO_STATUS`] if its sender has left after it had `waited`.
+    pub fn of(status: u16, waited: Duration) -> Self {
+        match status {
+            NO_STATUS if waited > Self::ABANDONED_AFTER => Self::Failed,
+            500.. => Self::Failed,
+            400.. => Self::Rejected,
+            _ => Self::Good,
+        }
+    }
+
+    /// Whether a request has failed whose sender has left without an answer after it had `waited`.
+    pub fn is_abandoned(waited: Duration) -> bool {
+        Self::of(NO_STATUS, waited) == Self::Failed
     }
 }
 

@@ -16,7 +16,7 @@ use prost::Message as _;
 
 use super::unix_nanos;
 
-const NO_VALUE: u32 = DataPointFlags::NoRecordedValueMask as u32;
+pub(super) const NO_VALUE: u32 = DataPointFlags::NoRecordedValueMask as u32;
 /// Prometheus keeps only one point of a series in each millisecond.
 const MILLISECOND: u64 = 1_000_000;
 

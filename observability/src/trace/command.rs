@@ -14,6 +14,9 @@ use crate::{TraceContext, otlp};
 /// The longest time for which the export of its span delays the end of a command.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The parent in a `traceparent` that only names the trace. A host makes the span of such a request a root.
+pub(super) const NO_PARENT: u64 = u64::MAX;
+
 /// The span of a command that is running.
 #[derive(Debug)]
 pub struct CommandSpan {
@@ -30,9 +33,16 @@ impl CommandSpan {
         let parent = parent.and_then(|text| TraceContext::parse(text.trim().as_bytes()));
         let at = Position::root();
         let trace_id = parent.as_ref().map_or(at.root.0, |parent| parent.trace_id);
+
+        // Hosts must not refer to a span that nobody exports.
+        let span_id = if otlp::exports_spans(Environment(&|name| std::env::var(name).ok())) {
+            at.span_id
+        } else {
+            parent.as_ref().map_or(NO_PARENT, |parent| parent.span_id)
+        };
         Self {
             name,
-            context: TraceContext::new(trace_id, at.span_id, true),
+            context: TraceContext::new(trace_id, span_id, true),
             parent_id: parent.map_or(0, |parent| parent.span_id),
             started: SystemTime::now(),
         }

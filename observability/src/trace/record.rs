@@ -9,7 +9,7 @@ use super::guest::GuestDetails;
 use super::peer::{Peer, operation_attributes};
 use super::{Position, Statement};
 use crate::attributes::{HTTP_METHOD_OTHER, HTTP_REQUEST_METHOD, HTTP_ROUTE};
-use crate::metrics::{Operation, Outcome, Value, method_name};
+use crate::metrics::{Operation, Outcome, RequestResult, Value, method_name};
 
 /// The attribute with the framework's route in the admin API, whose `http.route` is the manifest's route.
 const ENDPOINT: &str = "weft.endpoint";
@@ -131,7 +131,7 @@ pub(crate) struct Details {
 
 impl SpanRecord {
     pub fn is_error(&self) -> bool {
-        self.outcome.is_failure() || self.status >= 500 || self.has_failed
+        self.outcome.is_failure() || self.has_failed_status() || self.has_failed
     }
 
     /// Whether it is an outgoing HTTP request with a 4xx status. OpenTelemetry's conventions mark such a span as an
@@ -273,12 +273,16 @@ impl SpanRecord {
         self.details.as_ref()?.guest.as_deref()
     }
 
+    fn has_failed_status(&self) -> bool {
+        RequestResult::of(self.status, Duration::ZERO) == RequestResult::Failed
+    }
+
     /// How it failed, in one word.
     pub fn error_type(&self) -> Option<String> {
         self.is_error().then(|| match self.name {
-            _ if self.status >= 500 => self.status.to_string(),
+            _ if self.has_failed_status() => self.status.to_string(),
             Name::Operation(..) | Name::Guest(_) => "error".to_owned(),
-            _ if !self.outcome.is_failure() => "error".to_owned(),
+            _ if self.outcome == Outcome::Ok => "error".to_owned(),
             _ => self.outcome.as_str().to_owned(),
         })
     }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::guest::{GuestSpan, NAME_LEN_MAX};
 use super::record::Subject;
 use super::{Kind, Name, Peer, Position, Recorder, SpanRecord, Statement};
-use crate::metrics::{Outcome, Timing, Value};
+use crate::metrics::{Outcome, RequestResult, Timing, Value};
 use crate::propagators::{Propagators, has_context};
 use crate::{TraceContext, truncated};
 
@@ -213,6 +213,21 @@ impl Span {
         if let Some((_, record)) = &self.recording {
             record.lock().has_failed = true;
         }
+    }
+
+    /// Notes that nobody waits for its answer any more. Returns whether the wait was so long that this is a failure.
+    #[cold]
+    pub fn abandon(&self, now: Instant) -> bool {
+        let waited = now.saturating_duration_since(self.start);
+        let has_failed = RequestResult::is_abandoned(waited);
+        if has_failed {
+            self.set_failed();
+            self.set_cause(&format_args!(
+                "the caller gave up after {} s without an answer",
+                waited.as_secs()
+            ));
+        }
+        has_failed
     }
 
     /// Makes the guest's span `id` the parent of this span.

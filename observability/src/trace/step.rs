@@ -148,7 +148,12 @@ impl std::fmt::Debug for Processor {
 impl SpanProcessor for Processor {
     fn on_start(&self, _: &mut opentelemetry_sdk::trace::Span, _: &Context) {}
 
-    fn on_end(&self, span: SpanData) {
+    fn on_end(&self, mut span: SpanData) {
+        if span.parent_span_id == super::command::NO_PARENT.into() {
+            span.parent_span_id = opentelemetry::SpanId::INVALID;
+            span.parent_span_is_remote = false;
+        }
+
         if let Some(recorder) = self.tracer.0 {
             recorder.steps.push(record(&span));
         }

@@ -134,6 +134,11 @@ async fn every_metric_arrives_and_the_last_numbers_are_sent_at_shutdown() {
         time.into(),
     );
     actor.record_call("default/hello/other", false, time.into());
+    actor.record_server(
+        "example.com:443",
+        weft_observability::metrics::RequestResult::Good,
+        time.into(),
+    );
     metrics.synced(time);
     actor.messages(1, MessageOutcome::Handled);
     actor.changes(1, MessageOutcome::Handled);

@@ -101,6 +101,32 @@ pub(super) fn dashboards() -> [Dashboard; 6] {
     })
 }
 
+fn statuses() -> Vec<Panel> {
+    let (status, by_route) = (
+        "http_response_status_code",
+        "http_route, http_response_status_code",
+    );
+    let requests = |filter: &str| {
+        format!(r#"http_server_request_duration_seconds_count{{ACTORS, {status}=~"{filter}"}}"#)
+    };
+    vec![
+        graph(
+            "Responses by status",
+            "reqps",
+            "{{http_response_status_code}}",
+            &rate(status, &requests(".+")),
+            "A request whose client has left has no status. It counts as failed after 5 s.",
+        ),
+        graph(
+            "Rejected by route",
+            "reqps",
+            "{{http_route}} {{http_response_status_code}}",
+            &highest(&rate(by_route, &requests("4.."))),
+            "If many requests get 429, check the route's `rateLimit` and the hosts' --trusted-proxy.",
+        ),
+    ]
+}
+
 fn lattice() -> Vec<Vec<Panel>> {
     let requests = "weft_http_route_duration_seconds_count{ACTORS}";
     vec![
@@ -172,6 +198,7 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
         ],
+        statuses(),
         vec![
             graph(
                 "Actors that fail most",

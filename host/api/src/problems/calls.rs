@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weft_compose::rollout::Phase;
 
-use super::{ActorHistory, Evidence, LatticeProblem, ProblemKind, app_of, seconds, short, some_of};
+use super::{Evidence, LatticeProblem, ProblemKind, app_of, seconds, short, some_of};
 use crate::{Provider, Stats, StatsRow, StatsSample, describe_sender};
 
 /// Something is failing if it has this many errors, and they are at least 1% of its calls.
 const ERRORS_MIN: u64 = 3;
+/// A rate limit is a problem if it rejects this many requests, and at least half of those of a route.
+const LIMITED_MIN: u64 = 20;
 /// Errors count as ended after this time at the earliest.
 const ENDED_MIN_MS: f64 = 4_000.0;
 /// A provider is slow if it had this many operations, and their 95th percentile is this long.
 const SLOW_CALLS_MIN: u64 = 5;
 const SLOW_P95_MS: f64 = 250.0;
+/// Further bounds of the buckets. A percentile is interpolated, so only the bound below it is certain.
+const SLOW_BOUNDS_MS: [f64; 7] = [500.0, 1e3, 2.5e3, 5e3, 10e3, 20e3, 30e3];
 /// Failures that begin within this many seconds after a deploy are attributed to the deploy.
 const AFTER_DEPLOY_S: u64 = 900;
 /// Failures may appear to begin this many seconds before the deploy, because clocks differ and a late sample is spread
@@ -35,6 +39,13 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
             .map(of_saturated),
     );
     all.extend(failing(evidence).map(|row| of_failing(evidence, row)));
+
+    let is_limited = |row: &StatsRow, _: &Stats| row.limited >= Some(LIMITED_MIN.max(row.calls.div_ceil(2)));
+    all.extend(
+        find(evidence, |stats| &stats.routes, is_limited)
+            .into_values()
+            .map(of_limited),
+    );
     all
 }
 
@@ -44,12 +55,12 @@ pub fn actors_to_examine(evidence: &Evidence) -> Vec<String> {
     current.take(EXAMINED_MAX).map(|row| row.name.clone()).collect()
 }
 
-fn fails(errors: u64, calls: u64) -> bool {
+pub(super) fn fails(errors: u64, calls: u64) -> bool {
     errors >= ERRORS_MIN && errors.saturating_mul(100) >= calls
 }
 
 /// Whether there was no error for ten times the mean interval between the errors.
-fn has_ended(row: &StatsRow) -> bool {
+pub(super) fn has_ended(row: &StatsRow) -> bool {
     row.last_error_age_ms.is_some_and(|age_ms| {
         let failing_ms = 1e3 * row.calls as f64 / row.rate - age_ms as f64;
         age_ms as f64 > ENDED_MIN_MS.max(10.0 * failing_ms / row.errors as f64)
@@ -136,7 +147,10 @@ fn of_provider(
             title: format!("{title} is slow"),
             reason: format!(
                 "the provider is slow: one in twenty operations takes {:.0} ms or more{users}",
-                row.p95_ms?
+                SLOW_BOUNDS_MS
+                    .into_iter()
+                    .rfind(|bound| Some(*bound) < row.p95_ms)
+                    .unwrap_or(SLOW_P95_MS)
             ),
             remedy: Some("check the load and locks of its server or disk, and the network to it".to_owned()),
             ..problem
@@ -155,6 +169,22 @@ fn ended(evidence: &Evidence, row: &StatsRow, name: &str, problem: LatticeProble
             .last_error_age_ms
             .map(|age_ms| evidence.now.saturating_sub(age_ms / 1_000)),
         ..problem
+    }
+}
+
+fn of_limited(row: &StatsRow) -> LatticeProblem {
+    let route = row.target.as_deref().unwrap_or_default();
+    let remedy = "if these are ordinary clients, raise the limit; behind a proxy, all clients share one `rateLimit` unless the hosts name that proxy with --trusted-proxy";
+
+    LatticeProblem {
+        title: format!("A rate limit rejects most requests for {}", short(&row.name)),
+        reason: format!(
+            "{} of {} recent requests on the route `{route}` got the status 429",
+            row.limited.unwrap_or_default(),
+            row.calls
+        ),
+        remedy: Some(remedy.to_owned()),
+        ..LatticeProblem::in_app(ProblemKind::Rejected, "actor", &row.name)
     }
 }
 
@@ -193,6 +223,7 @@ fn failing(evidence: &Evidence) -> impl Iterator<Item = &StatsRow> {
             });
         fails(row.errors.saturating_sub(row.shed), row.calls)
             && 2 * blamed.map(|call| call.errors).sum::<u64>() < row.errors
+            && !super::servers::explain(row, stats)
     };
     let is_route_at_fault =
         |row: &StatsRow, stats: &Stats| fails(row.errors, row.calls) && !is_failing(&row.name, stats);
@@ -238,12 +269,7 @@ fn of_failing(evidence: &Evidence, row: &StatsRow) -> LatticeProblem {
     if let Some(last) = &history.last_failure {
         problem.reason += &format!(". Latest error: {}", last.cause.as_ref().unwrap_or(&last.outcome));
     }
-    if let Some(first) = onset(&history.samples, row) {
-        problem.since = Some(first.end.saturating_sub(SAMPLE_S));
-        if !is_explained(evidence, &row.name, history) {
-            blame_release(evidence, first.end.min(evidence.now), &mut problem);
-        }
-    }
+    problem.since = onset(&history.samples, row).map(|first| first.end.saturating_sub(SAMPLE_S));
     problem
 }
 
@@ -267,23 +293,23 @@ fn onset<'s>(samples: &'s [StatsSample], row: &StatsRow) -> Option<&'s StatsSamp
     first
 }
 
-/// Whether a store or a host explains the errors of `actor` better than a deploy does.
-fn is_explained(evidence: &Evidence, actor: &String, history: &ActorHistory) -> bool {
-    let is_failing = |provider: &Provider| {
-        let mut conditions = evidence.conditions.conditions.iter();
-        let mut rows = evidence.windows.iter().flat_map(|stats| &stats.providers);
-        conditions.any(|condition| condition.kind.is_of_provider() && condition.object == provider.name)
-            || rows.any(|row| row.name == provider.name && fails(row.errors, row.calls))
-    };
-    let mut used = evidence
-        .providers
-        .iter()
-        .filter(|provider| provider.linked_by.contains(actor));
-    history
-        .last_failure
-        .as_ref()
-        .is_some_and(|last| last.outcome == "unavailable")
-        || used.any(is_failing)
+/// Attributes the failures that nothing else explains to recent deploys. Call it after the causes were assigned.
+pub(super) fn blame_releases(evidence: &Evidence, all: &mut [LatticeProblem]) {
+    for problem in all {
+        // A lost host makes calls fail some seconds before it is a problem.
+        let last_failure = evidence
+            .histories
+            .get(&problem.object)
+            .and_then(|history| history.last_failure.as_ref());
+        let is_explained =
+            problem.cause.is_some() || last_failure.is_some_and(|last| last.outcome == "unavailable");
+
+        if let (ProblemKind::Failing | ProblemKind::Route, Some(since), false) =
+            (problem.kind, problem.since, is_explained)
+        {
+            blame_release(evidence, (since + SAMPLE_S).min(evidence.now), problem);
+        }
+    }
 }
 
 /// Attributes `problem` to the last deploy of its app, if the failures began soon after that deploy.

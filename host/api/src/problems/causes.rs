@@ -95,6 +95,21 @@ fn join_hosts(all: &mut [LatticeProblem]) {
     }
 }
 
+/// Whether the failures of `problem` began long after the loss of `host`, whose actors run elsewhere by now.
+fn has_recovered_from(host: &LatticeProblem, problem: &LatticeProblem, evidence: &Evidence) -> bool {
+    const REPLACEMENT_S: u64 = 60;
+    let is_later = host
+        .since
+        .zip(problem.since)
+        .is_some_and(|(lost, began)| began > lost + REPLACEMENT_S);
+    let mut conditions = evidence.conditions.conditions.iter();
+
+    problem.condition.is_none()
+        && is_later
+        && !conditions
+            .any(|condition| condition.kind.is_of_actor() && host.affects.contains(&condition.object))
+}
+
 fn cause_of(
     problem: &LatticeProblem,
     evidence: &Evidence,
@@ -103,8 +118,17 @@ fn cause_of(
 ) -> Option<Cause> {
     use ConditionKind as C;
     let of_kind = |kind: ProblemKind| all.iter().filter(move |cause| cause.kind == kind);
+    let is_needed = |actor: &String| {
+        let mut calls = evidence.windows.iter().flat_map(|stats| &stats.calls);
+        *actor == problem.object
+            || calls.any(|call| {
+                call.errors > 0 && call.name == problem.object && call.target.as_ref() == Some(actor)
+            })
+    };
     let lost_host = || {
-        let host = of_kind(ProblemKind::Host).find(|host| host.affects.contains(&problem.object))?;
+        let host = of_kind(ProblemKind::Host).find(|host| {
+            host.affects.iter().any(is_needed) && !has_recovered_from(host, problem, evidence)
+        })?;
         Some(Cause::Host(host.object.clone()))
     };
     let provider = |kind| {

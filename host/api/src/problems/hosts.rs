@@ -1,15 +1,18 @@
 //! The problems of hosts and of their environment.
 
 use super::{Evidence, LatticeProblem, ProblemKind, distinct, some_of};
-use crate::{Cause, ConditionKind, Finding, GoneHost};
+use crate::{Cause, ConditionKind, Finding, GoneHost, HostFacts};
 
 /// The checks whose findings are only advice. A missing login is also a condition, unless NATS listens on loopback.
 const ADVISORY_CHECKS: [&str; 3] = ["swap", "builds", "login"];
 
+/// This many crashes in 15 minutes are a loop. The alert has the same threshold.
+const CRASHES_MIN: u64 = 3;
+
 pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     let conditions = &evidence.conditions.conditions;
     let gone = evidence.gone.iter().filter(|host| evidence.is_recent(host.since));
-    let mut all: Vec<_> = gone.map(of_gone_host).collect();
+    let mut all: Vec<_> = gone.map(|gone| of_gone_host(evidence, gone)).collect();
     // Without a leader, no host is recorded as gone, so unreachable hosts are also taken from the conditions.
     let homes = conditions.iter().filter_map(|condition| match &condition.cause {
         Some(Cause::Host(host)) => Some(host.clone()),
@@ -47,6 +50,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     }
     let findings = findings.iter().filter(|finding| finding.check != "host");
     all.extend(findings.map(|finding| of_finding(evidence, finding)));
+    all.extend(evidence.diagnostics.hosts.iter().filter_map(of_crashes));
     all
 }
 
@@ -57,7 +61,39 @@ fn of_host(kind: ProblemKind, name: &str) -> LatticeProblem {
     }
 }
 
-fn of_gone_host(gone: &GoneHost) -> LatticeProblem {
+fn of_crashes(facts: &HostFacts) -> Option<LatticeProblem> {
+    let crashes = facts.recent_crashes.filter(|crashes| *crashes >= CRASHES_MIN)?;
+
+    Some(LatticeProblem {
+        title: format!("Host {} keeps crashing", facts.host),
+        reason: format!("the host has ended {crashes} times in 15 minutes without an orderly stop"),
+        remedy: Some("look for a panic in its log, for a lack of memory in `journalctl -k`, and for failed probes of its supervisor".to_owned()),
+        ..of_host(ProblemKind::Crashes, &facts.host)
+    })
+}
+
+/// Whether data, an actor or the quorum depends on a host that is gone.
+fn is_needed(evidence: &Evidence, gone: &GoneHost) -> bool {
+    let has_effect = evidence
+        .conditions
+        .conditions
+        .iter()
+        .any(|condition| match condition.kind {
+            ConditionKind::ActorUnplaced | ConditionKind::TooFewHosts | ConditionKind::NoEligibleHost => {
+                gone.actors.contains(&condition.object)
+            }
+            _ => matches!(&condition.cause, Some(Cause::Host(host)) if *host == gone.host),
+        });
+
+    has_effect
+        || evidence.controllers.contains(&gone.host)
+        || evidence
+            .providers
+            .iter()
+            .any(|provider| provider.host.as_ref() == Some(&gone.host))
+}
+
+fn of_gone_host(evidence: &Evidence, gone: &GoneHost) -> LatticeProblem {
     let name = &gone.host;
     if gone.drained {
         return LatticeProblem {
@@ -71,7 +107,22 @@ fn of_gone_host(gone: &GoneHost) -> LatticeProblem {
             ..of_host(ProblemKind::Drained, name)
         };
     }
-    let mut reason = "the host is gone, because its heartbeats have stopped".to_owned();
+    if gone.stopped && !is_needed(evidence, gone) {
+        return LatticeProblem {
+            title: format!("Host {name} has stopped"),
+            reason: "the host has announced its stop, and nothing depends on it".to_owned(),
+            needs_person: false,
+            since: Some(gone.since),
+            ..of_host(ProblemKind::Drained, name)
+        };
+    }
+
+    let cause = if gone.stopped {
+        "it was stopped although it is needed"
+    } else {
+        "its heartbeats have stopped"
+    };
+    let mut reason = format!("the host is gone, because {cause}");
     if !gone.actors.is_empty() {
         reason += &format!(". Actors placed there: {}", some_of(&gone.actors));
     }

@@ -280,6 +280,7 @@ fn advice_and_drained_hosts_need_no_person() {
         since: NOW - age_s,
         actors: Vec::new(),
         drained,
+        stopped: false,
     };
     evidence.gone = vec![
         gone("drained", 10, true),
@@ -319,4 +320,84 @@ fn only_a_full_disk_ranks_above_a_failure() {
         let kinds: Vec<_> = problems(&evidence).iter().map(|problem| problem.kind).collect();
         assert_eq!(kinds, expected, "{available} of 1,000 bytes are available");
     }
+}
+
+fn gone_with(actor: &str, stopped: bool) -> GoneHost {
+    GoneHost {
+        host: "b".to_owned(),
+        version: String::new(),
+        labels: BTreeMap::new(),
+        since: NOW - 10,
+        actors: vec![actor.to_owned()],
+        drained: false,
+        stopped,
+    }
+}
+
+#[test]
+fn an_orderly_stop_needs_a_person_only_if_something_depends_on_the_host() {
+    let stopped = Evidence {
+        gone: vec![gone_with(API, true)],
+        ..shop(9_000)
+    };
+    assert_eq!(found(&stopped), [(ProblemKind::Drained, "b".to_owned(), false)]);
+
+    let mut needed = [stopped.clone(), stopped.clone(), stopped];
+    needed[0].controllers.push("b".to_owned());
+    needed[1]
+        .conditions
+        .conditions
+        .push(condition(ConditionKind::ActorUnplaced, API, None));
+    needed[2].conditions.conditions.push(condition(
+        ConditionKind::LostHome,
+        STORE,
+        Some(Cause::Host("b".to_owned())),
+    ));
+    for evidence in needed {
+        assert_eq!(found(&evidence)[0], (ProblemKind::Host, "b".to_owned(), true));
+    }
+}
+
+#[test]
+fn a_release_is_blamed_only_if_no_host_or_server_explains_the_failures() {
+    let mut evidence = shop(60);
+    evidence.windows[0].actors = vec![row(PAGE, 300)];
+    evidence.windows[0].calls = vec![call(PAGE, API, 300)];
+    let samples = vec![StatsSample {
+        end: NOW - 10,
+        errors: 300,
+        ..StatsSample::default()
+    }];
+    evidence.histories.insert(
+        PAGE.to_owned(),
+        ActorHistory {
+            samples,
+            last_failure: None,
+        },
+    );
+    let kinds = |evidence: &Evidence| Vec::from_iter(problems(evidence).iter().map(|problem| problem.kind));
+    assert_eq!(kinds(&evidence), [ProblemKind::Release]);
+
+    for lost in [PAGE, API] {
+        let with_loss = Evidence {
+            gone: vec![gone_with(lost, false)],
+            ..evidence.clone()
+        };
+        assert_eq!(kinds(&with_loss), [ProblemKind::Host, ProblemKind::Failing]);
+    }
+
+    let long_ago = GoneHost {
+        since: NOW - 2_000,
+        ..gone_with(PAGE, false)
+    };
+    let recovered = Evidence {
+        gone: vec![long_ago],
+        ..evidence.clone()
+    };
+    assert_eq!(kinds(&recovered), [ProblemKind::Host, ProblemKind::Release]);
+
+    evidence.windows[0].servers = vec![call(PAGE, "example.com:443", 300)];
+    assert_eq!(kinds(&evidence), [ProblemKind::Server]);
+    evidence.windows[0].servers[0].errors = 30;
+    assert_eq!(kinds(&evidence), [ProblemKind::Release, ProblemKind::Server]);
 }

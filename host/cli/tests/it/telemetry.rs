@@ -3,6 +3,7 @@
 mod collector;
 pub(crate) mod console;
 mod details;
+mod incidents;
 mod profile;
 mod prometheus;
 mod signals;

@@ -35,8 +35,13 @@ pub(super) struct HostTracker {
 }
 
 impl HostTracker {
-    /// Compares the `serving` hosts with the previous observation.
-    pub(super) fn observe(&mut self, serving: &BTreeMap<HostName, Member>, desired: &Desired) {
+    /// Compares the `serving` hosts with the previous observation. `members` also has the hosts that are leaving.
+    pub(super) fn observe(
+        &mut self,
+        serving: &BTreeMap<HostName, Member>,
+        members: &[Member],
+        desired: &Desired,
+    ) {
         let before: BTreeMap<HostName, Details> = match self.present.replace(serving.clone()) {
             Some(before) => before
                 .into_iter()
@@ -62,9 +67,16 @@ impl HostTracker {
                 .placements
                 .iter()
                 .filter(|(_, hosts)| hosts.contains(&name));
+            let is_leaving =
+                |member: &Member| member.host.name == name.as_str() && member.standing == Standing::Leaving;
+            let leaving = members.iter().find(|member| is_leaving(member));
+            let is_orderly = leaving.map_or(details.is_stopping && !details.has_panicked, |member| {
+                !member.details.has_panicked
+            });
             let record = GoneRecord {
                 v: VERSION,
                 since: seconds_now(),
+                is_orderly,
                 version: details.version,
                 labels: details.labels,
                 actors: placed.map(|(actor, _)| actor.clone()).take(ACTORS_MAX).collect(),
@@ -164,7 +176,7 @@ mod tests {
             member.standing = (*standing)?;
             Some((member.host.name.parse().unwrap(), member))
         });
-        tracker.observe(&serving.collect(), &Desired::default());
+        tracker.observe(&serving.collect(), &[], &Desired::default());
     }
 
     #[test]
@@ -193,6 +205,7 @@ mod tests {
                 version: String::new(),
                 labels: BTreeMap::new(),
                 actors: Vec::new(),
+                is_orderly: false,
             };
             desired.gone.insert(name.parse().unwrap(), record.into());
         }

@@ -29,7 +29,7 @@ impl Leader {
             let Some(serving) = mesh.serving_hosts() else {
                 continue;
             };
-            tracker.observe(&serving, &applied);
+            tracker.observe(&serving, &mesh.members(), &applied);
             let only_add = tracker.is_mass_failure();
             let inputs = Some((applied.index, hosts_to_plan(&serving, &applied), only_add));
             if !self.leads() || inputs == planned_for && tracker.changes(&applied).is_empty() {

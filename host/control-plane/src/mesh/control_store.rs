@@ -62,7 +62,9 @@ pub enum TakeOverError {
     #[error("this host does not have the control store")]
     NoController,
     /// All hosts have the same records.
-    #[error("all hosts already have the same records as this controller: there is nothing to take over")]
+    #[error(
+        "all hosts already have the same records as this controller: there is nothing to take over; if hosts are still connecting, try again once `weft get hosts` lists them"
+    )]
     Nothing,
     /// The store is in use, so the other host's records may be left over from an old store.
     #[error(

@@ -89,6 +89,7 @@ mod tests {
                     version: version.to_owned(),
                     labels: BTreeMap::new(),
                     actors: Vec::new(),
+                    is_orderly: false,
                 }
             });
         let mut departures = Departures::default();

@@ -78,6 +78,9 @@ pub struct Details {
     /// Whether it will stop soon, and serves only until other hosts have taken its actors.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stopping: bool,
+    /// Whether it stops because an essential task has panicked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_panicked: bool,
     /// The number of components that it has yet to fetch and compile. Versions up to 0.4 do not report it.
     #[serde(default)]
     pub pending_components: usize,

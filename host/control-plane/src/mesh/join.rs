@@ -400,6 +400,7 @@ impl Mesh {
             is_copy,
             pending_components: links.components.pending_len(),
             max_payload: Some(max_payload),
+            has_panicked: futures::FutureExt::now_or_never(weft_ingress::panics::fatal()).is_some(),
             is_stopping: *self.is_stopping.borrow(),
             mount_id: links.provenance.mount_id().to_owned(),
             level: Release::CURRENT.level(),
@@ -521,6 +522,25 @@ impl Participant {
         }
     }
 
+    /// Removes the evicted hosts that no host of their region has reported as gone.
+    fn drop_evicted(&self, members: &mut Vec<Member>, before: &[Member]) {
+        let evicted = self.mesh.roster.evicted.lock();
+        self.mesh
+            .roster
+            .losses
+            .lock()
+            .retain(|name| !evicted.contains(name));
+
+        let is_gone =
+            |member: &mut Member| member.standing == Standing::Suspect && evicted.contains(&member.host.name);
+        for Member { host, .. } in members.extract_if(.., is_gone) {
+            if before.iter().any(|known| known.host.address == host.address) {
+                self.joined.client.set_standing(&host.address, Standing::Gone);
+                self.end_work_of(&host.address);
+            }
+        }
+    }
+
     /// Updates this host's view of the members.
     fn refresh(&mut self) {
         let (before, is_isolated) = (self.mesh.roster.members.load(), self.joined.is_isolated());
@@ -555,6 +575,7 @@ impl Participant {
             }
         });
         let mut members: Vec<Member> = members.collect();
+        self.drop_evicted(&mut members, &before);
         members.sort_by(|a, b| (&a.host.name, &a.host.address).cmp(&(&b.host.name, &b.host.address)));
         let limit = |member: &Member| Some((member.host.address.clone(), member.details.max_payload?));
         self.joined

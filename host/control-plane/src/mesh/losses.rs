@@ -48,6 +48,13 @@ impl Losses {
         });
     }
 
+    pub(super) fn retain(&mut self, may_return: impl Fn(&str) -> bool) {
+        self.0.retain(|_, loss| {
+            loss.unreachable.retain(|name| may_return(name));
+            !loss.unreachable.is_empty()
+        });
+    }
+
     /// The hosts that are unreachable, each with the time since the first loss in its region.
     pub(super) fn unreachable(&self) -> Vec<(Member, Duration)> {
         let of = |loss: &Loss| {

@@ -310,7 +310,7 @@ fn faults_of_replicas(mesh: &dyn Participation, desired: &Desired) -> Vec<Condit
         .filter_map(|record| LatticeStore::of(record, mesh.servers()));
     let conditions = stores.filter(LatticeStore::stores_data).filter_map(|store| {
 let faults = survey.faults(&store.name);
-let reason = format!("{}, so the loss of another server would stop the store: start that server, or replace it as the runbook \
+let reason = format!("{}, and the store works only with a majority of its replicas: start that server, or replace it as the runbook \
              WeftReplicationFault says", Vec::from_iter(faults.keys().cloned()).join(", and "));
 Some(of_provider(ConditionKind::Replication, &store.record.name, reason).since(faults.into_values().min()?)) });
     conditions.collect()

@@ -134,14 +134,29 @@ impl Situation {
         else {
             return Ok(Beginning::Revoke);
         };
-        if let Some(names) = self.leftovers.get(name).filter(|_| !order.discards_data) {
-            refuse!(
-                "{name} has the only files of the deleted providers {}: deploy them again, so that their data can be moved, or give the \
-                 files up with --discard-data",
-                names.join(", ")
-            );
-        }
+        let hands_over = !order.is_lost && self.hosts.contains_key(name);
+        let mut losses = Vec::from_iter(self.leftovers.get(name).map(|names| format!(
+            "{name} has the only files of the deleted providers {}: deploy them again, so that their data can be moved, or give the \
+             files up with --discard-data",
+            names.join(", ")
+        )));
+        losses.extend(self.stores.get(name).filter(|_| !hands_over).map(|names| format!(
+            "{name} has the only copy of the data of {}: evict it while it runs and without --lost, which moves the data; if it is \
+             lost, first run `weft provider restore NAME --to HOST`, or give the data up with --discard-data",
+            names.join(", ")
+        )));
 
+        // One flag gives up all of this data, so one refusal must name all of it.
+        match self.beginning_of_machine(order, member) {
+            beginning if losses.is_empty() || order.discards_data => return beginning,
+            Err(error) if error.is_temporary() => return Err(error),
+            other => losses.extend(other.err().map(|error| error.to_string())),
+        }
+        refuse!("{}", losses.join("\n"))
+    }
+
+    fn beginning_of_machine(&self, order: &Evict, member: &Member) -> Result<Beginning> {
+        let name = &order.name;
         if !order.is_lost && self.hosts.contains_key(name) {
             return self.check_successor(name, member).map(|()| Beginning::HandOver);
         }
@@ -204,14 +219,6 @@ impl Situation {
     /// Checks that the lattice can do without a machine from this moment on.
     fn check_loss(&self, order: &Evict, member: &Member) -> Result<Beginning> {
         let name = &order.name;
-        if let Some(names) = self.stores.get(name).filter(|_| !order.discards_data) {
-            refuse!(
-                "{name} has the only copy of the data of {}: evict it while it runs and without --lost, which moves the data; if it is \
-                 lost, first run `weft provider restore NAME --to HOST`, or give the data up with --discard-data",
-                names.join(", ")
-            );
-        }
-
         let gone = BTreeSet::from([name.clone()]);
         if !self.has_majority_without(&gone) {
             refuse!(
@@ -252,7 +259,7 @@ impl Situation {
     }
 }
 
-/// What an evicted member may still have, and what to do about it.
+/// The keys and tokens that an evicted member may still have, each with its remedy.
 fn holdings(roster: &Roster, revoked: &Revocation) -> Vec<String> {
     let mut holds = Vec::new();
     if revoked.role == Role::Server {
@@ -330,6 +337,18 @@ mod tests {
 
         situation.leftovers = std::mem::take(&mut situation.stores);
         assert!(outcome(&situation, "").contains("deleted providers carts"));
+    }
+
+    #[test]
+    fn a_refusal_names_everything_that_discarding_would_give_up() {
+        let mut situation = lattice("eu=a us=b us=c eu=d eu=e", "a d");
+        situation.stores.insert("a".to_owned(), vec!["carts".to_owned()]);
+
+        let refusal = outcome(&situation, "lost");
+        assert!(
+            refusal.contains("carts") && refusal.contains("all replicated stores"),
+            "{refusal}"
+        );
     }
 
     #[test]

@@ -185,7 +185,9 @@ impl Situation {
             .meta_group()
             .is_some_and(|meta| meta.current.contains(&peer_id(&nats.name)))
         {
-            not_yet!("the server {name} has not joined the replicated stores yet");
+            not_yet!(
+                "the server {name} has not joined the replicated stores yet, which need a majority of their servers"
+            );
         }
         if self.can_replicate() {
             self.check_replicated()

@@ -29,10 +29,10 @@ const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// For this time after the start of a stage, rounds follow each other quickly. Afterwards, the wait becomes a condition.
 const STAGE_TIME_S: u64 = 120;
 
-/// What the last round has found.
+/// The findings of the last round.
 #[derive(Default)]
 pub(crate) struct Waits {
-    /// What the join or the eviction of each member waits for. Only the leader knows that.
+    /// The reason why the join or the eviction of each member waits. Only the leader knows that.
     pub(super) of_members: BTreeMap<String, String>,
     /// The reasons of the leader's conditions, by member or invitation.
     pub(crate) faults: BTreeMap<String, String>,
@@ -95,7 +95,11 @@ impl ServerState {
 
     /// Runs one round of the leader, and returns whether the next round should follow at once.
     async fn lead(&self, memory: &mut Memory) -> Result<bool> {
-        self.catch_up().await?;
+        // This changes the roster only after a start or a recovery.
+        self.change(BY_LATTICE, |_| {
+            Ok("the list of members follows a new control store".to_owned())
+        })
+        .await?;
         let situation = self.situation().await?;
         let roster = &situation.roster;
         self.delete_records_of_evicted(&situation).await?;

@@ -18,6 +18,8 @@ use crate::roster::Roster;
 const PREFIX: &str = "~roster/";
 /// The roster must fit into one transaction. The rest of that limit is left for evictions.
 const GROWTH_LEN_MAX: usize = 640 << 10;
+/// A server that merges revocations adds 1 to the version. A change at the same moment must outrank that roster.
+const VERSION_STEP: u64 = 16;
 
 fn key_of(part: usize) -> String {
     format!("{PREFIX}{part:02}")
@@ -75,12 +77,15 @@ impl ServerState {
 
         let before = self.roster();
         let mut roster = Roster::clone(&before);
+        if roster.follow_store(&self.led_store()?.origin().store) {
+            roster.recover(seconds_now());
+        }
         let message = edit(&mut roster)?;
         if roster == *before {
             return Ok(());
         }
         roster.prune(seconds_now());
-        roster.version += 1;
+        roster.version += VERSION_STEP;
 
         let signed = self.authority.sign(&roster)?;
         let grows = roster.members.len() > before.members.len()

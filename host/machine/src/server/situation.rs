@@ -1,4 +1,4 @@
-//! What a server knows about the lattice at one moment, and the questions that several decisions ask about it.
+//! A server's view of the lattice at one moment, and the questions that several decisions ask about it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

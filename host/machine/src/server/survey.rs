@@ -19,7 +19,7 @@ use crate::roster::Stage;
 const REPORT_TIME_MAX: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a server says about itself.
+/// A server's report about itself.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The server's roster, if the asking server has another one.
@@ -88,7 +88,7 @@ impl ServerState {
             .await
             .ok()?
         {
-            Err(Error::Evicted) => {
+            Err(Error::Evicted | Error::Forgotten) => {
                 self.evicted.cancel();
                 return None;
             }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use aho_corasick::AhoCorasick;
 use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use serde_json::{Value as Json, json};
 use weft_runtime::tape::format::{Call, Credentials, FUNCTION, HTTP, Invocation, MESSAGE, Recording};
 use weft_runtime::tape::http::is_credential;
@@ -32,6 +32,15 @@ const ENCODINGS: [&str; 7] = [
     "url",
     "url-path",
     "base64",
+];
+/// The forms of a value within longer Base64, such as that of `USER:PASSWORD`. The digit is its offset in a group of three bytes.
+const WITHIN_BASE64: [&str; 6] = [
+    "base64-0",
+    "base64-1",
+    "base64-2",
+    "base64url-0",
+    "base64url-1",
+    "base64url-2",
 ];
 /// A shorter credential is hidden only in its header, because it would match unrelated text.
 const SEARCHED_LEN_MIN: usize = 6;
@@ -65,8 +74,19 @@ fn encoded(value: &[u8], encoding: &str) -> Vec<u8> {
             .collect::<String>()
             .into_bytes(),
         ("base64", _) => BASE64_STANDARD.encode(value).into_bytes(),
-        _ => value.to_vec(),
+        _ => match WITHIN_BASE64.iter().position(|known| *known == encoding) {
+            Some(at @ ..3) => within_base64(value, at, &BASE64_STANDARD),
+            Some(at) => within_base64(value, at - 3, &BASE64_URL_SAFE),
+            None => value.to_vec(),
+        },
     }
+}
+
+/// The characters of Base64 that depend on `value` alone, if `offset` bytes precede it.
+fn within_base64(value: &[u8], offset: usize, alphabet: &impl base64::Engine) -> Vec<u8> {
+    let text = alphabet.encode([&vec![0; offset], value].concat());
+    let own = (offset * 8).div_ceil(6)..(offset + value.len()) * 8 / 6;
+    text.get(own).unwrap_or_default().into()
 }
 
 /// Values to hide, each with its mark. The longest value comes first, because it may contain the others.
@@ -83,7 +103,10 @@ impl Needles {
     /// Finds these secrets in their usual encodings.
     pub fn of_secrets<'a>(secrets: impl Iterator<Item = (&'a String, &'a Secret)>) -> Self {
         Self::new(secrets.flat_map(|(name, secret)| {
-            ENCODINGS.map(|encoding| {
+            let within = WITHIN_BASE64
+                .into_iter()
+                .filter(|_| secret.reveal().len() >= SEARCHED_LEN_MIN);
+            ENCODINGS.into_iter().chain(within).map(move |encoding| {
                 (
                     encoded(secret.reveal(), encoding),
                     json!({ SECRET: name, "as": encoding }),
@@ -540,6 +563,30 @@ mod tests {
                 &mut Used::default(),
             );
             assert_eq!(json!(recording), original);
+        }
+    }
+
+    #[test]
+    fn a_secret_is_hidden_at_any_alignment_within_base64() {
+        let secret = "MARK???>>>-0123";
+        let needles =
+            Needles::of_secrets([(&"key".to_owned(), &Secret::new(secret.into()).unwrap())].into_iter());
+
+        for (before, after) in ["", "a", "a:", "ab:"]
+            .into_iter()
+            .flat_map(|before| ["", "x", "xy"].map(|after| (before, after)))
+        {
+            for alphabet in [BASE64_STANDARD, BASE64_URL_SAFE] {
+                let original = json!(alphabet.encode([before, secret, after].concat()));
+                let mut hidden = original.clone();
+                needles.hide(&mut hidden);
+                assert!(starred(&hidden).as_str().unwrap().len() <= 12, "{hidden}");
+
+                fill(&mut hidden, &mut |mark| {
+                    encoded(secret.as_bytes(), mark["as"].as_str().unwrap())
+                });
+                assert_eq!(hidden, original);
+            }
         }
     }
 

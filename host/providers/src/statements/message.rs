@@ -14,15 +14,34 @@ const WORDS: &str = "a aborted access actors administrator after aggregate allow
     subquery such supported syntax table terminating text than the time timed timeout timestamp to token too transaction type unexpected \
     unknown unrecognized unterminated until update used uuid value values varying view was with without wrong zero zone";
 
+/// Whether a database has parsed a statement, and has rejected it because of a name or a type.
+pub fn is_schema_mismatch(message: &str, sql_state: Option<&str>) -> bool {
+    const OF_SQLITE: [&str; 3] = ["no such ", "ambiguous column name", "table "];
+    let reason = message.trim_start_matches("the statement can't be run: ");
+
+    match sql_state {
+        Some(code) if code.starts_with("42") => code != "42601",
+        _ => OF_SQLITE.iter().any(|start| reason.starts_with(start)),
+    }
+}
+
+/// Whether the word between `before` and `after` names a column that a statement writes, where no value can stand.
+fn is_written_column(before: &[&str], after: &[&str]) -> bool {
+    before.ends_with(&["has", "no", "column", "named"])
+        || before.ends_with(&["column"]) && after.starts_with(&["of", "relation"])
+}
+
 /// Cuts `message` before the first word that may be a value. It keeps the names of the tables in the statement's `summary`.
 pub fn without_values(message: &str, summary: &str) -> String {
     let (mut shown, mut previous) = (Vec::new(), "");
-    for word in message.split(' ') {
+    let words = Vec::from_iter(message.split(' '));
+    for (at, &word) in words.iter().enumerate() {
         let bare = word.trim_end_matches([':', ',', ';']);
         let name = bare.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
         let is_table = ["table", "relation"].contains(&previous)
             && summary.split(' ').any(|table| table == name.unwrap_or(bare));
         if is_table
+            || is_written_column(&shown, &words[at + 1..])
             || WORDS
                 .split(' ')
                 .any(|known| known.eq_ignore_ascii_case(bare.trim_matches('`')))
@@ -50,6 +69,8 @@ mod tests {
             ("the statement can't be run: no such table: orders", None),
             (r#"relation "orders" does not exist"#, None),
             ("division by zero", None),
+            ("table orders has no column named discount", None),
+            (r#"column "discount" of relation "orders" does not exist"#, None),
             (
                 r#"relation "ada" does not exist"#,
                 Some("relation ? does not exist"),

@@ -258,7 +258,15 @@ async fn attempt(
     running.span.inject(request.headers_mut());
     describe(&running.span, call, request.method(), &to);
     let sent = within(due, send(call, route, request, options))
-        .map(|sent| sent.unwrap_or(Err(HttpError::ConnectionReadTimeout)));
+        .map(|sent| sent.unwrap_or(Err(HttpError::ConnectionReadTimeout)))
+        .inspect(|sent| match sent {
+            Ok(response) => running.set_status(response.status()),
+            // The server is not at fault if the link does not allow it.
+            Err(HttpError::HttpRequestDenied | HttpError::DestinationIpProhibited { .. }) => {
+                running.set_status(http::StatusCode::FORBIDDEN)
+            }
+            Err(_) => {}
+        });
     let response = running
         .run(sent.map_err(|error| RequestFailure { to: &to, error }))
         .await;

@@ -1,16 +1,18 @@
 //! Records the operations that guests request from capabilities: duration, outcome and span.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use weft_capabilities::sql::consistency::Consistency;
 use weft_lattice::envelope::Trace;
 use weft_observability::TraceContext;
-use weft_observability::metrics::{CallPath, Operation, OperationOutcome, Outcome, Timing, Value};
+use weft_observability::metrics::{
+    CallPath, Operation, OperationOutcome, Outcome, RequestResult, Timing, Value,
+};
 use weft_observability::stats::{Part, PartKind};
 use weft_observability::trace::{Kind, Name, Peer, Span, Statement, current};
-use weft_providers::statements::without_values;
+use weft_providers::statements::{is_schema_mismatch, without_values};
 use weft_providers::usage::{Noted, noting, peer_answering};
 use weft_remote::called_by;
 
@@ -188,6 +190,8 @@ pub(crate) struct Running<'a> {
     pub(super) statement: Option<Arc<Statement>>,
     /// The actor or server that the guest waits for, unless a provider notes that it serves the operation.
     part: Part,
+    /// The status of the response, if the operation is an HTTP request.
+    status: OnceLock<http::StatusCode>,
 }
 
 /// Records an operation when it is dropped, so that an operation which uses up the time of its invocation is recorded too.
@@ -195,8 +199,10 @@ struct Measured<'r, 'a> {
     running: &'r Running<'a>,
     provider: Option<Arc<Peer>>,
     is_far: bool,
-    /// Whether the database could not read the statement.
+    /// Whether the database has rejected the statement as invalid.
     is_invalid: bool,
+    /// Whether the reason is a name or a type that does not fit the schema, so that the syntax is valid.
+    is_schema_mismatch: bool,
     /// The outcomes for the span and for the metric, once the operation has ended.
     outcomes: Option<(Outcome, OperationOutcome)>,
 }
@@ -215,6 +221,7 @@ impl<'a> Running<'a> {
             span,
             statement: None,
             part: Part::of(PartKind::Other),
+            status: OnceLock::new(),
         }
     }
 
@@ -230,6 +237,11 @@ impl<'a> Running<'a> {
         self
     }
 
+    /// Notes the status of an HTTP request. Call it within the future of [`Self::run`].
+    pub(super) fn set_status(&self, status: http::StatusCode) {
+        self.status.get_or_init(|| status);
+    }
+
     /// Runs `future` within its span, and records how it ends.
     pub(crate) async fn run<T, E: Display>(
         &self,
@@ -242,6 +254,7 @@ impl<'a> Running<'a> {
             provider: None,
             is_far: false,
             is_invalid: false,
+            is_schema_mismatch: false,
             outcomes: None,
         };
         let (mut noted, mut server, mut server_error) = (None, None, None);
@@ -269,6 +282,7 @@ impl<'a> Running<'a> {
         measured.is_invalid = result.is_err()
             && matches!(noted, Some(Noted::OfDatabase { is_invalid: true, .. }))
             && !sql_state.is_some_and(|code| code.starts_with("22"));
+        measured.is_schema_mismatch = matches!(&noted, Some(Noted::OfDatabase { message, .. }) if is_schema_mismatch(message, sql_state));
         measured.outcomes = Some(match &result {
             Ok(_) => (Outcome::Ok, OperationOutcome::Ok),
             Err(error) => self.judge(error, noted, sql_state),
@@ -300,7 +314,12 @@ impl<'a> Running<'a> {
             Some(Noted::Expected) => {
                 // The text after the colon comes from the database, and can quote the actor's data.
                 let kind = || error.to_string().split(':').next().unwrap_or_default().into();
-                self.span.describe(|| [("weft.result", kind())]);
+                if self.statement.is_some() {
+                    // Whether the request fails because of a constraint is not known yet.
+                    self.span.set_attributes([("weft.result", kind())]);
+                } else {
+                    self.span.describe(|| [("weft.result", kind())]);
+                }
                 (Outcome::Ok, OperationOutcome::Error)
             }
             Some(Noted::Failure(cause)) => self.fail(&cause),
@@ -318,6 +337,37 @@ impl<'a> Running<'a> {
 }
 
 impl Measured<'_, '_> {
+    /// Counts the operation for the server or the actor that has received it, if there is one.
+    fn record_dependency(&self, has_failed: bool, duration: Timing) -> RequestResult {
+        let Running {
+            call,
+            operation,
+            part,
+            status,
+            ..
+        } = self.running;
+        let result = match status.get() {
+            Some(status) => RequestResult::of(status.as_u16(), duration.duration),
+            // A statement that ends with an error is more likely wrong than its server.
+            None if has_failed && self.running.statement.is_some() && self.outcomes.is_some() => {
+                RequestResult::Rejected
+            }
+            None if has_failed => RequestResult::Failed,
+            None => RequestResult::Good,
+        };
+
+        match (part.kind, &part.name) {
+            (PartKind::Server, Some(address)) => call.actor.metrics.record_server(address, result, duration),
+            (PartKind::Actor, Some(callee)) if *operation == Operation::HttpRequest => {
+                call.actor
+                    .metrics
+                    .record_call(callee, result == RequestResult::Failed, duration);
+            }
+            _ => {}
+        }
+        result
+    }
+
     fn record_statement(&self, has_failed: bool, duration: Timing) {
         let Running {
             call,
@@ -334,7 +384,11 @@ impl Measured<'_, '_> {
                 .and_then(|summary| summary.split(' ').next());
             Arc::new(Statement {
                 text: None,
-                summary: verb.map(Arc::from),
+                summary: if self.is_schema_mismatch {
+                    statement.summary.clone()
+                } else {
+                    verb.map(Arc::from)
+                },
                 ..Statement::clone(statement)
             })
         } else {
@@ -363,9 +417,20 @@ impl Drop for Measured<'_, '_> {
             };
             (reason, OperationOutcome::Error)
         });
+        let expects_answer = *operation == Operation::HttpRequest || self.running.statement.is_some();
+        let has_failed = of_span.is_failure()
+            || of_span == Outcome::Cancelled && expects_answer && call.is_awaited() && span.abandon(now);
         let (metrics, duration) = (&call.actor.metrics, span.end(of_span, now));
+
+        let result = self.record_dependency(has_failed, duration);
+        let outcome = if result == RequestResult::Failed {
+            OperationOutcome::Error
+        } else {
+            outcome
+        };
         metrics.operation(*operation, outcome, duration);
-        self.record_statement(of_span.is_failure(), duration);
+        self.record_statement(has_failed, duration);
+
         let part = match self.provider.take() {
             Some(peer) => {
                 if let Some(distance) = peer.distance {

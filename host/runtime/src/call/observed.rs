@@ -19,6 +19,8 @@ pub(super) struct Observed<'a> {
     pub(super) span: Span,
     /// `None` if no actor is linked.
     pub(super) callee: Option<&'a ActorInfo>,
+    /// The linked actor, if it does not exist or does not allow the call.
+    pub(super) unreachable: Option<&'a weft_compose::ActorName>,
     /// The custom provider that is called instead of an actor.
     pub(super) provider: Option<&'a ProviderName>,
     pub(super) path: CallPath,
@@ -40,6 +42,7 @@ impl<'a> Observed<'a> {
             name,
             span,
             callee: None,
+            unreachable: None,
             provider: None,
             path: CallPath::Local,
             reports_failure: false,
@@ -69,6 +72,10 @@ impl<'a> Observed<'a> {
 
 impl Drop for Observed<'_> {
     fn drop(&mut self) {
+        let is_abandoned = self.ended.is_none()
+            && self.caller.is_awaited()
+            && Instant::now() < self.caller.deadline()
+            && self.span.abandon(Instant::now());
         // A call that uses up its caller's time is dropped with the caller.
         let (outcome, timing) = self.ended.unwrap_or_else(|| {
             let now = Instant::now();
@@ -99,8 +106,11 @@ impl Drop for Observed<'_> {
         }
         let metrics = &self.caller.actor.metrics;
         metrics.call(self.path, outcome);
+        if let Some(callee) = self.unreachable {
+            metrics.record_call(callee.as_str(), true, timing);
+        }
         if let Some(callee) = self.callee {
-            metrics.record_call(&callee.caller, outcome.is_failure(), timing);
+            metrics.record_call(&callee.caller, outcome.is_failure() || is_abandoned, timing);
             self.span.describe(|| {
                 [
                     ("peer.service", service_name(&callee.caller).into()),

@@ -36,6 +36,10 @@ struct Row {
     calls: u64,
     errors: u64,
     shed: u64,
+    #[serde(default)]
+    rejected: u64,
+    #[serde(default)]
+    limited: u64,
     nanos: u64,
     buckets: Vec<u64>,
 }
@@ -52,10 +56,24 @@ impl Row {
         let rest = |row: &(Series, Counts)| {
             let mut rest = Self::of(row)?;
             if let Some(given) = given.get(&row.0).and_then(|given| Self::of(given)) {
-                let own = [&mut rest.calls, &mut rest.errors, &mut rest.shed, &mut rest.nanos];
-                let given = [given.calls, given.errors, given.shed, given.nanos]
-                    .into_iter()
-                    .chain(given.buckets);
+                let own = [
+                    &mut rest.calls,
+                    &mut rest.errors,
+                    &mut rest.shed,
+                    &mut rest.rejected,
+                    &mut rest.limited,
+                    &mut rest.nanos,
+                ];
+                let given = [
+                    given.calls,
+                    given.errors,
+                    given.shed,
+                    given.rejected,
+                    given.limited,
+                    given.nanos,
+                ]
+                .into_iter()
+                .chain(given.buckets);
                 for (own, given) in own.into_iter().chain(&mut rest.buckets).zip(given) {
                     *own = own.saturating_sub(given);
                 }
@@ -72,6 +90,7 @@ impl Row {
             Series::Push(app) => ("push", app, ""),
             Series::Route(actor, route) => ("route", actor, &**route),
             Series::Call(actor, callee) => ("call", actor, &**callee),
+            Series::Server(actor, address) => ("server", actor, &**address),
             Series::Far(actor, provider) => ("far", actor, &**provider),
             Series::Handover(kind, actor, peer) => (kind.as_str(), actor, &**peer),
             Series::Endpoint(..) | Series::Part(..) | Series::Statement(..) => return None,
@@ -83,6 +102,8 @@ impl Row {
             calls: counts.calls,
             errors: counts.errors,
             shed: counts.shed,
+            rejected: counts.rejected,
+            limited: counts.limited,
             nanos: counts.nanos,
             buckets: counts.buckets.into(),
         })
@@ -97,6 +118,7 @@ impl Row {
             "push" => Series::Push(name),
             "route" => Series::Route(name, target),
             "call" => Series::Call(name, target),
+            "server" => Series::Server(name, target),
             "far" => Series::Far(name, target),
             other => Series::Handover(
                 Handover::ALL.into_iter().find(|kind| kind.as_str() == other)?,
@@ -108,6 +130,8 @@ impl Row {
             calls: self.calls,
             errors: self.errors,
             shed: self.shed,
+            rejected: self.rejected,
+            limited: self.limited,
             nanos: self.nanos,
             ..Counts::default()
         };

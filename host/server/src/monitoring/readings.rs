@@ -101,6 +101,16 @@ impl Monitoring {
         for state in ["starting", "ready", "cordoned", "draining"] {
             out.add(&HOST_STATE, [state], (state == current).into());
         }
+
+        // The alert on a missing host lasts for an hour.
+        const STOP_REPORTED_S: u64 = 2 * 3_600;
+        let now = weft_control_plane::mesh::seconds_now();
+        out.add(&HOST_CRASHES, [], self.runs.recent_crashes(now));
+        for (host, gone) in &progress.desired.gone {
+            if gone.is_orderly && now.saturating_sub(gone.since) < STOP_REPORTED_S {
+                out.add(&HOST_STOPPED, [host.as_str()], 1);
+            }
+        }
     }
 }
 

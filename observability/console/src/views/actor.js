@@ -7,6 +7,7 @@ import { facts, FIGURES, heading, link, LOAD, named, ordered, section, table, wi
 import { html } from "../vendor/lit-html.js";
 import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { logTable } from "./logs.js";
+import { serversOf } from "./requests.js";
 import { traceFilters, traceQuery, traceTable } from "./traces.js";
 
 /** @type {View} */
@@ -29,6 +30,7 @@ export async function actor(reader, params) {
     table("hosts", hosts, [["Host", (row) => named("host", row.name), "name"], ...FIGURES, ...LOAD], 10),
     endpointsOf(details),
     statementsOf(details),
+    serversOf(stats),
     section(
       "Calls",
       table(

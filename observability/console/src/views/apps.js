@@ -7,6 +7,7 @@ import { charts } from "../charts.js";
 import { certificatesOf } from "./certificates.js";
 import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { recordingsOf } from "./recordings.js";
+import { serversOf } from "./requests.js";
 import {
   action,
   badge,
@@ -20,6 +21,7 @@ import {
   named,
   ordered,
   prose,
+  REQUEST_FIGURES,
   section,
   table,
   windows,
@@ -56,7 +58,7 @@ export function appTable(apps, stats, rowsMax) {
       ["Revision", (row) => known.get(row.name)?.revision, "number wide"],
       ["Actors", (row) => known.get(row.name)?.actors.length, "number wide"],
       ...FIGURES,
-      ["HTTP 5xx", (row) => failed(row) && html`<b class="bad">${failed(row)}</b>`, "number"],
+      ["Failed requests", (row) => failed(row) && html`<b class="bad">${failed(row)}</b>`, "number"],
     ],
     rowsMax,
   );
@@ -88,7 +90,7 @@ function routeTable(routes, stats) {
       ["Route", (row) => `${row.methods.join(", ")} ${row.target}`, "name"],
       ["Target", (row) => row.redirect ?? (row.files ? "static files" : short(row.actor)), "text wide"],
       ["Options", (row) => row.options?.join(", "), "text wide"],
-      ...FIGURES,
+      ...REQUEST_FIGURES,
     ],
   );
 }
@@ -176,6 +178,7 @@ export async function app(reader, params) {
     map(app, links, subscriptions, stats, { actors, problems: allProblems }),
     endpointsOf(details),
     statementsOf(details),
+    serversOf(stats),
     section("Releases", [
       rollouts.map(rollout),
       rollouts.map(({ revision, rehearsal }) =>

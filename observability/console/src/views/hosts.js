@@ -34,8 +34,8 @@ function byRegion({ hosts, gone = [] }) {
     ...gone.map((host) => ({
       ...host,
       controller: false,
-      state: `${host.drained ? "stopped" : "gone"} since ${clock(host.since)}`,
-      tone: /** @type {"warn" | "bad"} */ (host.drained ? "warn" : "bad"),
+      state: `${host.drained || host.stopped ? "stopped" : "gone"} since ${clock(host.since)}`,
+      tone: /** @type {"warn" | "bad"} */ (host.drained || host.stopped ? "warn" : "bad"),
     })),
     ...there,
   ];

@@ -20,10 +20,16 @@ const PLACED = new Set([
   "detail",
 ]);
 
+/** The fields of the host and of the actor's logger, each as `name=value`. @param {Record<string, unknown>} line */
+function fieldsOf({ attributes, ...own }) {
+  const ofActor = Object.entries(attributes instanceof Object ? attributes : attributes ? { attributes } : {});
+  const fields = [...Object.entries(own).filter(([name]) => !PLACED.has(name)), ...ofActor];
+  return fields.map(([name, value]) => `${name}=${value instanceof Object ? JSON.stringify(value) : value}`);
+}
+
 /** A message with its fields. A backtrace is folded. @param {Record<string, string>} line */
 function messageOf(line) {
-  const fields = Object.entries(line).filter(([name]) => !PLACED.has(name));
-  const text = html`${line.message} <span class="muted">${fields.map(([name, value]) => `${name}=${value} `)}</span>`;
+  const text = html`${line.message} <span class="muted">${fieldsOf(line).join(" ")}</span>`;
   return line.detail
     ? html`<details>
         <summary>${text}</summary>
@@ -37,7 +43,7 @@ export function logTable(lines, tail, isNewestFirst = false) {
   // The digits after the millisecond decide between lines of one invocation.
   const time = (/** @type {Record<string, string>} */ line) => line.timestamp.replace("Z", "");
   const rows = lines
-    .filter((line) => line.message && matches(...Object.values(line)))
+    .filter((line) => line.message && matches(...[...PLACED].map((name) => line[name]), ...fieldsOf(line)))
     .sort((a, b) => (time(a) < time(b) ? -1 : 1))
     .slice(-tail);
   return table(

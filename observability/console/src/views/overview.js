@@ -9,6 +9,7 @@ import { appTable } from "./apps.js";
 import { detailsOf, endpointsOf } from "./endpoints.js";
 import { regions } from "./hosts.js";
 import { eventTable } from "./lists.js";
+import { busiestRoutes, requestSummary } from "./requests.js";
 
 /** More cards would push the charts off the first screen. */
 const SHOWN_MAX = 3;
@@ -36,9 +37,11 @@ export async function overview(reader) {
   const events = changes?.events.filter(({ kind }) => kind !== "payloads") ?? [];
   return [
     heading(current.length ? count(current.length, "problem") : calm, windows()),
+    requestSummary(stats),
     html`${shown.map(card)}${shown.length < problems.length ? more : ""}`,
     hosts && section("Hosts", regions(hosts, all)),
     section("Changes and errors", [charts(history, events), eventTable(events.slice(-3))]),
+    busiestRoutes(stats),
     endpointsOf(details, 5),
     section(`Apps, last ${span(windowS())}`, appTable(apps, stats, 10)),
   ];

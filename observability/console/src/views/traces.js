@@ -44,7 +44,7 @@ function callOf({ name, actor, attributes }) {
 const RESULT = [
   ["Host", (span) => span.host, "name wide"],
   ["Took", (span) => duration(span.duration_us / 1000), "number"],
-  ["Outcome", (span) => badge(span.outcome, span.is_error ? "bad" : "")],
+  ["Outcome", (span) => badge(span.attributes["weft.result"] ?? span.outcome, span.is_error ? "bad" : "")],
 ];
 
 /** @param {Api["Span"][]} spans */

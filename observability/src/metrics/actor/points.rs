@@ -267,6 +267,9 @@ pub(in crate::metrics) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> 
         family(&CALL_DURATION, &|actor| {
             actor.latency_points(WEFT_CALLEE, |own| &own.callees)
         }),
+        family(&SERVER_DURATION, &|actor| {
+            actor.latency_points(WEFT_SERVER, |own| &own.servers)
+        }),
         family(&CAPABILITY_FAR_DURATION, &|actor| {
             actor.latency_points(WEFT_PROVIDER, |own| &own.far_providers)
         }),

@@ -11,7 +11,16 @@ fn handed_over(query: &str) -> String {
 fn own(suffix: &str, filter: &str) -> String {
     let series =
         format!(r#"{{__name__=~"guest_.+{suffix}"{filter}, instance=~"$instances", weft_actor=~"$app/.+"}}"#);
-    format!(r#"label_replace({series}, "metric", "$1", "__name__", "guest_(.+){suffix}")"#)
+    let named = format!(r#"label_replace({series}, "metric", "$1", "__name__", "guest_(.+){suffix}")"#);
+
+    // A pushed series has the job LATTICE/ACTOR, whereas its host has the job LATTICE/weft.
+    let with_lattice =
+        |query: &str| format!(r#"label_replace({query}, "weft_lattice", "$1", "job", "([^/]*).*")"#);
+    format!(
+        "({} and on (weft_lattice, instance) {})",
+        with_lattice(&named),
+        with_lattice("weft_build_info{JOB}")
+    )
 }
 
 fn own_rate(by: &str, suffix: &str) -> String {
@@ -76,6 +85,34 @@ fn statements() -> Vec<Panel> {
             "{{db_query_summary}}",
             &format!("topk(3, {time})"),
             "`weft top statements` shows the text of the statements, and marks those that run in a loop.",
+        ),
+    ]
+}
+
+fn servers() -> Vec<Panel> {
+    let (by, name) = ("weft_server", "{{weft_server}}");
+    let requests = "weft_server_duration_seconds_count{ACTORS}";
+    vec![
+        graph(
+            "Requests to outside servers",
+            "reqps",
+            name,
+            &highest(&rate(by, requests)),
+            "Run `weft top servers` to see which actor sends them.",
+        ),
+        graph(
+            "Failed by outside server",
+            "percentunit",
+            name,
+            &format!("topk(10, {})", failed(by, requests)),
+            "Check that server and the network to it.",
+        ),
+        graph(
+            "p95 by outside server",
+            "s",
+            name,
+            &highest(&quantile(0.95, by, "weft_server_duration_seconds{ACTORS}")),
+            "If a server is slow, give its link a `timeout`.",
         ),
     ]
 }
@@ -215,7 +252,7 @@ pub(super) fn rows() -> Vec<Vec<Panel>> {
                 "To investigate a peak, click an exemplar (a dot) and open its trace.",
             ),
         ],
-        endpoints(),
+        super::statuses(), endpoints(), servers(),
         statements(),
         own_metrics(),
         vec![

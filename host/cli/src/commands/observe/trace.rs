@@ -105,7 +105,7 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
             text(&span.host),
             micros(span.duration_us as f64),
             " ".repeat(start) + &block.repeat(end - start),
-            text(&span.outcome),
+            text(span.attributes.get("weft.result").unwrap_or(&span.outcome)),
         ]
     }));
     let statement = |span: &Span| {

@@ -146,7 +146,7 @@ impl Others {
     }
 }
 
-/// What happens to a host after its drain, and to its data.
+/// The plans for a host after its drain, and for its data.
 struct Order<'a> {
     name: &'a HostName,
     move_data: bool,

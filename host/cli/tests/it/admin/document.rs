@@ -92,6 +92,7 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "GET /v1/policies",
             "POST /v1/moves",
             "DELETE /v1/moves",
+            "GET /v1/certificates",
             "POST /v1/call",
             "GET /v1/rollouts",
             "POST /v1/rollouts",

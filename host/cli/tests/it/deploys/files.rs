@@ -241,8 +241,8 @@ fn all_faults_of_a_configuration_are_reported_at_once() {
     let (code, error) = up(
         &guest(HELLO),
         &[
-            "--https",
-            "127.0.0.1:0",
+            "--tls",
+            "cert.pem:key.pem",
             "--concurrency",
             "0",
             "--timeout",

@@ -5,9 +5,11 @@ mod machines;
 
 use std::fs;
 
+use async_nats::ConnectErrorKind::AuthorizationViolation;
 use weft_servers::{Signal, eventually};
 
 use self::machines::{Machine, until, writes_during};
+use crate::operations::runbooks::page::Runbook;
 use crate::support::apps::kv_app;
 use crate::support::guests::HELLO;
 use crate::support::lattice::one;
@@ -127,16 +129,7 @@ mod slow {
         let server = Machine::first(&[]).await;
         let laptop = server.admit_person(&["operator"], "laptop").await;
         let host = server.admit("host --reusable", "worker").await;
-        let connect = async |member: &Machine| {
-            let login = async_nats::ConnectOptions::with_credentials(&member.read("weft/lattice/nats.creds"))
-                .unwrap();
-            login
-                .add_root_certificates(member.data().join("lattice/ca.pem"))
-                .connect(format!("tls://{}:4222", server.address))
-                .await
-                .map(drop)
-        };
-        connect(&laptop).await.unwrap();
+        laptop.log_in(&server).await.unwrap();
 
         let report = laptop.cli(&["lattice", "evict", "worker"]).await;
         assert_has(&report, "the root key");
@@ -144,10 +137,7 @@ mod slow {
         server.cli(&["lattice", "evict", "laptop"]).await;
 
         for member in [&laptop, &host] {
-            assert_eq!(
-                connect(member).await.unwrap_err().kind(),
-                async_nats::ConnectErrorKind::AuthorizationViolation
-            );
+            assert_eq!(member.log_in(&server).await, Err(AuthorizationViolation));
         }
         assert_has(
             &laptop.cli_fails(&["lattice", "invite", "operator"]).await,
@@ -185,6 +175,41 @@ mod slow {
         assert_eq!(writes.failures, [""; 0]);
         b.assert_has_keys(&writes.acknowledged).await;
         assert_eq!(b.names("controllers").await, ["b"]);
+    }
+
+    #[tokio::test]
+    async fn an_evicted_region_holds_no_move_back() {
+        let server = Machine::first(&[]).await;
+        let _near = server.admit("host", "near").await;
+        let far = Machine::new("far");
+        far.launch(&[
+            "join",
+            &server.address,
+            &server.invite(&["host"]).await,
+            "--region",
+            "us",
+        ]);
+        far.joined().await;
+        server.cli(&["deploy", &kv_app("redb, host: near").arg()]).await;
+        server.wait_until_writable().await;
+
+        far.end(Signal::KILL);
+        server.cli(&["lattice", "evict", "far", "--lost"]).await;
+        server.cli(&["lattice", "evict", "near"]).await;
+        server.assert_has_keys(&["probe".to_owned()]).await;
+    }
+
+    #[tokio::test]
+    async fn a_reusable_token_that_expires_soon_is_a_condition() {
+        let server = Machine::first(&[]).await;
+        server.invite(&["host", "--reusable", "--expires", "48s"]).await;
+
+        let command = Runbook::of("WeftMemberFault").flags_of("weft");
+        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        eventually("the token is a condition", async || {
+            server.cli(&command).await.contains("expires soon")
+        })
+        .await;
     }
 
     #[tokio::test]
@@ -229,6 +254,88 @@ mod slow {
             [&server, &host].map(|machine| machine.read("weft/lattice/keys.json")),
             keys
         );
+    }
+
+    #[tokio::test]
+    async fn a_restore_locks_out_later_members_and_readmits_a_host_with_its_data() {
+        let server = Machine::first(&[]).await;
+        let early = server.admit("host", "early").await;
+        server.cli(&["lattice", "export", "keys"]).await;
+        let stranger = server.admit_person(&["operator"], "stranger").await;
+        let late = server.admit("host", "late").await;
+        server.cli(&["deploy", &kv_app("redb, host: late").arg()]).await;
+        early.wait_until_writable().await;
+        late.write("kept").await.unwrap();
+
+        server.end(Signal::TERM);
+        fs::remove_dir_all(server.data()).unwrap();
+        server.launch(&["start", "--address", &server.address, "--restore", "keys"]);
+        eventually("a host of the export has a new login", async || {
+            early.log_in(&server).await.is_ok()
+        })
+        .await;
+        assert_eq!(stranger.log_in(&server).await, Err(AuthorizationViolation));
+        assert_has(
+            &stranger.cli_fails(&["get", "apps"]).await,
+            "restored without this member",
+        );
+
+        eventually("the records are restored", async || {
+            server.try_cli(&["controller", "restore"]).await.status.success()
+        })
+        .await;
+        assert!(!late.has_ended());
+        late.end(Signal::TERM);
+        late.launch(&["join", &server.address, &server.invite(&["host"]).await]);
+        late.joined().await;
+        early.assert_has_keys(&["kept".to_owned()]).await;
+    }
+
+    #[tokio::test]
+    async fn evictions_on_both_sides_of_a_recovery_stay_in_force() {
+        let a = Machine::first(&[]).await;
+        let [b, c] = ["b", "c"].map(Machine::new);
+        for server in [&b, &c] {
+            server.launch(&[
+                "join",
+                &a.address,
+                &a.invite(&["server"]).await,
+                "--address",
+                &server.address,
+                "--region",
+                &server.name,
+            ]);
+            server.joined().await;
+        }
+        let before = a.admit_person(&["operator"], "before").await;
+        let after = a.admit_person(&["operator"], "after").await;
+        until("c knows both", || c.roster()["members"]["after"].is_object()).await;
+
+        c.end(Signal::TERM);
+        a.cli(&["lattice", "evict", "before"]).await;
+        for _ in 0..8 {
+            a.invite(&["host"]).await;
+        }
+        a.end(Signal::KILL);
+        b.end(Signal::KILL);
+
+        c.cli(&["controller", "recover", "--data", "weft"]).await;
+        c.repeat();
+        c.joined().await;
+        c.cli(&["lattice", "evict", "after"]).await;
+        let newcomer = c.admit_person(&["operator"], "newcomer").await;
+
+        a.repeat();
+        b.repeat();
+        for server in [&a, &b, &c] {
+            for evicted in [&before, &after] {
+                eventually("the login is refused", async || {
+                    evicted.log_in(server).await == Err(AuthorizationViolation)
+                })
+                .await;
+            }
+            assert_eq!(server.roster()["members"][&newcomer.name]["stage"], "active");
+        }
     }
 
     #[tokio::test]

@@ -119,6 +119,8 @@ fn each_section_with_a_command_has_a_test() {
         include_str!("runbooks.rs"),
         include_str!("runbooks/alerts.rs"),
         include_str!("../lattice/regions/machines.rs"),
+        include_str!("../lattice/members.rs"),
+        include_str!("../telemetry/incidents.rs"),
         include_str!("runbooks/resources.rs")
     );
     // These sections only mention commands that other sections run.

@@ -7,7 +7,7 @@ use http_body_util::BodyExt as _;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 use weft_compose::injection::InjectedFailure;
 use weft_http::{HttpError, Replay};
-use weft_observability::metrics::{Operation, Outcome, Value, method_name};
+use weft_observability::metrics::{Operation, Value, method_name};
 use weft_observability::stats::PartKind;
 use weft_observability::trace::service_name;
 
@@ -278,19 +278,11 @@ async fn to_actor(
         let (callee, host) =
             target.ok_or_else(|| CallError::refused(ErrorKind::NotFound, Some(missing())))?;
         let response = within(due, host.send(call, callee, &running.span, request, hosts)).await;
-        response.unwrap_or(Err(CallError::started(ErrorKind::Deadline)))
+        response
+            .unwrap_or(Err(CallError::started(ErrorKind::Deadline)))
+            .inspect(|response| running.set_status(response.status()))
     };
-    let response = running.run(sent).await;
-    if let Some(callee) = actor.callee {
-        let is_failure = response
-            .as_ref()
-            .map_or(true, |response| response.status().is_server_error());
-        let timing = running.span.end(Outcome::Ok, Instant::now());
-        call.actor
-            .metrics
-            .record_call(&call.state.info(callee).caller, is_failure, timing);
-    }
-    let response = response?;
+    let response = running.run(sent).await?;
     note_status(
         call,
         &running.span,

@@ -92,6 +92,7 @@ pub(crate) async fn hosts(
         since: record.since,
         actors: texts(record.actors.iter()),
         drained: desired.cordons.get(name).is_some_and(|cordon| cordon.drain),
+        stopped: record.is_orderly,
     });
     let silent = admin.status.mesh.iter().flat_map(|mesh| mesh.unrecorded_losses());
     let silent =
@@ -110,6 +111,7 @@ pub(crate) async fn hosts(
         labels: member.details.labels,
         since: weft_control_plane::mesh::seconds_now().saturating_sub(age.as_secs()),
         drained: false,
+        stopped: false,
     });
     let gone = gone
         .chain(silent)

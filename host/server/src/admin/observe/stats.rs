@@ -110,6 +110,7 @@ impl Filter<'_> {
             Series::Actor(actor) => (&mut sums.actors, actor, None),
             Series::Route(actor, route) => (&mut sums.routes, actor, Some(route)),
             Series::Call(caller, callee) => (&mut sums.calls, caller, Some(callee)),
+            Series::Server(actor, address) => (&mut sums.servers, actor, Some(address)),
             Series::Provider(provider) => (&mut sums.providers, provider, None),
             Series::Far(actor, provider) => (&mut sums.far, actor, Some(provider)),
             Series::Push(app) => (&mut sums.push, app, None),

@@ -38,10 +38,11 @@ PEBBLE = {
     "httpPort": 80,
 }
 START_SERVICES = f"""
-pg_conftool set listen_addresses {SERVICES}
+pg_conftool set listen_addresses '*'
 pg_conftool set ssl off
 echo 'host all all 10.0.0.0/8 trust' >>/etc/postgresql/15/main/pg_hba.conf
 systemctl start postgresql
+pg_isready --host {SERVICES}
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=pebble -keyout pebble.key -out pebble.pem \
   -addext subjectAltName=IP:{SERVICES} -addext basicConstraints=CA:FALSE
 echo '{json.dumps({"pebble": PEBBLE})}' >pebble.json

@@ -38,6 +38,7 @@ const FILES: &[(&str, &str)] = files![
     "/views/overview.js",
     "/views/provider.js",
     "/views/recordings.js",
+    "/views/requests.js",
     "/views/stores.js",
     "/views/traces.js",
 ];

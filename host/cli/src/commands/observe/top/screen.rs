@@ -136,7 +136,7 @@ impl Screen {
         let Some(row) = self.selected() else { return };
         let next = match self.view {
             View::Apps | View::Push => (View::Actors, Some(row.name.clone())),
-            View::Actors | View::Routes => (View::Hosts, Some(row.name.clone())),
+            View::Actors | View::Routes | View::Servers => (View::Hosts, Some(row.name.clone())),
             View::Calls => (View::Hosts, row.target.clone()),
             View::Endpoints => (View::Statements, Some(row.name.clone())),
             View::Providers | View::Hosts | View::Statements => return,

@@ -22,6 +22,8 @@ pub(super) enum View {
     Endpoints,
     /// SQL statements without their values.
     Statements,
+    /// Servers outside the lattice.
+    Servers,
 }
 
 /// The columns, in their order.
@@ -49,6 +51,8 @@ pub(super) enum Sort {
     Mean,
     /// The executions of a statement in each invocation that runs it.
     Repeats,
+    /// Requests with a 4xx status.
+    Rejected,
     /// The id of a recent request, for `weft trace`.
     #[value(skip)]
     Example,
@@ -83,10 +87,26 @@ impl Sort {
             Self::P99 => row.p99_ms?,
             Self::InFlight => row.load?.in_flight as f64,
             Self::Queued => row.load?.queued as f64,
+            Self::Rejected => row.rejected.unwrap_or_default() as f64,
             Self::Shed => row.shed as f64,
             Self::Connections => row.connections? as f64,
             Self::Instances => row.load?.instances as f64,
         })
+    }
+}
+
+/// Shows an interpolated percentile as the upper bound of its bucket, because the buckets tell no more.
+fn percentile(millis: f64) -> String {
+    let bounds = weft_observability::metrics::CALL_NANOS
+        .iter()
+        .map(|nanos| *nanos as f64 / 1e6);
+    let mut above = bounds.skip_while(|bound| *bound < millis);
+
+    match (above.next(), above.next()) {
+        (Some(bound @ ..1e3), _) => format!("≤{bound} ms"),
+        (Some(bound), Some(_)) => format!("≤{} s", bound / 1e3),
+        // The last bound also stands for all longer durations.
+        _ => ">15 min".to_owned(),
     }
 }
 
@@ -129,6 +149,7 @@ impl View {
             Self::Actors => &stats.actors,
             Self::Routes => &stats.routes,
             Self::Calls => &stats.calls,
+            Self::Servers => &stats.servers,
             Self::Providers => &stats.providers,
             Self::Hosts => &stats.hosts,
             Self::Push => &stats.push,
@@ -147,6 +168,7 @@ impl View {
             Self::Actors => &mut stats.actors,
             Self::Routes => &mut stats.routes,
             Self::Calls => &mut stats.calls,
+            Self::Servers => &mut stats.servers,
             Self::Providers => &mut stats.providers,
             Self::Hosts => &mut stats.hosts,
             Self::Push => &mut stats.push,
@@ -196,7 +218,17 @@ impl View {
                 Sort::Example,
                 Sort::Statement,
             ],
-            Self::Routes | Self::Calls | Self::Providers => &Sort::value_variants()[..=Sort::P99 as usize],
+            Self::Routes | Self::Servers => &[
+                Sort::Name,
+                Sort::Calls,
+                Sort::Rate,
+                Sort::Errors,
+                Sort::Rejected,
+                Sort::P50,
+                Sort::P95,
+                Sort::P99,
+            ],
+            Self::Calls | Self::Providers => &Sort::value_variants()[..=Sort::P99 as usize],
         }
     }
 
@@ -224,9 +256,8 @@ impl View {
             (Sort::Repeats, Some(mean)) => format!("{mean:.1}"),
             (Sort::Rate, Some(rate)) => format!("{rate:.1}/s"),
             (Sort::Errors, Some(percent)) if row.errors > 0 => format!("{} ({percent:.1}%)", row.errors),
-            (Sort::P50 | Sort::P95 | Sort::P99 | Sort::Mean | Sort::Time, Some(millis)) => {
-                micros(millis * 1e3)
-            }
+            (Sort::P50 | Sort::P95 | Sort::P99, Some(millis)) => percentile(millis),
+            (Sort::Mean | Sort::Time, Some(millis)) => micros(millis * 1e3),
             (_, number) => or_dash(number),
         };
         self.columns().iter().map(cell).collect()

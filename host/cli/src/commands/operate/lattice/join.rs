@@ -113,14 +113,18 @@ impl Start {
 
         if founding.restore.is_some() {
             print_stderr(
-                "weft: the members are those of the export, so evict again whoever you have evicted since. If this command waits for a \
-                 leader, run `weft controller restore` or `weft controller import` in another terminal",
+                "weft: the members are those of the export, so evict again whoever you have evicted since. Before you invite more \
+                 servers, run `weft controller restore` or `weft controller import`, in another terminal if this command waits",
             );
         }
         self.member
             .run_host(&installation, &member, output, async |client| {
                 if installation.service.is_some() {
                     service::admit_sudo_user(client, &member).await?;
+                }
+                // The records must be restored before other servers join.
+                if founding.restore.is_some() {
+                    return Ok(None);
                 }
                 next_command(client, &member, self.member.foreground).await
             })

@@ -55,7 +55,8 @@ impl Machine {
         a.cli(&["deploy", &kv_app("nats").arg()]).await;
 
         for machine in [&a, &b, &c] {
-            machine.wait_until_writable().await;
+            // All hosts create the store at once, and none of them may lose its first request to that.
+            machine.write("first").await.unwrap();
         }
         [a, b, c]
     }
@@ -234,6 +235,19 @@ impl Machine {
                 .ok_or(list.to_string())
         })
         .await
+    }
+
+    /// Connects to the NATS server of `server` with this member's present login.
+    pub(super) async fn log_in(&self, server: &Self) -> Result<(), async_nats::ConnectErrorKind> {
+        let login =
+            async_nats::ConnectOptions::with_credentials(&self.read("weft/lattice/nats.creds")).unwrap();
+        let options = login.add_root_certificates(self.data().join("lattice/ca.pem"));
+
+        options
+            .connect(format!("tls://{}:4222", server.address))
+            .await
+            .map(drop)
+            .map_err(|error| error.kind())
     }
 
     /// The roster that this server has stored.

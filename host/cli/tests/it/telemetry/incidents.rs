@@ -1,0 +1,137 @@
+//! Incidents that users notice although no actor reports an error.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::Value;
+use tokio::time::timeout;
+use weft_servers::{eventually, when};
+
+use crate::operations::runbooks::page::Runbook;
+use crate::support::apps::{again, component};
+use crate::support::guests::FETCH;
+use crate::support::lattice::Lattice;
+use crate::support::{AppFile, Weft, assert_has};
+
+fn fetcher(server: &str, route_options: &str) -> AppFile {
+    AppFile::new(&format!(
+        "{{ apiVersion: weft/v1, name: shop, routes: [{{ actor: web, {route_options} }}],
+           actors: {{ web: {{ component: {}, links: {{ wasi:http/outgoing-handler: {{ allow: ['http://{server}'] }} }} }} }} }}",
+        component(FETCH)
+    ))
+}
+
+/// The problems without those of the test's machine.
+fn problems(host: &Weft) -> Vec<Value> {
+    let mut all = host.api("/v1/problems")["problems"].as_array().unwrap().clone();
+    all.retain(|problem| problem["kind"] != "disk" && problem["kind"] != "advice");
+    all
+}
+
+async fn only_problem(host: &Weft, kind: &str) -> Value {
+    let check = async || when(problems(host), |all| all.len() == 1 && all[0]["kind"] == kind);
+    eventually(&format!("the only problem is `{kind}`"), check)
+        .await
+        .remove(0)
+}
+
+#[tokio::test]
+async fn a_rate_limit_that_rejects_most_requests_is_a_problem_but_no_error() {
+    let host = Weft::app(
+        &fetcher("127.0.0.1:1", "rateLimit: { requests: 25, per: 1h }"),
+        &[],
+    );
+    for (status, problems_len) in [(400, 0), (429, 1)] {
+        for _ in 0..25 {
+            assert_eq!(host.get("/").await.status, status);
+        }
+        assert_eq!(problems(&host).len(), problems_len);
+    }
+
+    assert_has(&only_problem(&host, "rejected").await.to_string(), "25 of 50");
+    let route = &host.api("/v1/stats")["routes"][0];
+    assert_eq!([&route["rejected"], &route["errors"]], [50, 0]);
+}
+
+#[tokio::test]
+async fn an_outside_server_counts_its_failures_and_rejections() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = listener.local_addr().unwrap().to_string();
+    let echo_status = async |uri: http::Uri| uri.path()[1..].parse::<http::StatusCode>().unwrap();
+    let mut serving = tokio::task::JoinSet::new();
+    serving.spawn(axum::serve(listener, axum::Router::new().fallback(echo_status)).into_future());
+
+    let host = Weft::app(&fetcher(&server, ""), &[]);
+    for status in [200, 404, 429, 500, 503, 503] {
+        host.get(&format!("/?url=http://{server}/{status}")).await;
+    }
+
+    let row = &host.api("/v1/stats")["servers"][0];
+    assert_eq!([&row["calls"], &row["rejected"], &row["errors"]], [6, 2, 3]);
+    assert_has(
+        &host.cli(&Runbook::of("WeftServerFailing").flags_of("weft")).await,
+        &format!("shop/web → {server}"),
+    );
+}
+
+#[tokio::test]
+async fn three_crashes_are_a_problem_and_orderly_restarts_are_none() {
+    let mut host = Weft::start(&[], &[]);
+    for _ in 0..2 {
+        host = again(again(host.stop()).kill());
+    }
+    assert_eq!(problems(&host), [Value::Null; 0]);
+
+    let host = again(host.kill());
+    only_problem(&host, "crashes").await;
+    assert_eq!(host.metric("weft_host_crashes").await, Some(3.0));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn clients_that_give_up_on_a_hanging_server_are_failures_after_five_seconds() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = silent.local_addr().unwrap().to_string();
+        let lattice = Lattice::of(2).await;
+        lattice.deploy(&fetcher(&server, "")).await;
+        lattice.place("shop/web", "h2").await;
+
+        let path = format!("/?url=http://{server}/");
+        let clients = lattice.hosts.iter().flat_map(|host| {
+            [2, 9, 9].map(|patience_s| timeout(Duration::from_secs(patience_s), host.get(&path)))
+        });
+        assert!(join_all(clients).await.iter().all(Result::is_err));
+
+        let host = &lattice.hosts[0];
+        assert_eq!(only_problem(host, "server").await["object"], server);
+        for list in ["routes", "actors", "servers"] {
+            eventually(list, async || {
+                when(host.api("/v1/stats")[list][0].take(), |row| {
+                    row["calls"] == 6 && row["errors"] == 4
+                })
+            })
+            .await;
+        }
+        assert_has(
+            &host.api("/v1/traces?failed=true").to_string(),
+            "without an answer",
+        );
+    }
+
+    #[tokio::test]
+    async fn a_host_that_nothing_depends_on_may_stop() {
+        let mut lattice = Lattice::of(2).await;
+        lattice.deploy(&fetcher("127.0.0.1:1", "")).await;
+        // The leader looks at the hosts twice a second, and must have seen this one.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        lattice.hosts.remove(1).stop();
+
+        assert_eq!(
+            only_problem(&lattice.hosts[0], "drained").await["needs_person"],
+            false
+        );
+        assert_eq!(lattice.hosts[0].metric("weft_host_stopped").await, Some(1.0));
+    }
+}
