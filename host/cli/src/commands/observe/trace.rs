@@ -111,6 +111,7 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
     let statement = |span: &Span| {
         span.attributes
             .get("db.query.text")
+            .or_else(|| span.attributes.get("db.query.summary"))
             .map(|statement| text(statement))
     };
     if spans.iter().any(|span| statement(span).is_some()) {

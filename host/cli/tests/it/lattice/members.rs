@@ -201,7 +201,8 @@ mod slow {
 
     #[tokio::test]
     async fn a_reusable_token_that_expires_soon_is_a_condition() {
-        let server = Machine::first(&[]).await;
+        let monitor = format!("127.0.0.1:{}", weft_servers::free_port());
+        let server = Machine::first(&["--monitor", &monitor]).await;
         server.invite(&["host", "--reusable", "--expires", "48s"]).await;
 
         let command = Runbook::of("WeftMemberFault").flags_of("weft");
@@ -210,6 +211,15 @@ mod slow {
             server.cli(&command).await.contains("expires soon")
         })
         .await;
+
+        let metrics = try_get(monitor.parse().unwrap(), "/metrics").await.unwrap();
+        for series in [
+            r#"weft_kind="member""#,
+            "weft_machine_nats_failures_total 0",
+            "weft_machine_port_requests_total{",
+        ] {
+            assert_has(metrics.text(), series);
+        }
     }
 
     #[tokio::test]

@@ -117,7 +117,7 @@ mod slow {
         };
         assert_has(
             &first.cli_fails(3, &["secret", "reseal"]).await,
-            ": h2; copy the key file",
+            ": h2; give all hosts the same key file",
         );
 
         assert!(

@@ -82,6 +82,14 @@ async fn values_stay_out(backend: &str, collector: &TestCollector) -> Vec<Collec
     assert_eq!(texts[0], "SELECT id FROM cards WHERE number = ? OR number = ?");
     assert_eq!(texts.len(), 4, "{texts:?}");
     assert_eq!(spans[0].name, "SELECT cards");
+    let with_unknown_column = spans.last().unwrap();
+    assert_eq!(with_unknown_column.name, "SELECT cards");
+    assert_has(
+        &lattice
+            .cli_of_all(&["trace", &format!("{:032x}", with_unknown_column.trace_id)])
+            .await,
+        "SELECT cards",
+    );
 
     let mut shown = lattice.cli(&["top", "statements", "--once"]);
     assert_has(&shown, "INSERT INTO cards VALUES");

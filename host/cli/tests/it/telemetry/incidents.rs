@@ -13,9 +13,9 @@ use crate::support::guests::FETCH;
 use crate::support::lattice::Lattice;
 use crate::support::{AppFile, Weft, assert_has};
 
-fn fetcher(server: &str, route_options: &str) -> AppFile {
+pub(super) fn fetcher(server: &str, route_options: &str) -> AppFile {
     AppFile::new(&format!(
-        "{{ apiVersion: weft/v1, name: shop, routes: [{{ actor: web, {route_options} }}],
+        "{{ apiVersion: weft/v1, name: relay, routes: [{{ actor: web, {route_options} }}],
            actors: {{ web: {{ component: {}, links: {{ wasi:http/outgoing-handler: {{ allow: ['http://{server}'] }} }} }} }} }}",
         component(FETCH)
     ))
@@ -70,7 +70,7 @@ async fn an_outside_server_counts_its_failures_and_rejections() {
     assert_eq!([&row["calls"], &row["rejected"], &row["errors"]], [6, 2, 3]);
     assert_has(
         &host.cli(&Runbook::of("WeftServerFailing").flags_of("weft")).await,
-        &format!("shop/web → {server}"),
+        &format!("relay/web → {server}"),
     );
 }
 
@@ -96,7 +96,7 @@ mod slow {
         let server = silent.local_addr().unwrap().to_string();
         let lattice = Lattice::of(2).await;
         lattice.deploy(&fetcher(&server, "")).await;
-        lattice.place("shop/web", "h2").await;
+        lattice.place("relay/web", "h2").await;
 
         let path = format!("/?url=http://{server}/");
         let clients = lattice.hosts.iter().flat_map(|host| {

@@ -226,6 +226,8 @@ mod services {
             )
         };
         lattice.deploy(&AppFile::new(&with_trap("pricing"))).await;
+        let passing = Weft::host(&lattice.nats.url(), "h4", &[], fresh());
+        lattice.wait_for_members(4).await;
         shop.write(&(with_trap("pricing-sale") + "rollout: { steps: [50%], each: 1h, maxErrors: 100% }"));
         lattice.cli(&["deploy", &shop.arg(), "--detach"]);
         let many = format!(
@@ -256,6 +258,13 @@ mod services {
             ))
             .arg(),
         ]);
+        let outside = lattice.hosts[1].monitor.to_string();
+        let limited = "path: /fetch, rateLimit: { requests: 1, per: 1s }";
+        lattice.cli(&[
+            "deploy",
+            &crate::telemetry::incidents::fetcher(&outside, limited).arg(),
+        ]);
+        passing.stop();
         lattice.cli(&["quota", "put", "idle", "--connections", "7"]);
         lattice.cli(&["fault", "work/front", "weft:sql", "--fail", "1%"]);
         lattice.cli(&["drain", "h3", "--keep-data"]);
@@ -274,7 +283,13 @@ mod services {
         // These statements exceed the limit of the list.
         let statements = (0..201).map(|number| json!({ "sql": format!("SELECT 1 AS name_{number}") }));
         let statements = Value::from_iter(statements).to_string();
-        let queries: Vec<_> = panels.into_iter().chain(selectors).chain(read).collect();
+        let mut queries: Vec<_> = panels.into_iter().chain(selectors).chain(read).collect();
+        // This lattice is not joined, and orders no certificates. `lattice/members.rs` and `ingress/certificates.rs` look for these series.
+        queries.retain(|query| {
+            !["weft.machine.", r#"weft_kind="member""#, "weft.tls.orders"]
+                .iter()
+                .any(|part| query.contains(part))
+        });
         let (edge, started) = (&lattice.hosts[0], Instant::now());
         for (prometheus, job, host) in [
             (&servers[0], "weft", &*edge.monitor.to_string()),
@@ -286,6 +301,9 @@ mod services {
                 edge.send("POST", "/api/orders", ORDER).await;
                 edge.send("POST", "/post/publish/orders.new", "rug").await;
                 edge.get("/trap").await;
+                for _ in 0..2 {
+                    edge.get(&format!("/fetch?url=http://{outside}/live")).await;
+                }
                 edge.get("/items/7").await;
                 edge.send("POST", "/transaction", statements.clone()).await;
                 // This request outgrows the large reserve of memory, so its instance is discarded.

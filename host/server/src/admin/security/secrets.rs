@@ -212,8 +212,8 @@ pub(super) async fn check_keys_of_hosts(
         if Instant::now() >= until {
             hosts.sort();
             let detail = format!(
-                "nothing was {action}, because these hosts have not confirmed that their newest root key is {newest}: {}; copy the key \
-                 file to them, and try again",
+                "nothing was {action}, because these hosts have not confirmed that their newest root key is {newest}: {}; give all hosts \
+                 the same key file, with the keys of all present files, and try again",
                 hosts.join(", ")
             );
             return Err(Problem::new(StatusCode::CONFLICT, "seal", detail));
