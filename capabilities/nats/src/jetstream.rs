@@ -517,16 +517,24 @@ pub(crate) async fn update(
     let mut wanted = before.clone();
     change(&mut wanted);
 
-    let is_applied = |now: &serde_json::Value| {
-        let mut keys = before.keys().chain(wanted.keys());
-        // The server omits some settings while they are zero.
-        let is_set = |value: &&serde_json::Value| **value != 0;
-        keys.all(|key| {
-            before.get(key) == wanted.get(key)
-                || now.get(key).filter(is_set) == wanted.get(key).filter(is_set)
-        })
+    let (before, wanted) = (before.into(), wanted.into());
+    change_stream(connection, "UPDATE", stream, &wanted, |now| {
+        has_changes(now, &before, &wanted)
+    })
+    .await
+}
+
+/// Whether the configuration `now` has the changes from `before` to `wanted`. The server also changes entries of the
+/// metadata itself, and omits some settings while they are zero.
+fn has_changes(now: &serde_json::Value, before: &serde_json::Value, wanted: &serde_json::Value) -> bool {
+    let Some(fields) = wanted.as_object() else {
+        return before == wanted || now == wanted || now.is_null() && *wanted == 0;
     };
-    change_stream(connection, "UPDATE", stream, &wanted, is_applied).await
+
+    let mut keys = fields
+        .keys()
+        .chain(before.as_object().into_iter().flat_map(|fields| fields.keys()));
+    keys.all(|key| has_changes(&now[key], &before[key], &wanted[key]))
 }
 
 /// Creates or updates a stream. If several hosts do that at once, a cluster answers only one of them. The others
