@@ -3,7 +3,7 @@
 use weft_servers::{Nats, Redis, eventually, when};
 
 use crate::support::guests::{KV, WATCHER};
-use crate::support::lattice::{Lattice, component};
+use crate::support::lattice::{Lattice, component, hosts_of};
 use crate::support::{AppFile, WAIT_MAX};
 
 /// An app with `kv`, served at `/`, and `reader`, which watches the bucket `items` of one store on `backend`.
@@ -45,6 +45,18 @@ impl Lattice {
         .await;
     }
 
+    /// Waits until every host knows that the others serve. Until then, two hosts can take the same key.
+    async fn wait_until_joined(&self) {
+        let serves = |seen: &serde_json::Value| seen["applied_index"] != 0 && seen["starting"] == false;
+
+        for host in &self.hosts {
+            eventually("a host sees that all hosts serve", async || {
+                when(hosts_of(host).await, |seen| seen.iter().all(serves))
+            })
+            .await;
+        }
+    }
+
     /// The number of changes that were handled on each host.
     async fn handled(&self) -> Vec<u64> {
         let mut handled = Vec::new();
@@ -66,6 +78,8 @@ impl Lattice {
 async fn is_told_once(lattice: &Lattice, backend: &str) {
     const KEYS: usize = 40;
     lattice.deploy(&watched(backend)).await;
+    lattice.wait_until_joined().await;
+
     for n in 0..KEYS {
         lattice.set(n % lattice.hosts.len(), &format!("k{n}")).await;
     }
