@@ -33,8 +33,8 @@ NOTES_APP = {
 PEBBLE = {
     "listenAddress": f"{SERVICES}:14000",
     "managementListenAddress": f"{SERVICES}:15000",
-    "certificate": "/root/pebble.pem",
-    "privateKey": "/root/pebble.key",
+    "certificate": "pebble.pem",
+    "privateKey": "pebble.key",
     "httpPort": 80,
 }
 START_SERVICES = f"""
@@ -46,7 +46,7 @@ pg_isready --host {SERVICES}
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=pebble -keyout pebble.key -out pebble.pem \
   -addext subjectAltName=IP:{SERVICES} -addext basicConstraints=CA:FALSE
 echo '{json.dumps({"pebble": PEBBLE})}' >pebble.json
-systemd-run -E PEBBLE_VA_NOSLEEP=1 pebble -config /root/pebble.json
+systemd-run --same-dir -E PEBBLE_VA_NOSLEEP=1 pebble -config pebble.json
 curl -sSf --retry 30 --retry-delay 1 --retry-connrefused --cacert pebble.pem https://{SERVICES}:15000/roots/0 >root.pem
 """
 COPY_PROJECT = f"""
