@@ -102,7 +102,7 @@ fn subtract_counter(point: &mut NumberDataPoint, before: &NumberDataPoint) {
 fn subtract_histogram(point: &mut HistogramDataPoint, before: &HistogramDataPoint) {
     let increases = std::iter::zip(&point.bucket_counts, &before.bucket_counts)
         .map(|(now, before)| now.checked_sub(*before));
-    // A histogram that has shrunk or has other bounds has begun anew.
+    // A histogram that has shrunk or has other bounds was reset.
     let Some(increases) = increases
         .collect::<Option<_>>()
         .filter(|_| point.explicit_bounds == before.explicit_bounds)

@@ -190,7 +190,7 @@ impl Client {
 }
 
 /// Checks that the authority with this digest has issued the first certificate for a server. The dates do not count, so that a wrong
-/// clock can be reported. Whoever has an old key of a server also has the authority.
+/// clock can be reported. That is safe, because a thief of a server's old key also has the authority.
 fn verify(chain: &[CertificateDer<'static>], authority: &str) -> Option<()> {
     let [own, ca] = chain else { return None };
     let mut roots = RootCertStore::empty();

@@ -21,7 +21,7 @@ pub(super) fn fetcher(server: &str, route_options: &str) -> AppFile {
     ))
 }
 
-/// The problems without those of the test's machine.
+/// The problems that are not about the test's machine.
 fn problems(host: &Weft) -> Vec<Value> {
     let mut all = host.api("/v1/problems")["problems"].as_array().unwrap().clone();
     all.retain(|problem| problem["kind"] != "disk" && problem["kind"] != "advice");
