@@ -4,7 +4,7 @@
 //! `placement/NS/APP/NAME/HOST`, `move/NS/APP/NAME`, `home/NS/APP/NAME`, `backup/NS/APP/NAME`,
 //! `home-labels/NS/APP/NAME`, `store/NS/APP/NAME`, `secret/NS/APP/NAME`, `quota/NS`, `policy/NS`,
 //! `revision/NS/APP/NUMBER/PART`, `rollout/NS/APP`, `canary/NS/APP/PART`, `plan/NS/APP/NAME`, `cordon/HOST`, `gone/HOST`,
-//! `https/account`, `certificate/NAME`,
+//! `https/account`, `certificate/NAME`, `verbosity/NS/APP`,
 //! `lattice/id`, `token/NAME`, `fault/NS/APP/NAME/INTERFACE`, `schedule/NS/APP/NAME`,
 //! `subscription/NS/APP/ACTOR/NS/APP/PROVIDER/SUBJECT`, `watch/NS/APP/ACTOR/NS/APP/PROVIDER/BUCKET/KEYS` and
 //! `route/HOST|PATH|METHOD|HEADERS`. Because a route's claim is its key, two apps cannot make the same claim: the
@@ -55,6 +55,7 @@ const STORES: &str = "store/";
 const POLICIES: &str = "policy/";
 const CERTIFICATES: &str = "certificate/";
 const FAULTS: &str = "fault/";
+const VERBOSITIES: &str = "verbosity/";
 
 /// A parsed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,6 +108,8 @@ pub enum Key {
     Token(String),
     /// The key of a [`crate::injection::FaultRecord`].
     Fault(ActorName, InterfacePattern),
+    /// The key of a [`crate::verbosity::VerbosityRecord`].
+    Verbosity(AppName),
     /// The key of a [`crate::Trigger`], with its kind, and with its app if the key contains the app's name.
     Trigger(TriggerKind, Option<AppName>),
 }
@@ -129,6 +132,11 @@ pub fn provider(name: &ProviderName) -> String {
 /// The key of a link's record.
 pub fn link(actor: &ActorName, link: &LinkKey) -> String {
     format!("{LINKS}{actor}/{link}")
+}
+
+/// The key of an app's raised log level and sampling.
+pub fn verbosity(app: &AppName) -> String {
+    format!("{VERBOSITIES}{app}")
 }
 
 /// The key of an injected fault.
@@ -262,6 +270,7 @@ pub fn parse(key: &str) -> Option<Key> {
         BACKUPS => Key::Backup(rest.parse().ok()?),
         QUOTAS => Key::Quota(is_label(rest).then(|| rest.to_owned())?),
         ROLLOUTS => Key::Rollout(rest.parse().ok()?),
+        VERBOSITIES => Key::Verbosity(rest.parse().ok()?),
         CANARIES => {
             let (app, part) = rest.rsplit_once('/')?;
             let (app, part) = (app.parse().ok()?, part.parse().ok()?);

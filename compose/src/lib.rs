@@ -49,6 +49,7 @@ pub mod text;
 pub mod token;
 pub mod trigger;
 pub mod units;
+pub mod verbosity;
 pub mod wadm;
 pub mod wrangler;
 mod yaml;

@@ -82,6 +82,7 @@ pub enum Feature {
     NamedRevisions,
     ChangeLogs,
     AutomaticHttps,
+    Verbosity,
 }
 
 impl Feature {
@@ -118,6 +119,7 @@ impl Feature {
             Self::NamedRevisions => (Release::V0_5, "calls that name their revision outside a rollout"),
             Self::ChangeLogs => (Release::V0_5, "logs of changed rows"),
             Self::AutomaticHttps => (Release::V0_5, "automatic HTTPS"),
+            Self::Verbosity => (Release::V0_5, "`weft verbose`"),
             Self::StorePromises => (
                 Release::V0_4,
                 "markers of deleted keys, streams for single apps, or cursors that stand for a key",

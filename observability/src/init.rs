@@ -10,6 +10,7 @@ use opentelemetry_sdk::trace::SpanData;
 use thiserror::Error;
 use tracing::Dispatch;
 use tracing_subscriber::Registry;
+use tracing_subscriber::filter::{FilterExt as _, filter_fn};
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 
 use crate::environment::Environment;
@@ -21,6 +22,7 @@ use crate::otlp::{Exporters, LogQueues, Queue, Source};
 use crate::propagators::Propagators;
 use crate::sampling::{Sampler, SamplerError};
 use crate::trace::{TraceSettings, Tracer, step};
+use crate::verbosity::RAISED_LINE;
 
 /// How long [`Telemetry::shutdown`] waits for the receiver to accept what is left.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
@@ -208,6 +210,7 @@ impl Telemetry {
         let mut lines = vec![logs::layer(config.log_format, log_writer)];
         lines.extend(config.extra_layer);
         lines.extend(log_queues.map(LogQueues::into_layer));
+        let filter = filter.or(filter_fn(|line| line.name() == RAISED_LINE));
         let steps = step::layer(tracer, steps, config.service_version);
         let dispatch = Dispatch::new(Registry::default().with(lines.with_filter(filter)).with(steps));
         for hint in ignored.values().chain(&exporters.hints) {

@@ -19,6 +19,7 @@ pub mod stats;
 #[cfg(feature = "test-util")]
 pub mod test_collector;
 pub mod trace;
+pub mod verbosity;
 
 pub use init::{InitError, LogFormat, Telemetry, TelemetryConfig};
 pub use metrics::{ActorMetrics, HostMetrics, InvocationRecord, Outcome};

@@ -2,6 +2,8 @@
 //!
 //! Owns the samples and their bound. Must not know clocks or other hosts: times are seconds since 1970.
 
+pub mod curves;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -27,6 +29,8 @@ pub enum Series {
     Actor(Arc<str>),
     /// The requests for an actor over a route.
     Route(Arc<str>, Arc<str>),
+    /// The requests for the routes of an actor that got one status, which is 0 if the client has left.
+    Status(Arc<str>, u16),
     /// The calls from an actor to another.
     Call(Arc<str>, Arc<str>),
     /// The requests of an actor to a server outside the lattice.

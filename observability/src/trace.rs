@@ -106,6 +106,16 @@ impl Tracer {
         Span::start(self.0, parent, kind, actor, name, at)
     }
 
+    /// Copies of all spans in memory that are `wanted`, in batches. No lock is held while the caller examines a batch. A span
+    /// may be in two batches.
+    pub fn batches(self, wanted: impl Fn(&SpanRecord) -> bool) -> impl Iterator<Item = Vec<SpanRecord>> {
+        let recorders = self.0.into_iter();
+        let rings = recorders.flat_map(|recorder| [&recorder.recent, &recorder.retained, &recorder.steps]);
+        rings
+            .flat_map(Ring::shards)
+            .map(move |shard| shard.find(usize::MAX, &wanted))
+    }
+
     /// The newest spans in memory that are `wanted`, at most `limit`, newest first. Takes about a millisecond.
     pub fn find(self, limit: usize, wanted: impl Fn(&SpanRecord) -> bool) -> Vec<SpanRecord> {
         let Some(recorder) = self.0 else {

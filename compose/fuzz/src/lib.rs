@@ -115,6 +115,7 @@ pub fn texts(text: &str) {
     reads_back::<weft_compose::token::Role>(text);
     match key::parse(text) {
         Some(Key::App(name)) => assert_eq!(key::app(&name), text),
+        Some(Key::Verbosity(app)) => assert_eq!(key::verbosity(&app), text),
         Some(Key::Actor(name)) => assert_eq!(key::actor(&name), text),
         Some(Key::Provider(name)) => assert_eq!(key::provider(&name), text),
         Some(Key::Link(actor, interface)) => assert_eq!(key::link(&actor, &interface), text),

@@ -42,6 +42,9 @@ pub struct App {
     pub routes: Vec<Route>,
     /// Number of conditions that concern the app; `GET /v1/conditions` lists them.
     pub conditions: u64,
+    /// The raised log level and sampling of the app, while they last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verbosity: Option<crate::Verbosity>,
 }
 
 /// An HTTP route to an actor, to static files or to a redirect.

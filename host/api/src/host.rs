@@ -137,6 +137,8 @@ pub struct LogQuery {
     pub invocation: Option<String>,
     /// Only lines from this time on, as in RFC 3339.
     pub since: Option<String>,
+    /// Only lines up to this time, as in RFC 3339.
+    pub until: Option<String>,
     /// Only lines with this level or a more severe level: `error`, `warn`, `info`, `debug` or `trace`.
     pub level: Option<String>,
     /// Maximum number of past lines from each host.

@@ -49,6 +49,7 @@ mod store;
 mod text;
 mod token;
 mod trace;
+mod verbosity;
 
 pub use archive::{Import, Imported, MissingKey, RecordQuery, StoredRecord, StoredRecords};
 pub use artifact::{Artifact, ArtifactQuery, Artifacts, Collect, Collected, Pushed};
@@ -103,10 +104,14 @@ pub use secret::{DeleteSecret, PutSecret, SealKey, Secret, Secrets};
 pub use sender::describe_sender;
 use serde::{Deserialize, Serialize};
 pub use spy::{SpiedCall, SpyQuery};
-pub use stats::{Load, Stats, StatsQuery, StatsRow, StatsSample, TimePart};
+pub use stats::{
+    Curve, CurveKind, CurvePoint, Curves, Load, RequestsSample, Stats, StatsQuery, StatsRow, StatsSample,
+    TimePart,
+};
 pub use store::{ObjectQuery, StoreOperation, StoreRequest, StoreResult};
 pub use token::{DeleteToken, PutToken, Token, Tokens};
 pub use trace::{ClockCorrection, Span, Trace, TraceQuery, Traces, TracesQuery};
+pub use verbosity::{DeleteVerbosity, PutVerbosity, Verbosity};
 
 /// Filters a list by name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

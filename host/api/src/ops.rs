@@ -309,6 +309,12 @@ operations! {
     DELETE_FAULT: <Empty, DeleteFault, Changed> = DELETE("/v1/faults", Namespace, Leader, ById).brief()
         .summary("Ends injected faults")
         .answers("The faults have ended, and this host has applied the change.");
+    PUT_VERBOSITY: <Empty, PutVerbosity, Changed> = PUT("/v1/verbosity", Namespace, Leader, ById).brief()
+        .summary("Raises the log level or the sampling of an app, for a limited time")
+        .answers("The change is stored, and this host has applied it.");
+    DELETE_VERBOSITY: <Empty, DeleteVerbosity, Changed> = DELETE("/v1/verbosity", Namespace, Leader, ById).brief()
+        .summary("Returns an app to the log level and the sampling of its hosts")
+        .answers("The change is stored, and this host has applied it.");
     GET_DIAGNOSTICS: <DiagnosticsQuery, Empty, Diagnostics> = GET("/v1/diagnostics", Reader, AnyHost, Safe)
         .summary("Checks NATS, clocks, disks, swap, builds and certificates of all hosts")
         .answers("The findings.");

@@ -20,6 +20,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::calls::actors_to_examine;
+pub use self::servers::needs_outgoing_requests;
 use crate::{
     App, Cause, ConditionKind, Conditions, DeadMessage, Diagnostics, GoneHost, Host, Provider, Rollout,
     Schedule, Span, Stats, StatsSample,
@@ -205,6 +206,8 @@ pub struct Evidence {
     pub dead_messages: Vec<DeadMessage>,
     /// The past of each of the [`actors_to_examine`].
     pub histories: BTreeMap<String, ActorHistory>,
+    /// If [`needs_outgoing_requests`] holds, the latest requests to outside servers that failed or were rejected.
+    pub outgoing_requests: Vec<Span>,
 }
 
 /// The past of an actor that is failing.
@@ -212,8 +215,8 @@ pub struct Evidence {
 pub struct ActorHistory {
     /// Its samples of the last hour.
     pub samples: Vec<StatsSample>,
-    /// Its latest failed request.
-    pub last_failure: Option<Span>,
+    /// Its latest failed invocations, newest first.
+    pub failures: Vec<Span>,
 }
 
 impl Evidence {
@@ -234,6 +237,7 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     all.extend(conditions::problems(&evidence.conditions.conditions));
     all.extend(calls::problems(evidence));
     all.extend(servers::problems(evidence));
+    servers::follow_traces(evidence, &mut all);
     all.extend(distance::problems(evidence));
     all.extend(work::problems(evidence));
     causes::assign(evidence, &mut all);

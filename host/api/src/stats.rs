@@ -1,5 +1,7 @@
 //! Rates, errors and durations of the last hour.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +28,9 @@ pub struct StatsQuery {
     /// Add the lists `endpoints` and `statements`.
     #[serde(default)]
     pub details: bool,
+    /// Add `curves`: with `name`, the metrics that its actors record themselves, and otherwise the memory of hosts.
+    #[serde(default)]
+    pub curves: bool,
     /// Count only on the host that receives the request. Hosts set this when they query each other.
     #[serde(default)]
     pub local: bool,
@@ -46,6 +51,13 @@ pub struct Stats {
     pub hosts: Vec<StatsRow>,
     /// HTTP requests by actor and route. A status of 500 or higher counts as an error, and so does a client that has left after 5 s.
     pub routes: Vec<StatsRow>,
+    /// The sum of all `routes`, without a name. It is missing if there was no request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<StatsRow>,
+    /// The number of HTTP requests by actor and status, which is `0` if the client has left. Hosts up to Weft 0.4 do not
+    /// report it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub statuses: Vec<StatsRow>,
     /// Calls between actors by caller and callee, as the caller saw them.
     pub calls: Vec<StatsRow>,
     /// Requests to servers outside the lattice, by actor and address.
@@ -78,6 +90,9 @@ pub struct Stats {
     /// Invocations over time, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<StatsSample>,
+    /// With `curves`: values over time. Hosts up to Weft 0.4 do not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub curves: Option<Curves>,
     /// Number of rows that were omitted because of `limit`.
     pub omitted: usize,
     /// Hosts that did not respond. Their data is missing from the result.
@@ -97,7 +112,7 @@ pub struct Stats {
 pub struct StatsRow {
     /// Full name of the app, actor, caller or provider, or name of the host.
     pub name: String,
-    /// The route, the callee, the server, the provider, the endpoint, or the statement.
+    /// The route, the callee, the server, the provider, the endpoint, the statement, or the status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Calls that ended in the window.
@@ -192,6 +207,9 @@ pub struct StatsSample {
     pub errors: u64,
     /// HTTP requests that failed.
     pub failed_requests: u64,
+    /// The HTTP requests, if there were any. Hosts up to Weft 0.4 do not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<RequestsSample>,
     /// Median duration; null if none was measured.
     #[serde(default)]
     pub p50_ms: Option<f64>,
@@ -207,4 +225,75 @@ pub struct StatsSample {
     /// With `local`: the calls of the last bucket, which took more than 10 s, in buckets up to one hour.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub long_buckets: Vec<u64>,
+}
+
+/// The HTTP requests in a 10-second interval.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RequestsSample {
+    /// Requests that were neither rejected nor failed.
+    pub good: u64,
+    /// Requests with a 4xx status.
+    pub rejected: u64,
+    /// Requests that failed.
+    pub failed: u64,
+    /// Median time until the response headers.
+    pub p50_ms: Option<f64>,
+    /// 95th percentile of that time.
+    pub p95_ms: Option<f64>,
+    /// 99th percentile of that time.
+    pub p99_ms: Option<f64>,
+    /// With `local`: the number of requests in each duration bucket, up to one hour.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub buckets: Vec<u64>,
+}
+
+/// Values over time.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Curves {
+    /// Up to 60 series, and up to 6 of each metric of an actor. They are sorted by owner, metric and attributes.
+    pub series: Vec<Curve>,
+    /// Whether there are further series.
+    pub is_truncated: bool,
+}
+
+/// One series of an actor's own metric, or the memory of a host.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Curve {
+    /// Full name of the actor, or name of the host.
+    pub owner: String,
+    /// Name of the metric.
+    pub metric: String,
+    /// The attributes of the series.
+    pub attributes: BTreeMap<String, String>,
+    /// The unit that the actor has given, such as `By` for bytes.
+    pub unit: String,
+    /// The kind of the metric.
+    pub kind: CurveKind,
+    /// One point for each 10-second interval, oldest first.
+    pub points: Vec<CurvePoint>,
+}
+
+/// The kind of a metric, which decides the meaning of its points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum CurveKind {
+    /// A point has the increase on all hosts during its interval.
+    Counter,
+    /// A point has the sum of the values on all hosts.
+    UpDownCounter,
+    /// A point has the highest value of any host.
+    Gauge,
+    /// A point has the sum and the number of the measurements on all hosts during its interval.
+    Histogram,
+}
+
+/// The state of a series at the end of an interval.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CurvePoint {
+    /// End of the interval, in seconds since 1970.
+    pub end: u64,
+    /// The value, the increase or the sum.
+    pub value: f64,
+    /// For a histogram, the number of measurements.
+    pub count: u64,
 }

@@ -16,6 +16,16 @@ pub struct TracesQuery {
     pub failed: bool,
     /// Only requests that took longer than this many microseconds.
     pub over_us: Option<u64>,
+    /// Only requests that took at most this many microseconds.
+    pub under_us: Option<u64>,
+    /// Only requests that were running at this time or later, in seconds since 1970.
+    pub since: Option<u64>,
+    /// Only requests that began before this time, in seconds since 1970.
+    pub until: Option<u64>,
+    /// Search all spans, and list the first span of each request that passes all filters and has all of these terms.
+    /// `KEY=VALUE` asks for an attribute, `KEY=` for an attribute with any value, and a word for a part of any name or
+    /// value. Letter case is ignored, and double quotes keep spaces. The limit is 1,024 bytes and 16 terms.
+    pub search: Option<String>,
     /// Maximum number of requests to list, up to 1000; 50 by default.
     pub limit: Option<usize>,
     /// Search only the host that receives the request. Hosts set this when they query each other.

@@ -27,7 +27,7 @@ use self::commands::deploy::{artifacts, delete, link, plan, push, revision, roll
 use self::commands::develop::{
     call, completions, import, inspect, preinitialize, project, replay, resolve_world, validate,
 };
-use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace};
+use self::commands::observe::{console, doctor, events, get, logs, profile, spy, top, trace, verbose};
 use self::commands::operate::{
     actor, controller, cordon, drain, fault, https, jobs, lattice, messages, policy, provider, quota,
     schedule, stores, token,
@@ -179,6 +179,8 @@ enum Command {
     Schema,
     /// Print the log of one host or of all hosts in a lattice.
     Logs(logs::Logs),
+    /// Raise the log level and the sampling of an app, for a limited time.
+    Verbose(verbose::Verbose),
     /// Show live call rates, errors and latencies across all hosts.
     Top(top::Top),
     /// Open the web console, which shows problems and call graphs.
@@ -309,6 +311,7 @@ fn run_command() -> ExitCode {
         Command::Validate(validate) => validate::files(&validate.files, validate.overrides.get(), output),
         Command::Schema => validate::schema(),
         Command::Logs(logs) => logs::run(&logs, output),
+        Command::Verbose(args) => verbose::run(&args, output),
         Command::Top(top) => top::run(&top, output),
         Command::Console(console) => console::run(console, output),
         Command::Trace(trace) => trace::run(&trace, output),

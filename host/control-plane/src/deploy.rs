@@ -40,6 +40,7 @@ mod stores;
 mod surroundings;
 mod tokens;
 mod unused_stores;
+mod verbosity;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

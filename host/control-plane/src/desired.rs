@@ -26,6 +26,7 @@ use weft_compose::record::{
 use weft_compose::rollout::RolloutRecord;
 use weft_compose::store::StoreRecord;
 use weft_compose::token::TokenRecord;
+use weft_compose::verbosity::VerbosityRecord;
 use weft_compose::{
     ActorName, AppName, HostName, LinkTarget, ProviderName, RevisionRecord, ScheduleRecord, SecretName,
     SubscriptionRecord, Trigger,
@@ -95,6 +96,8 @@ pub struct Desired {
     pub revisions: BTreeMap<(AppName, u64, u32), Arc<RevisionRecord>>,
     /// Injected faults by their keys, including those whose time is up.
     pub faults: BTreeMap<String, Arc<FaultRecord>>,
+    /// The raised log levels and sampling of apps, including those whose time is up.
+    pub verbosities: BTreeMap<AppName, Arc<VerbosityRecord>>,
     /// Keys whose record can't be decoded, with the reason.
     pub unreadable: BTreeMap<String, String>,
 }
@@ -209,6 +212,7 @@ impl Desired {
             Key::Policy(namespace) => put(&mut self.policies, namespace, key, value),
             Key::Backup(name) => put(&mut self.backups, name, key, value),
             Key::Fault(..) => put(&mut self.faults, key.to_owned(), key, value),
+            Key::Verbosity(app) => put(&mut self.verbosities, app, key, value),
             Key::Quota(namespace) => put(&mut self.quotas, namespace, key, value),
             Key::Revision(app, revision, part) => {
                 let name = (app, revision, part);
@@ -372,6 +376,7 @@ impl Desired {
             policies: of(&self.policies, |name, _| name == namespace),
             backups: of(&self.backups, |name, _| name.namespace() == namespace),
             faults: of(&self.faults, |_, fault| fault.actor.namespace() == namespace),
+            verbosities: of(&self.verbosities, |app, _| app.namespace() == namespace),
             quotas: of(&self.quotas, |name, _| name == namespace),
             revisions: of(&self.revisions, |(app, ..), _| app.namespace() == namespace),
             // The rest is about the whole lattice, which clients of one namespace don't see.

@@ -6,7 +6,7 @@
 
 mod databases;
 mod evidence;
-mod faults;
+mod expiry;
 mod groups;
 mod hosts;
 mod outages;
@@ -62,7 +62,7 @@ impl Leader {
             self.record_stores(),
             self.record_databases(),
             self.record_outages(),
-            self.end_faults(),
+            self.end_temporary_records(),
             self.retire_groups(),
             self.trim_events()
         );

@@ -21,6 +21,7 @@ mod space;
 mod store_conditions;
 mod stores;
 mod triggers;
+mod verbosity;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -270,6 +271,8 @@ impl Reconciler {
 
     /// Applies `desired`. Returns `true` if it found no conditions.
     async fn apply(&mut self, desired: Arc<Desired>) -> bool {
+        verbosity::follow(&desired);
+
         let applied = self.applied();
         let mut found = Vec::new();
         for (key, reason) in &desired.unreadable {

@@ -28,10 +28,10 @@ use weft_capabilities::sql::server_error::ServerError;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
 use weft_engine::memory::guests::image::WriteMeter;
-use weft_observability::logs;
 use weft_observability::metrics::nanos;
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
+use weft_observability::{logs, verbosity};
 use weft_secrets::Secret;
 
 pub(crate) use self::activity::Ending as ActivityEnding;
@@ -466,7 +466,8 @@ impl Invocation {
     /// Excess lines are counted and dropped. A warning replaces the first line over the budget, and one line per second
     /// over the rate. A line that the log filter discards costs nothing.
     pub fn log(&self, line: LogLine<'_>) {
-        if !logs::shows_guest_level(line.level) && !self.actor.is_replayed {
+        let is_shown = logs::shows_guest_level(line.level) || verbosity::logs(&self.actor.caller, line.level);
+        if !is_shown && !self.actor.is_replayed {
             return self.actor.metrics.log_lines(1, false);
         }
         let len = line.message.len() + line.context.map_or(0, str::len) + line.attributes.map_or(0, str::len);

@@ -46,7 +46,7 @@ use weft_operations::moves::Mover;
 
 use self::apps::uploads::Uploads;
 use self::apps::{
-    artifacts, changes, faults, invoke, links, placements, revisions, rollouts, schedules, views,
+    artifacts, changes, faults, invoke, links, placements, revisions, rollouts, schedules, verbosity, views,
 };
 use self::data::{backups, jobs, messages, migrations, objects, replicated, stores};
 use self::members::{archive, controller, controllers, hosts};
@@ -356,6 +356,8 @@ fn routes() -> Vec<(Method, &'static str, MethodRouter<Admin>)> {
         route(ops::LIST_FAULTS, faults::list),
         route(ops::PUT_FAULT, faults::put),
         route(ops::DELETE_FAULT, faults::delete),
+        route(ops::PUT_VERBOSITY, verbosity::put),
+        route(ops::DELETE_VERBOSITY, verbosity::delete),
         route(ops::GET_DIAGNOSTICS, diagnostics::read),
     ]
 }

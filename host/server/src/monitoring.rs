@@ -24,7 +24,8 @@ use weft_control_plane::mesh::seconds_now;
 use weft_engine::system::{SystemFacts, may_swap};
 use weft_ingress::tls::Certificates;
 use weft_lattice::membership::Standing;
-use weft_observability::stats::{History, STEP_S, Sample, Series, Total};
+use weft_observability::stats::curves::{Curves, Point};
+use weft_observability::stats::{History, RETAINED_S, STEP_S, Sample, Series, Total};
 use weft_observability::trace::Tracer;
 use weft_observability::{HostMetrics, Telemetry};
 use weft_os::clock::{process_cpu_time, unix_seconds};
@@ -62,6 +63,10 @@ pub(crate) struct Monitoring {
     history: Mutex<History>,
     /// Endpoints and statements have their own history, so that their number does not make the charts coarser.
     details: Mutex<History>,
+    /// The last hour of the metrics that guests record themselves.
+    pub(crate) curves: Mutex<Curves>,
+    /// The last hour of the resident memory of this process, oldest first.
+    pub(crate) memory: Mutex<VecDeque<Point>>,
     sent: tokio::sync::Mutex<Sent>,
     copies: Mutex<Copies>,
     measured: Mutex<Measured>,
@@ -123,6 +128,8 @@ impl Monitoring {
             certificates,
             history: Mutex::new(History::new(seconds_now())),
             details: Mutex::new(History::new(seconds_now())),
+            curves: Mutex::default(),
+            memory: Mutex::default(),
             sent: Default::default(),
             copies: Mutex::default(),
             measured: Mutex::default(),
@@ -199,7 +206,21 @@ impl Monitoring {
             let end = (now_ms() + step_ms / 2) / step_ms * STEP_S;
             self.history.lock().push(end, self.totals());
             self.details.lock().push(end, self.metrics.detail_totals());
+            self.curves.lock().push(end, &self.metrics);
+            self.sample_memory(end);
         }
+    }
+
+    fn sample_memory(&self, end: u64) {
+        let point = resident_memory().map(|bytes| Point {
+            end,
+            value: bytes as f64,
+            count: 0,
+        });
+
+        let mut points = self.memory.lock();
+        points.retain(|point| point.end < end && point.end + RETAINED_S > end);
+        points.extend(point);
     }
 
     /// The samples of the last hour up to this moment, and the present total of each series.

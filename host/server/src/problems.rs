@@ -10,9 +10,11 @@ use futures::future::{BoxFuture, OptionFuture, join_all};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use weft_api::problems::{ActorHistory, Evidence, Problems, actors_to_examine, problems};
+use weft_api::problems::{
+    ActorHistory, Evidence, Problems, actors_to_examine, needs_outgoing_requests, problems,
+};
 use weft_api::{
-    ApiRequest, ConditionKind, ConditionQuery, Controllers, DeadMessageQuery, Hosts, RolloutQuery,
+    ApiRequest, ConditionKind, ConditionQuery, Controllers, DeadMessageQuery, Hosts, RolloutQuery, Span,
     StatsQuery, TracesQuery, ops,
 };
 use weft_os::clock::seconds_now;
@@ -22,6 +24,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the list of controllers may take. It only groups the problems.
 const CONTROLLERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The number of an actor's latest failures whose traces are compared with the requests to servers.
+const FAILURES_MAX: usize = 10;
+/// Requests to servers are searched in this many seconds, which the longer window of the statistics covers.
+const OUTGOING_S: u64 = 70;
 
 /// Sends a `GET` with the permissions of the client, and returns the response or the reason why there is none.
 pub type Get<'a> = &'a (dyn Fn(String) -> BoxFuture<'a, Result<(StatusCode, Bytes), String>> + Sync);
@@ -97,8 +104,9 @@ pub async fn collect(get: Get<'_>) -> Problems {
     };
     let needs_controllers = has(ConditionKind::Lattice) || has(ConditionKind::Election);
     let needs_placements = hides_hosts && has(ConditionKind::ActorUnplaced);
-    let (histories, controllers, actors) = tokio::join!(
+    let (histories, outgoing, controllers, actors) = tokio::join!(
         join_all(histories),
+        OptionFuture::from(needs_outgoing_requests(&evidence).then(|| reader.outgoing_requests())),
         OptionFuture::from(needs_controllers.then(|| reader.controllers())),
         OptionFuture::from(needs_placements.then(|| reader.read(ops::LIST_ACTORS.request())))
     );
@@ -107,6 +115,7 @@ pub async fn collect(get: Get<'_>) -> Problems {
         .filter_map(|actor| Some((actor.name, actor.placed_on?)))
         .collect();
     evidence.histories = histories.into_iter().collect();
+    evidence.outgoing_requests = outgoing.unwrap_or_default();
     evidence.controllers = controllers.flatten().unwrap_or_default();
     let mut unchecked = reader.unchecked.into_inner();
     unchecked.extend(errors);
@@ -165,6 +174,18 @@ impl Reader<'_> {
         )
     }
 
+    /// The latest requests to outside servers that failed or were rejected.
+    async fn outgoing_requests(&self) -> Vec<Span> {
+        let query = TracesQuery {
+            search: Some("url.full= error.type=".to_owned()),
+            since: Some(seconds_now().saturating_sub(OUTGOING_S)),
+            limit: Some(200),
+            ..TracesQuery::default()
+        };
+        let listed = self.read(ops::LIST_TRACES.query(&query)).await;
+        listed.map(|listed| listed.traces).unwrap_or_default()
+    }
+
     async fn history(&self, actor: String) -> (String, ActorHistory) {
         let samples = StatsQuery {
             window_s: Some(3_600),
@@ -176,7 +197,8 @@ impl Reader<'_> {
         let failures = TracesQuery {
             actor: Some(actor.clone()),
             failed: true,
-            limit: Some(1),
+            since: Some(seconds_now().saturating_sub(OUTGOING_S)),
+            limit: Some(FAILURES_MAX),
             ..TracesQuery::default()
         };
         let (stats, failures) = tokio::join!(
@@ -185,7 +207,7 @@ impl Reader<'_> {
         );
         let history = ActorHistory {
             samples: stats.map(|stats| stats.history).unwrap_or_default(),
-            last_failure: failures.and_then(|listed| listed.traces.into_iter().next()),
+            failures: failures.map(|listed| listed.traces).unwrap_or_default(),
         };
         (actor, history)
     }

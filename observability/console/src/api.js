@@ -9,7 +9,7 @@ const CACHED_MAX = 64;
 /** A request is repeated only after this multiple of its duration, so that a large lattice is not kept busy. */
 const REST = 2;
 /** The length of a sample. */
-const STEP_S = 10;
+export const STEP_S = 10;
 
 /** @type {Map<string, { at: number, took: number, answer: Promise<any> }>} */
 const cache = new Map();
@@ -60,7 +60,7 @@ async function request(address, options) {
     .map((line) => JSON.parse(line));
 }
 
-/** @param {keyof Routes | "/session"} path @param {object} body */
+/** @param {keyof Routes | "/session" | "/drain"} path @param {object} body */
 export function post(path, body, method = "POST") {
   return request(path, { method, body: JSON.stringify(body) }).finally(() => cache.clear());
 }
@@ -72,9 +72,13 @@ export class Reader {
   /** Hosts that did not answer. @type {Set<string>} */
   silent = new Set();
 
-  /** @param {boolean} isPaused Whether cached answers are used however old they are. */
-  constructor(isPaused) {
+  /**
+   * @param {boolean} isPaused Whether cached answers are used however old they are.
+   * @param {number} [until] The end of the selected time, if that is not the present.
+   */
+  constructor(isPaused, until) {
     this.isPaused = isPaused;
+    this.until = until;
   }
 
   /**
@@ -127,7 +131,12 @@ export class Reader {
 
   /** All rows of a window, of everything or of one app or actor. @param {number | string} [windowS] @param {string} [name] */
   stats(windowS = 60, name) {
-    return this.get("/v1/stats", { window_s: windowS, name, limit: 5000 });
+    return this.get("/v1/stats", { window_s: windowS, until: this.until, name, limit: 5000 });
+  }
+
+  /** The own metrics of an app or an actor, or else the memory of hosts. @param {Query} of */
+  async curves(of) {
+    return (await this.optional("/v1/stats", { window_s: 3600, curves: true, limit: 0, ...of }, 8))?.curves;
   }
 
   /** The samples of the last hour. @param {string} [name] @param {Query} [more] Further parameters. */

@@ -30,6 +30,16 @@ export const percent = (row) => `${((100 * row.errors) / Math.max(row.calls, 1))
 /** @param {number} perSecond */
 export const rate = (perSecond) => `${perSecond.toFixed(1)}/s`;
 
+/** The share of good requests. It is rounded down, so that a failure never hides behind 100%. @param {number} good @param {number} all */
+export const goodPercent = (good, all) => Math.floor((1000 * good) / all) / 10;
+
+/** A number of any size, with three digits. @param {number} value */
+export const compact = (value) =>
+  value.toLocaleString("en", {
+    notation: Math.abs(value) >= 1e15 ? "scientific" : "compact",
+    maximumSignificantDigits: 3,
+  });
+
 /** @param {number | null | undefined} ms */
 export function duration(ms) {
   if (ms == null) return "–";

@@ -2,7 +2,7 @@
 
 import { ApiError, post, Reader } from "./api.js";
 import { clock, seconds } from "./format.js";
-import { address, badge, params, prose, set } from "./ui.js";
+import { address, badge, params, prose, selection, set } from "./ui.js";
 import { html, render } from "./vendor/lit-html.js";
 import { actor } from "./views/actor.js";
 import { app, apps } from "./views/apps.js";
@@ -14,7 +14,8 @@ import { logs } from "./views/logs.js";
 import { overview } from "./views/overview.js";
 import { provider } from "./views/provider.js";
 import { stores } from "./views/stores.js";
-import { trace, traces } from "./views/traces.js";
+import { trace } from "./views/trace.js";
+import { traces } from "./views/traces.js";
 
 const REFRESH_MS = 2000;
 /** If a refresh takes longer than this, the page shows a warning. */
@@ -38,7 +39,7 @@ let latest = 0;
 
 async function refresh() {
   const [own, wanted] = [++latest, params()];
-  const reader = new Reader(Boolean(wanted.paused));
+  const reader = new Reader(Boolean(wanted.paused), selection()?.to);
   const stale = (/** @type {string} */ why) => [
     page.updated ? `${why}. Showing data from ${clock(page.updated)}.` : why,
   ];

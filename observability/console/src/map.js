@@ -2,25 +2,32 @@
 
 import { appOf, isBuiltIn, percent, percentile, rate, short } from "./format.js";
 import { isDown } from "./problems.js";
-import { address, matches } from "./ui.js";
+import { address, matches, selection } from "./ui.js";
 import { Graph, layout } from "./vendor/dagre.esm.js";
 import { html, svg } from "./vendor/lit-html.js";
 
 /** The maximum number of arrows. A larger graph is unreadable. */
-const ARROWS_MAX = 40;
-const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX] = [44, 8, 28];
+const ARROWS_MAX = 120;
+/** A map with more arrows has figures only on those that are slow or failing. */
+const LABELLED_MAX = 16;
+const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX, LABEL_WIDTH] = [44, 8, 28, 116];
 
 /** A node or an arrow stays red for this long after its last error. */
 const FAILING_MS = 15_000;
-/** An arrow is slow if its 95th percentile is longer. */
-const SLOW_MS = 1000;
-/** Below this width of the window, the map runs from top to bottom. */
+/** An arrow is slow if its 95th percentile is longer. For a provider, this is the threshold of its problem. */
+const [SLOW_MS, SLOW_PROVIDER_MS] = [1000, 250];
+/** Below this width of the window, arrows have no figures. */
 const NARROW = 860;
+/** The widest content of a page, and the margins around the map. */
+const [PAGE_WIDTH_MAX, MARGINS] = [1160, 62];
+/** A map that is too wide shrinks to this share of its size, and then scrolls. */
+const SCALE_MIN = 0.85;
 
+/** @typedef {{ x: number, y: number }} Point */
 /** @typedef {{ actors: Api["Actor"][], problems: Api["LatticeProblem"][] }} State */
 
 /** @param {Api["StatsRow"] | undefined} row */
-const fails = (row) => Boolean(row?.errors) && (row?.last_error_age_ms ?? 0) < FAILING_MS;
+const fails = (row) => Boolean(row?.errors) && (Boolean(selection()) || (row?.last_error_age_ms ?? 0) < FAILING_MS);
 
 /** Nodes are named `KIND NAME`. @typedef {{ from: string, to: string, row?: Api["StatsRow"], things?: string }} Arrow */
 
@@ -50,49 +57,94 @@ function arrowsOf(app, links, subscriptions, stats) {
   return [...arrows.values()];
 }
 
-/** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats @param {State} state */
-export function map(app, links, subscriptions, stats, state) {
-  const all = arrowsOf(app, links, subscriptions, stats).filter(({ from, to }) => matches(from, to));
-  if (!all.length) return html`<p class="muted">No routes or links.</p>`;
-  const weight = (/** @type {Arrow} */ { row }) => (row?.errors ? 2 : row ? 1 : 0);
-  const shown = new Set(all.toSorted((a, b) => weight(b) - weight(a)).slice(0, ARROWS_MAX));
-  const graph = new Graph().setGraph({
-    rankdir: innerWidth < NARROW ? "TB" : "LR",
-    nodesep: 12,
-    ranksep: 36,
-    marginx: 4,
-    marginy: 4,
-  });
+/** @typedef {Arrow & { state: "failing" | "slow" | "busy" | "idle", condition?: string | null }} Judged */
+
+/** @param {Arrow} arrow @param {Api["Link"][]} links @param {Api["Stats"]} stats @returns {Judged} */
+function judged(arrow, links, stats) {
+  const { from, to, row } = arrow;
+  const condition = links.find(
+    ({ actor, target, condition }) =>
+      condition && from === `actor ${actor}` && "name" in target && to === `${target.kind} ${target.name}`,
+  )?.condition;
+  // Hosts count the operations of a provider for all of its actors together.
+  const isUsed = stats.actors.some(({ name, calls }) => calls && from === `actor ${name}`);
+  const measured = row ?? stats.providers.find(({ name }) => isUsed && to === `provider ${name}`);
+
+  if (condition || fails(measured)) return { ...arrow, condition, state: "failing" };
+  if (!measured?.calls) return { ...arrow, state: "idle" };
+  return { ...arrow, state: Number(measured.p95_ms) > (row ? SLOW_MS : SLOW_PROVIDER_MS) ? "slow" : "busy" };
+}
+
+/** The states of arrows, in the order in which they are drawn. */
+const STATES = ["idle", "busy", "slow", "failing"];
+
+/** @param {Judged[]} arrows @param {(id: string) => object} nodeFor @param {"LR" | "TB"} rankdir */
+function arranged(arrows, nodeFor, rankdir) {
+  const isSparse = arrows.length <= LABELLED_MAX;
+  const graph = new Graph().setGraph({ rankdir, nodesep: 14, edgesep: 6, ranksep: isSparse ? 36 : 56, marginx: 4, marginy: 14 });
+
   // In the order of the links, so that the layout does not change with the figures.
-  for (const { from, to, row, things } of all.filter((arrow) => shown.has(arrow))) {
-    for (const id of [from, to]) graph.setNode(id, nodeOf(id, app, stats, state));
-    graph.setEdge(from, to, {
-      row,
-      things,
-      // Hosts count the operations of a provider for all of its actors together.
-      measured: row ?? stats.providers.find(({ name }) => to === `provider ${name}`),
-      condition: links.find(
-        ({ actor, target, condition }) =>
-          condition && from === `actor ${actor}` && "name" in target && to === `${target.kind} ${target.name}`,
-      )?.condition,
-      labelpos: "c",
-      width: (things || !to.startsWith("provider")) && innerWidth >= NARROW ? 116 : 0,
-      height: 32,
-    });
+  for (const arrow of arrows) {
+    for (const id of [arrow.from, arrow.to]) if (!graph.hasNode(id)) graph.setNode(id, nodeFor(id));
+    const hasRoom = isSparse && innerWidth >= NARROW && (arrow.things || !arrow.to.startsWith("provider"));
+    if (arrow.from !== arrow.to)
+      graph.setEdge(arrow.from, arrow.to, { labelpos: "c", width: hasRoom ? LABEL_WIDTH : 0, height: hasRoom ? 32 : 0 });
   }
   layout(graph);
+  return graph;
+}
+
+/** Fades all but the arrows of the node under the pointer or with the focus. @param {Event & { currentTarget: SVGElement }} event */
+function highlight({ type, target, currentTarget }) {
+  const id = type.endsWith("out") ? undefined : /** @type {Element} */ (target).closest("[data-id]")?.getAttribute("data-id");
+  for (const arrow of currentTarget.querySelectorAll(".arrow")) {
+    const isOwn = [arrow.getAttribute("data-from"), arrow.getAttribute("data-to")].includes(id ?? null);
+    arrow.setAttribute("data-focus", id ? String(isOwn) : "");
+  }
+}
+
+/** @param {Api["App"]} app @param {Api["Link"][]} links @param {Api["Subscription"][]} subscriptions @param {Api["Stats"]} stats @param {State} state */
+export function map(app, links, subscriptions, stats, state) {
+  const all = arrowsOf(app, links, subscriptions, stats)
+    .filter(({ from, to }) => matches(from, to))
+    .map((arrow) => judged(arrow, links, stats));
+  if (!all.length) return html`<p class="muted">No routes or links.</p>`;
+  const drawn = all.toSorted((a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state)).slice(-ARROWS_MAX);
+  const shown = all.filter((arrow) => drawn.includes(arrow));
+
+  const room = Math.min(innerWidth, PAGE_WIDTH_MAX) - MARGINS;
+  const nodeFor = (/** @type {string} */ id) => nodeOf(id, app, stats, state);
+  let graph = arranged(shown, nodeFor, "LR");
+  if (graph.graph().width * SCALE_MIN > room) {
+    const upright = arranged(shown, nodeFor, "TB");
+    if (upright.graph().width < graph.graph().width) graph = upright;
+  }
+
   const { width, height } = graph.graph();
+  const scale = Math.min(1, Math.max(SCALE_MIN, room / width));
+  const isSparse = shown.length <= LABELLED_MAX;
   return html`<div class="card scroll" tabindex="0" role="group" aria-label="map">
-      <svg class="map" width=${width} height=${height} viewBox="0 0 ${width} ${height}">
-        <marker id="tip" viewBox="0 0 8 8" refX="8" refY="4" markerWidth="6" markerHeight="6" orient="auto">
-          <path d="M0 0L8 4L0 8z" />
-        </marker>
-        ${graph.edges().map((edge) => arrow(graph.edge(edge)))}${graph.nodes().map((id) => node(graph.node(id)))}
+      <svg
+        class="map ${isSparse ? "" : "dense"}"
+        width=${width * scale}
+        height=${height * scale}
+        viewBox="0 0 ${width} ${height}"
+        @pointerover=${highlight}
+        @pointerout=${highlight}
+        @focusin=${highlight}
+        @focusout=${highlight}
+      >
+        ${STATES.map(
+          (state) =>
+            svg`<marker id="tip-${state}" class=${state} viewBox="0 0 8 8" refX="8" refY="4" markerUnits="userSpaceOnUse" markerWidth="8" markerHeight="8" orient="auto"><path d="M0 0L8 4L0 8z" /></marker>`,
+        )}
+        ${drawn.map((one) => arrow(one, graph))}${graph.nodes().map((id) => node(id, graph.node(id)))}
       </svg>
     </div>
     <p class="muted">
-      Figures show the rate and the 95th percentile. An amber arrow takes over a second, and a dotted one is
-      idle.${all.length > shown.size ? ` ${shown.size} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
+      Figures show the rate and the 95th percentile. A red arrow is failing, an amber one is slow, and a faint one is idle.
+      ${isSparse ? "" : "Point at a box to see the figures of its arrows."}
+      ${all.length > shown.length ? `${shown.length} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
     </p>`;
 }
 
@@ -126,29 +178,38 @@ function nodeOf(id, app, stats, { actors, problems }) {
   return { kind, name, label, detail, isFailing, width, height: NODE_HEIGHT };
 }
 
-/** @param {ReturnType<typeof nodeOf> & { x: number, y: number }} node */
-function node({ kind, name, label, detail, isFailing, width, height, x, y }) {
+/** @param {string} id @param {ReturnType<typeof nodeOf> & Point} node */
+function node(id, { kind, name, label, detail, isFailing, width, height, x, y }) {
   const box = svg`<g class="node ${kind} ${isFailing ? "failing" : ""}" transform="translate(${x} ${y})">
     <rect x=${-width / 2} y=${-height / 2} width=${width} height=${height} rx=${kind === "provider" ? 22 : 6} />
     <text class="name" y="-3">${label}</text><text y="13">${detail}</text></g>`;
   return kind === "route" || kind === "server" || isBuiltIn(name)
-    ? box
-    : svg`<a href=${address({ view: kind, name })}>${box}</a>`;
+    ? svg`<g data-id=${id}>${box}</g>`
+    : svg`<a data-id=${id} href=${address({ view: kind, name })}>${box}</a>`;
 }
 
-/** @param {{ row?: Api["StatsRow"], measured?: Api["StatsRow"], things?: string, condition?: string, points: { x: number, y: number }[], x: number, y: number }} edge */
-function arrow({ row, measured, things, condition, points, x, y }) {
-  // Draw the line horizontally where it passes below its label.
-  const corners = points.flatMap((at) =>
-    innerWidth >= NARROW && at.x === x && at.y === y
-      ? [-50, 50].map((by) => ({ x: x + by * Math.sign(x - points[0].x), y }))
-      : at,
-  );
+/** A line through `points` with rounded corners. @param {Point[]} points */
+function curve(points) {
+  const at = (/** @type {Point} */ { x, y }) => `${x},${y}`;
+  const between = (/** @type {Point} */ a, /** @type {Point} */ b) => at({ x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 });
+
+  const corners = points.slice(1, -1).map((corner, before) => `Q${at(corner)} ${between(corner, points[before + 2])}`);
+  return `M${at(points[0])}L${between(points[0], points[1])}${corners.join("")}L${at(points[points.length - 1])}`;
+}
+
+/** A small loop on the top edge of a node that calls itself. @param {Point & { width: number }} node */
+const loop = ({ x, y, width }) => `M${x + width / 2 - 32},${y - NODE_HEIGHT / 2}c-2,-16 22,-16 20,0`;
+
+/** @param {Judged} arrow @param {ReturnType<typeof arranged>} graph */
+function arrow({ from, to, row, things, condition, state }, graph) {
+  const text = row && (things ? `${rate(row.rate)} ${things}` : figures(row));
+  const errors = row && fails(row) ? `${percent(row)} errors` : "";
+
+  const edge = from === to ? undefined : graph.edge(from, to);
+  const middle = edge?.width ? edge : edge?.points[edge.points.length >> 1];
   const label =
-    row &&
-    svg`<text x=${x} y=${y - 6}>${things ? `${rate(row.rate)} ${things}` : figures(row)}</text>
-    <text x=${x} y=${y + 15}>${row.errors ? `${percent(row)} errors` : ""}</text>`;
-  const pace = !measured?.calls ? "idle" : Number(measured.p95_ms) > SLOW_MS ? "slow" : "";
-  return svg`<g class="arrow ${fails(row) || condition ? "failing" : pace}"><title>${condition}</title>
-    <polyline points=${corners.map((at) => `${at.x},${at.y}`).join(" ")} marker-end="url(#tip)" />${label}</g>`;
+    row && middle && svg`<text x=${middle.x} y=${middle.y - 6}>${text}</text><text x=${middle.x} y=${middle.y + 15}>${errors}</text>`;
+  return svg`<g class="arrow ${state}" data-from=${from} data-to=${to}>
+    <title>${[condition, text, errors].filter(Boolean).join(", ")}</title>
+    <path d=${edge ? curve(edge.points) : loop(graph.node(from))} marker-end="url(#tip-${state})" />${label}</g>`;
 }

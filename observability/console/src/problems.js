@@ -10,6 +10,8 @@ import { html } from "./vendor/lit-html.js";
 
 /** Problems of these kinds do not necessarily affect any call. */
 const MINOR = new Set(["rollout", "waiting", "policy", "schedule", "messages", "far", "advice"]);
+/** A problem may be noticed this many seconds after its first failure. */
+const ONSET_MAX_S = 60;
 
 /** The first few names. @param {string[]} names */
 const some = (names) => names.slice(0, 5).join(", ") + (names.length > 5 ? ` and ${names.length - 5} more` : "");
@@ -84,11 +86,54 @@ function textOf({ reason, remedy, effects }, withEffects) {
     ${remedy ? html`<p><b>What to do:</b> ${prose(capital(remedy))}.</p>` : ""}`;
 }
 
-/** Links to the failed traces and the log of the actor that a problem makes fail. @param {Problem} problem */
-function evidenceOf({ kind, affects: [actor] = [] }) {
-  if (!actor || !["server", "release", "saturated", "failing", "route"].includes(kind)) return "";
+/** The search for a trace that shows a problem, unless the problem affects no request. @param {Problem} problem @returns {Query | undefined} */
+function exampleOf({ kind, object, app, affects = [] }) {
+  switch (kind) {
+    case "server":
+      return { q: `weft.actor=${affects[0]} server.address=${object.replace(/:\d+$/, "")} error.type=` };
+    case "store":
+      return { q: `weft.provider=${object}`, failed: true };
+    case "slow":
+      return { q: `weft.provider=${object}`, over: "250ms" };
+    case "far":
+      return { q: `weft.actor=${object} weft.provider=` };
+    case "rejected":
+      return { q: `weft.actor=${object} http.response.status_code=429` };
+    case "rollout":
+    case "waiting":
+      return { q: app, control: true, failed: kind === "rollout" };
+    case "release":
+    case "saturated":
+    case "failing":
+    case "route":
+    case "messages":
+      return { actor: object, failed: true };
+    case "policy":
+    case "advice":
+    case "drained":
+      return undefined;
+    default:
+      return { q: app && `${app}/`, failed: true };
+  }
+}
+
+/** The filter for the log lines about a problem. @param {Problem} problem @returns {Query} */
+function logsOf({ kind, object, app, affects = [], hosts = [] }) {
+  if (kind === "server") return { actor: affects[0] };
+  if (["release", "saturated", "failing", "route", "rejected", "messages", "far"].includes(kind)) return { actor: object };
+  if (app) return { q: short(app) };
+  // Only the other hosts can tell about a host that is gone.
+  return ["host", "region", "drained"].includes(kind) ? { q: hosts[0] } : { host: hosts.length === 1 && hosts[0] };
+}
+
+/** Links to an example trace and to the log. They leave a selected time behind, because a problem is current. @param {Problem} problem */
+function evidenceOf(problem) {
+  const [example, now] = [exampleOf(problem), { from: null, to: null }];
+  // A failure from before the problem would be a false example.
+  const from = problem.since && problem.since - ONSET_MAX_S;
   return html`<p>
-    ${link({ view: "traces", failed: true, q: actor }, "Failed traces")} · ${link({ view: "logs", actor }, "Log")}
+    ${example ? [link({ view: "trace", ...example, ...now, from }, "Example trace"), " · "] : ""}
+    ${link({ view: "logs", ...logsOf(problem), ...now }, "Logs")}
   </p>`;
 }
 

@@ -1,11 +1,13 @@
 // Elements that all pages use. The URL contains the entire state of a page.
 
 import { post, search } from "./api.js";
-import { count, isBuiltIn, percent, percentile, rate, short } from "./format.js";
+import { clock, count, isBuiltIn, percent, percentile, rate, short, span } from "./format.js";
 import { html } from "./vendor/lit-html.js";
 
 /** The number of rows that a table shows before it offers a "Show all" button. */
 const ROWS_MAX = 100;
+/** Hosts keep their figures for this many seconds. */
+const RETAINED_S = 3600;
 
 export const params = () => Object.fromEntries(new URLSearchParams(location.search));
 
@@ -15,8 +17,11 @@ export function set(changes) {
   dispatchEvent(new Event("refresh"));
 }
 
-/** The address of another page, with the same window. @param {Query} page */
-export const address = (page) => search({ ...page, window: params().window });
+/** The address of another page, with the same time unless `page` names one. @param {Query} page */
+export function address(page) {
+  const { window, from, to } = params();
+  return search({ window, from, to, ...page });
+}
 
 /** @param {Query} page @param {unknown} content */
 export const link = (page, content) => html`<a href=${address(page)}>${content}</a>`;
@@ -46,8 +51,14 @@ export const facts = (pairs) =>
     )}
   </dl>`;
 
-/** @param {unknown} text @param {"good" | "bad" | "warn" | ""} tone */
+/** @param {unknown} text @param {"good" | "bad" | "warn" | "accent" | ""} tone */
 export const badge = (text, tone = "") => html`<span class="badge ${tone}">${text}</span>`;
+
+/** The number of colors that tell lines and actors apart. None of them is red, which means failure. */
+export const HUES_LEN = 6;
+
+/** The name of a color. @param {number} at */
+export const hue = (at) => `hue-${at % HUES_LEN}`;
 
 /** Whether any of the arguments contains the page's filter string. @param {...unknown} texts */
 export const matches = (...texts) =>
@@ -79,15 +90,41 @@ export function select(label, name, options) {
   </select>`;
 }
 
-/** The chosen time range, in seconds. */
-export const windowS = () => Number(params().window) || 600;
+/** The time that was selected by dragging over a chart, in seconds since 1970. */
+export function selection() {
+  const [from, to] = [params().from, params().to].map((text) => Math.floor(Number(text)));
+  return from > 0 && to > from ? { from: Math.max(from, to - RETAINED_S), to } : undefined;
+}
 
-export const windows = () =>
-  select("Window", "window", [
-    ["60", "Last minute"],
-    ["", "Last 10 minutes"],
-    ["3600", "Last hour"],
-  ]);
+/** The length of the chosen time, in seconds. */
+export function windowS() {
+  const selected = selection();
+  return selected ? selected.to - selected.from : Number(params().window) || 600;
+}
+
+/** The chosen time in words. */
+export function windowText() {
+  const selected = selection();
+  return selected ? `${clock(selected.from)} to ${clock(selected.to)}` : `last ${span(windowS())}`;
+}
+
+/** The control for the time of a page. */
+export function windows() {
+  if (!selection()) {
+    return select("Window", "window", [
+      ["60", "Last minute"],
+      [params().window === "600" ? "600" : "", "Last 10 minutes"],
+      ["3600", "Last hour"],
+    ]);
+  }
+
+  const others = [
+    ["traces", "Traces"],
+    ["logs", "Logs"],
+  ].filter(([view]) => view !== params().view);
+  return html`${badge(windowText(), "accent")} ${others.map(([view, name]) => link({ view }, `${name} of this time`))}
+    <button @click=${() => set({ from: null, to: null })}>Back to now</button>`;
+}
 
 /** @param {unknown} title @param {...unknown} controls */
 export const heading = (title, ...controls) =>

@@ -35,7 +35,7 @@ export async function newPage(baseURL, others) {
 export async function signIn(env) {
   const { page, link } = await prepare(env);
   await page.goto(link);
-  await page.getByText("Changes and errors").waitFor();
+  await page.getByText("Latest changes").waitFor();
   return page;
 }
 

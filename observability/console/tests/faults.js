@@ -32,6 +32,15 @@ async function expectNamed(cause, fault) {
   return first;
 }
 
+/** Follows the link of a problem to its example trace, and returns. @param {import("playwright-core").Locator} card @param {RegExp} expected */
+async function expectExample(card, expected) {
+  const page = card.page();
+  await card.getByRole("link", { name: "Example trace" }).click();
+  await page.getByText(expected).first().waitFor();
+  assert.match(page.url(), /view=trace&id=[\da-f]{32}$/);
+  await page.goBack();
+}
+
 /**
  * Injects a failure after which the console can see nothing. The console must say why, and grey out its figures.
  * @param {RegExp} reason
@@ -57,7 +66,8 @@ const SCENARIOS = {
       }),
     );
     const expectViews = await watch(hosts);
-    await expectNamed(/shop\/ledger \(postgres\) is slow/, () => (line.delayMs = 300));
+    const card = await expectNamed(/shop\/ledger \(postgres\) is slow/, () => (line.delayMs = 300));
+    await expectExample(card, /→\s+(INSERT|SELECT|UPDATE|sql)/);
     await expectViews({
       top: /provider shop\/ledger: the provider is slow/,
       doctor: /provider shop\/ledger: the provider is slow/,
@@ -73,7 +83,8 @@ const SCENARIOS = {
     const expectViews = await watch(hosts);
     const card = await expectNamed(/shop\/goods is not available/, line.cut);
     assert.match(await card.innerText(), /since .* tried \d+ times.*Affected: link.* shop\/catalog/s);
-    await card.getByRole("link").click();
+    await expectExample(card, /The failure began in shop\/catalog/);
+    await card.getByRole("heading").getByRole("link").first().click();
     await card.page().getByRole("row", { name: "shop/goods redis down" }).waitFor();
     await expectViews({
       top: /shop\/goods: .*Redis at/,
@@ -88,9 +99,10 @@ const SCENARIOS = {
     await deploy(app("search", "config"));
     for (const { http } of hosts) load(15, () => send(`${http}/search`));
     const expectViews = await watch(hosts);
-    await expectNamed(/search\/api fails .* since revision 2/, () =>
+    const card = await expectNamed(/search\/api fails .* since revision 2/, () =>
       deploy(app("search", "config", { config: { "trap-percent": 5 } })),
     );
+    await expectExample(card, /The failure began in search\/api/);
     await expectViews({
       top: /search\/api .* \d+ \([\d.]+%\)/,
       doctor: /actor search\/api: \d+ of \d+ recent calls failed/,
@@ -188,7 +200,7 @@ const SCENARIOS = {
     const loadEach = (/** @type {number} */ rate) => hosts.map(({ http }) => load(rate, () => send(`${http}/search`)));
     loadEach(1);
     const expectViews = await watch(hosts);
-    await expectNamed(/search\/api is saturated/, () => loadEach(15));
+    await expectExample(await expectNamed(/search\/api is saturated/, () => loadEach(15)), /overloaded/);
     await expectViews({
       top: /search\/api .* \d+ \([\d.]+%\)/,
       doctor: /actor search\/api: the actor is saturated/,

@@ -104,9 +104,6 @@ const SCENARIOS = {
       .getByText(/[\d.]+ MiB/)
       .first()
       .waitFor();
-    await page.getByRole("button", { name: "Drain" }).click();
-    await page.getByRole("button", { name: "Uncordon" }).click();
-    await page.getByRole("button", { name: "Drain" }).waitFor();
     await page.locator("weft-chart canvas").first().waitFor();
 
     await page.goto("/?view=apps");

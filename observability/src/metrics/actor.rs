@@ -55,6 +55,8 @@ pub struct ActorMetrics {
     results: [Counter; CallResult::ALL.len()],
     /// HTTP requests that succeeded, and those that failed.
     requests: [Counter; 2],
+    /// The requests that were rejected, which count as successful in `requests`.
+    client_errors: Counter,
     last_error: LastError,
     shed: [Counter; ShedReason::ALL.len()],
     calls: [[Counter; Outcome::ALL.len()]; CallPath::ALL.len()],
@@ -120,6 +122,7 @@ impl ActorMetrics {
             finished: Default::default(),
             results: Default::default(),
             requests: Default::default(),
+            client_errors: Counter::default(),
             last_error: Default::default(),
             shed: Default::default(),
             calls: Default::default(),
@@ -212,6 +215,9 @@ impl ActorMetrics {
     pub fn record_route(&self, route: [&str; 2], request: HttpRequest, status: u16, duration: Timing) {
         let result = RequestResult::of(status, duration.duration);
         self.requests[usize::from(result == RequestResult::Failed)].add(1);
+        if result == RequestResult::Rejected {
+            self.client_errors.add(1);
+        }
 
         let own = self.measures();
         let (position, latency) = own.routes.with_position(route, self.names());
@@ -305,6 +311,13 @@ impl ActorMetrics {
             add(&own.callees, Series::Call);
             add(&own.servers, Series::Server);
             add(&own.far_providers, Series::Far);
+
+            for (status, calls) in own.routed_requests.counts_by_status() {
+                totals.push((
+                    Series::Status(actor.clone(), status),
+                    Total::of(self.since, calls, 0),
+                ));
+            }
         }
         totals.push((
             Series::Actor(actor.clone()),

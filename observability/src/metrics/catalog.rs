@@ -57,6 +57,9 @@ catalog! {
         HTTP_RESULTS: Counter, count("{request}"), "weft.http.results", [WEFT_ACTOR, WEFT_OUTCOME],
             "Requests for the routes of an actor: `failed` for a status of 500 or higher and for a client that has left after 5 s, and otherwise `ok`. Both \
              series exist as soon as the actor is deployed.";
+        HTTP_CLIENT_ERRORS: Counter, count("{request}"), "weft.http.client_errors", [WEFT_ACTOR],
+            "Requests for the routes of an actor that were rejected with a 4xx status, by the actor or by its route. \
+             `weft.http.results` counts them as `ok`. The series exists as soon as the actor is deployed.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],
@@ -158,6 +161,8 @@ catalog! {
             "Actors of the app that run on fewer hosts than their placement requests.";
         APP_REVISION: Gauge, count("{revision}"), "weft.app.revision", [WEFT_APP],
             "The current revision of the app.";
+        APP_VERBOSE: Gauge, count("{app}"), "weft.app.verbose", [WEFT_APP],
+            "1 while `weft verbose` raises the log level or the sampling of the app.";
         EVENT_TIME: Gauge, Unit::Seconds, "weft.event.time", [WEFT_KIND, WEFT_APP],
             "Unix time of the last event of a kind within the last hour, for annotations in graphs. On controllers \
              only.";

@@ -88,6 +88,19 @@ impl SeriesKey {
             Err("the name of an attribute must begin with a letter, and must not be `le` or `weft.*`")
         }
     }
+
+    /// The name of the metric as Prometheus has it, without the prefix `guest_`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn unit(&self) -> &str {
+        &self.unit.0
+    }
+
+    pub fn attributes(&self) -> &BTreeMap<String, String> {
+        &self.attributes
+    }
 }
 
 /// A value of a series, or what is added to it.

@@ -2,6 +2,7 @@
 //!
 //! Owns the bound on their number. Must not know names of attributes, nor which actor they belong to.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::buckets::CALL_NANOS;
@@ -128,6 +129,16 @@ impl HttpSeries {
             }
         }
         None
+    }
+
+    /// The number of requests with each status.
+    pub(super) fn counts_by_status(&self) -> BTreeMap<u16, u64> {
+        let mut counts = BTreeMap::new();
+        for (key, histogram) in self.series() {
+            let count: u64 = histogram.value().map_or(0, |value| value.buckets.iter().sum());
+            *counts.entry(key.status).or_default() += count;
+        }
+        counts
     }
 
     /// Each series with its histogram.

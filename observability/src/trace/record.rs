@@ -134,10 +134,15 @@ impl SpanRecord {
         self.outcome.is_failure() || self.has_failed_status() || self.has_failed
     }
 
+    /// Whether its response has a 4xx status.
+    pub(super) fn is_rejected(&self) -> bool {
+        RequestResult::of(self.status, Duration::ZERO) == RequestResult::Rejected
+    }
+
     /// Whether it is an outgoing HTTP request with a 4xx status. OpenTelemetry's conventions mark such a span as an
     /// error, although it is not a failure of the server.
     pub(crate) fn is_client_error(&self) -> bool {
-        matches!(self.name, Name::Operation(..)) && (400..500).contains(&self.status)
+        matches!(self.name, Name::Operation(..)) && self.is_rejected()
     }
 
     /// Whether it is a step of the control plane.

@@ -17,7 +17,22 @@ pub(super) struct Ring {
 /// Aligned to two cache lines: processors fetch them in pairs.
 #[derive(Default)]
 #[repr(align(128))]
-struct Shard(Mutex<VecDeque<SpanRecord>>);
+pub(super) struct Shard(Mutex<VecDeque<SpanRecord>>);
+
+impl Shard {
+    /// The newest `limit` spans that are `wanted`.
+    pub(super) fn find(&self, limit: usize, wanted: &impl Fn(&SpanRecord) -> bool) -> Vec<SpanRecord> {
+        let spans = self.0.lock();
+        Vec::from_iter(
+            spans
+                .iter()
+                .rev()
+                .filter(|span| wanted(span))
+                .take(limit)
+                .cloned(),
+        )
+    }
+}
 
 fn shard_of(root: InvocationId) -> usize {
     root.0 as usize % SHARDS
@@ -48,20 +63,11 @@ impl Ring {
 
     /// Spans that are `wanted`, among them the newest `limit`.
     pub(super) fn find(&self, limit: usize, wanted: &impl Fn(&SpanRecord) -> bool) -> Vec<SpanRecord> {
-        let mut found = Vec::new();
-        for shard in &self.shards {
-            found.extend(
-                shard
-                    .0
-                    .lock()
-                    .iter()
-                    .rev()
-                    .filter(|span| wanted(span))
-                    .take(limit)
-                    .cloned(),
-            );
-        }
-        found
+        Vec::from_iter(self.shards().flat_map(|shard| shard.find(limit, wanted)))
+    }
+
+    pub(super) fn shards(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter()
     }
 
     /// Removes the spans of the requests `roots`, which are sorted, and gives each to `take`.

@@ -15,7 +15,7 @@ use super::record::Subject;
 use super::{Kind, Name, Peer, Position, Recorder, SpanRecord, Statement};
 use crate::metrics::{Outcome, RequestResult, Timing, Value};
 use crate::propagators::{Propagators, has_context};
-use crate::{TraceContext, truncated};
+use crate::{TraceContext, truncated, verbosity};
 
 /// The longest cause and the longest text of an attribute, in bytes: guests and clients write them.
 pub(super) const TEXT_LEN_MAX: usize = 512;
@@ -82,6 +82,8 @@ struct Inherited {
     is_probe: bool,
     /// Whether hosts decide which requests are sampled. They do so only if they export spans.
     has_sampler: bool,
+    /// Whether an operator's raised sampling has selected the request.
+    is_raised: bool,
 }
 
 impl Span {
@@ -123,12 +125,16 @@ impl Span {
                 is_probe: parent.is_probe,
                 fault_marks: parent.fault_marks,
                 has_sampler: export.is_some(),
+                is_raised: false,
             },
             start,
             recording: None,
             unrecorded_name: None,
         };
-        if let Some(recorder) = recorder.filter(|recorder| is_sampled || recorder.recent.is_used()) {
+        if verbosity::samples(actor, at.root.0) {
+            span.raise();
+        }
+        if let Some(recorder) = recorder.filter(|recorder| span.is_sampled || recorder.recent.is_used()) {
             // An exported span must have a parent that is also exported.
             let parent_id = sender_id.filter(|_| !is_sampled).or(remote_id);
             let mut record = span.record(parent_id.unwrap_or_default(), kind, actor, name);
@@ -153,6 +159,10 @@ impl Span {
             unrecorded_name: None,
         };
         if let Some((recorder, _)) = self.recording {
+            // The caller may belong to another app.
+            if kind == Kind::Server && verbosity::samples(actor, span.at.root.0) {
+                span.raise();
+            }
             span.recording = Some((
                 recorder,
                 Mutex::new(span.record(self.at.span_id, kind, actor, name.clone())),
@@ -161,6 +171,17 @@ impl Span {
             span.unrecorded_name = Some(name.clone().into());
         }
         span
+    }
+
+    /// Samples this span and the spans within it. A host that exports nothing only records their attributes.
+    #[cold]
+    fn raise(&mut self) {
+        self.inherited.is_raised = true;
+        if self.inherited.has_sampler {
+            let new = TraceContext::new(self.at.root.0, self.at.span_id, true);
+            self.trace.get_or_insert_with(|| Arc::new(new));
+            self.is_sampled = true;
+        }
     }
 
     /// Sets the revision of the app, for this span and for the spans that start within it.
@@ -271,7 +292,9 @@ impl Span {
     fn is_described(&self, recorder: &Recorder, record: &SpanRecord) -> bool {
         self.is_sampled
             || record.retains.is_some()
+            || self.inherited.is_raised
             || record.is_error()
+            || record.is_rejected()
             || recorder.describes_all.load(Relaxed)
     }
 

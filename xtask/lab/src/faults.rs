@@ -7,15 +7,18 @@
 //! failure, add a function and a line in `failures`.
 //!
 //! A second table covers bad releases, drains and lost regions (`releases`), each in a separate lattice (`site`).
-//! `chaos` combines random failures with random operations, and `handover` moves actors of real size.
+//! `chaos` combines random failures with random operations, and `handover` moves actors of real size. `incidents` compares
+//! what an on-call engineer sees with what a client experiences.
 
 #![expect(clippy::print_stdout, reason = "the table is this command's result")]
 
 mod changes;
 mod chaos;
+mod checkout;
 mod disk;
 mod failures;
 mod handover;
+mod incidents;
 mod load;
 mod production;
 mod releases;
@@ -60,7 +63,7 @@ pub(crate) struct Args {
     /// Use `weft` and `weft-load` in this folder instead of building them
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Parts of the names of tests. If any are given, only those tests run
+    /// Parts of the names of tests or incidents. If any are given, only those run
     args: Vec<String>,
 }
 
@@ -74,6 +77,8 @@ enum Part {
     Releases,
     /// The example `checkout` on hosts with empty caches, during a drain, a stop, a new host, a rollback, restarts and a crash
     Handover,
+    /// Twelve incidents in the example `checkout`: whether problems, alerts and dashboards show what a client experiences
+    Incidents,
     /// Random failures, deploys, copies, moves and restores under load, checked against a model
     Chaos,
     /// Random operations on every backend while its server fails, checked against a model: 20 seeds from `--seed` on
@@ -103,6 +108,7 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         Some(Part::Regions) => return long_tests::regions(project, None),
         Some(Part::Backends) => return backends(project, args),
         Some(Part::Handover) => return handover::run(project, &prepare(project, args)?),
+        Some(Part::Incidents) => return incidents::run(project, &prepare(project, args)?, &args.args),
         Some(Part::Chaos) => return chaos(project, args),
         Some(Part::Controllers | Part::Releases) => ExitCode::SUCCESS,
         Some(Part::Tests) | None => long_tests::faults(project, args.seeds, &args.args)?,
@@ -117,6 +123,9 @@ pub(crate) fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let has_missed = args.only.is_none() && chaos(project, args)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none()
         && handover::run(project, &prepare(project, args)?)? != ExitCode::SUCCESS
+        || has_missed;
+    let has_missed = args.only.is_none()
+        && incidents::run(project, &prepare(project, args)?, &[])? != ExitCode::SUCCESS
         || has_missed;
     let has_missed = args.only.is_none() && long_tests::signals(project)? != ExitCode::SUCCESS || has_missed;
     let has_missed = args.only.is_none() && backends(project, args)? != ExitCode::SUCCESS || has_missed;

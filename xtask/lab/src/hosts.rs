@@ -109,7 +109,7 @@ impl Host {
 
     /// Sends a request to the admin API. Fails unless the answer is a 200.
     pub(crate) fn ask(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
-        Admin::connect(&self.data, ANSWER_LIMIT)?.ask(method, path, body)
+        ask_at(&self.data, method, path, body)
     }
 
     /// The controllers as their leader sees them, or as this host does if there is none.
@@ -202,6 +202,11 @@ impl Host {
         exit.map(drop)
             .with_context(|| format!("{} got SIGTERM", self.name))
     }
+}
+
+/// Like [`Host::ask`], for the host of a data folder.
+pub(crate) fn ask_at(data: &Path, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
+    Admin::connect(data, ANSWER_LIMIT)?.ask(method, path, body)
 }
 
 /// Starts a Postgres server that syncs its commits to disk.

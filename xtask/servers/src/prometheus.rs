@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
@@ -19,9 +20,21 @@ pub struct Prometheus {
 impl Prometheus {
     /// Starts a Prometheus that scrapes `targets` each second as the job `weft`, and stores exemplars.
     pub fn scraping(targets: &[SocketAddr]) -> Self {
+        Self::scraping_with(targets, "")
+    }
+
+    /// Like [`Self::scraping`], and evaluates the alerts in the file `rules` each second.
+    pub fn alerting(targets: &[SocketAddr], rules: &Path) -> Self {
+        Self::scraping_with(
+            targets,
+            &format!("global: {{ evaluation_interval: 1s }}\nrule_files: [{rules:?}]\n"),
+        )
+    }
+
+    fn scraping_with(targets: &[SocketAddr], settings: &str) -> Self {
         let targets: Vec<_> = targets.iter().map(ToString::to_string).collect();
         let config = format!(
-            "scrape_configs: [{{ job_name: weft, scrape_interval: 1s, static_configs: [{{ targets: {targets:?} }}] }}]"
+            "{settings}scrape_configs: [{{ job_name: weft, scrape_interval: 1s, static_configs: [{{ targets: {targets:?} }}] }}]"
         );
         let args = "--config.file=config.yml --storage.tsdb.path=data --enable-feature=exemplar-storage --web.listen-address";
         Self::start(

@@ -127,7 +127,15 @@ fn statuses() -> Vec<Panel> {
     ]
 }
 
+/// The requests of users. These series exist before the first failure, so a rate misses none.
+const RESULTS: &str = "weft_http_results_total{ACTORS}";
+
 fn lattice() -> Vec<Vec<Panel>> {
+    // Hosts up to Weft 0.4 lack this series.
+    let rejections = format!(
+        "({} or vector(0))",
+        rate("", "weft_http_client_errors_total{ACTORS}")
+    );
     let requests = "weft_http_route_duration_seconds_count{ACTORS}";
     vec![
         vec![
@@ -153,11 +161,25 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "If the rate is lower than expected, check the load balancer and `weft get apps`.",
             ),
             stat(
+                "Requests good",
+                "percentunit",
+                PLAIN,
+                &format!("1 - {} - {rejections} / {}", failed("", RESULTS), rate("", RESULTS)),
+                "If this falls, check whether requests fail or are rejected.",
+            ),
+            stat(
                 "Requests failed",
                 "percentunit",
                 FEW_ARE_GOOD,
-                &failed("", requests),
+                &failed("", RESULTS),
                 "If requests fail, run `weft get traces --failed` to find the cause.",
+            ),
+            stat(
+                "Requests rejected",
+                "percentunit",
+                PLAIN,
+                &format!("{rejections} / ({} > 0)", rate("", RESULTS)),
+                "If many requests get a 4xx status, run `weft top routes` to find their route.",
             ),
             stat(
                 "Apps below their minimum",

@@ -266,7 +266,7 @@ fn of_failing(evidence: &Evidence, row: &StatsRow) -> LatticeProblem {
     let Some(history) = evidence.histories.get(&row.name) else {
         return problem;
     };
-    if let Some(last) = &history.last_failure {
+    if let Some(last) = history.failures.first() {
         problem.reason += &format!(". Latest error: {}", last.cause.as_ref().unwrap_or(&last.outcome));
     }
     problem.since = onset(&history.samples, row).map(|first| first.end.saturating_sub(SAMPLE_S));
@@ -300,7 +300,7 @@ pub(super) fn blame_releases(evidence: &Evidence, all: &mut [LatticeProblem]) {
         let last_failure = evidence
             .histories
             .get(&problem.object)
-            .and_then(|history| history.last_failure.as_ref());
+            .and_then(|history| history.failures.first());
         let is_explained =
             problem.cause.is_some() || last_failure.is_some_and(|last| last.outcome == "unavailable");
 

@@ -258,7 +258,7 @@ fn deploy_is_blamed_only_for_failures_that_began_soon_after_it() {
         });
         let history = ActorHistory {
             samples: samples.collect(),
-            last_failure: None,
+            failures: Vec::new(),
         };
         evidence.histories.insert(API.to_owned(), history);
         assert_eq!(found(&evidence), [(kind, API.to_owned(), true)]);
@@ -372,7 +372,7 @@ fn a_release_is_blamed_only_if_no_host_or_server_explains_the_failures() {
         PAGE.to_owned(),
         ActorHistory {
             samples,
-            last_failure: None,
+            failures: Vec::new(),
         },
     );
     let kinds = |evidence: &Evidence| Vec::from_iter(problems(evidence).iter().map(|problem| problem.kind));
@@ -400,4 +400,37 @@ fn a_release_is_blamed_only_if_no_host_or_server_explains_the_failures() {
     assert_eq!(kinds(&evidence), [ProblemKind::Server]);
     evidence.windows[0].servers[0].errors = 30;
     assert_eq!(kinds(&evidence), [ProblemKind::Release, ProblemKind::Server]);
+}
+
+#[test]
+fn a_server_behind_a_callee_that_copes_is_the_cause_only_if_the_failed_traces_contain_its_requests() {
+    let span = |actor: &str, request: u32| Span {
+        actor: actor.to_owned(),
+        root_id: request.to_string(),
+        attributes: [("server.address", "example.com"), ("server.port", "443")]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        ..Span::default()
+    };
+    let mut evidence = shop(9_000);
+    evidence.windows[0].actors = vec![row(PAGE, 300), row(API, 0)];
+    evidence.windows[0].servers = vec![call(API, "example.com:443", 300)];
+    evidence.histories.entry(PAGE.to_owned()).or_default().failures =
+        (0..4).map(|id| span(PAGE, id)).collect();
+    let server = |needs_person| (ProblemKind::Server, "example.com:443".to_owned(), needs_person);
+    let page = (ProblemKind::Failing, PAGE.to_owned(), true);
+    assert!(needs_outgoing_requests(&evidence));
+
+    evidence.outgoing_requests = (2..9).map(|id| span(API, id)).collect();
+    assert_eq!(found(&evidence), [page.clone(), server(false)]);
+
+    evidence.outgoing_requests.push(span(API, 1));
+    assert_eq!(found(&evidence), [server(true)]);
+
+    let rejecting = &mut evidence.windows[0].servers[0];
+    (rejecting.errors, rejecting.rejected) = (0, Some(300));
+    assert_eq!(found(&evidence), [server(true), page.clone()]);
+
+    evidence.outgoing_requests.clear();
+    assert_eq!(found(&evidence), [page]);
 }

@@ -10,3 +10,4 @@ pub(crate) mod profile;
 pub(crate) mod spy;
 pub(crate) mod top;
 pub(crate) mod trace;
+pub(crate) mod verbose;

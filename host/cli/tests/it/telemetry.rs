@@ -6,6 +6,8 @@ mod details;
 mod incidents;
 mod profile;
 mod prometheus;
+mod search;
 mod signals;
 mod top;
 mod traces;
+mod verbosity;

@@ -181,10 +181,10 @@ pub(super) fn is_denied(invocation: &Invocation) -> bool {
     matches!(status(invocation), Some(401 | 403))
 }
 
-/// Whether a replay may have met the original's deadline only because its calls are answered at once.
+/// Whether a replay may have met the original's deadline only because its calls and its timers end at once.
 pub(super) fn is_only_faster(original: &Invocation, played: &Played) -> bool {
     let has_expired = |invocation: &Invocation| invocation.ending.outcome == Outcome::Deadline.as_str();
-    let has_waited = original.calls.iter().any(|call| call.waited);
+    let has_waited = original.calls.iter().any(|call| call.waited) || !original.timers_ms.is_empty();
     let does_the_same = played.omitted.is_empty() && !has_other_timers(original, &played.invocation);
     has_expired(original) && !has_expired(&played.invocation) && has_waited && does_the_same
 }
@@ -267,6 +267,25 @@ mod tests {
                 .0,
                 verdict
             );
+        }
+    }
+
+    #[test]
+    fn expired_invocation_is_not_fixed_by_a_sleep_that_takes_no_time() {
+        let sleeping = |millis| Invocation {
+            timers_ms: vec![millis],
+            ..Invocation::default()
+        };
+        let mut original = sleeping(2_200);
+        (original.ending.outcome, original.ending.failed) = (Outcome::Deadline.as_str().into(), true);
+        original.ending.duration_us = 2_000_000;
+
+        for (millis, verdict) in [(2_200, Verdict::NotJudged), (10, Verdict::Fixed)] {
+            let played = Played {
+                invocation: sleeping(millis),
+                ..Played::default()
+            };
+            assert_eq!(judge(&original, &played).0, verdict, "{millis}");
         }
     }
 

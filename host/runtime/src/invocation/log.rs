@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use weft_observability::logs;
+use weft_observability::{logs, verbosity};
 
 use super::Invocation;
 
@@ -38,7 +38,15 @@ impl LogLine<'_> {
         let _entered = call.span.enter();
         macro_rules! event {
             ($level:expr) => {
+                if verbosity::logs(&call.actor.caller, $level) {
+                    event!(verbosity::RAISED_LINE, $level)
+                } else {
+                    event!("line", $level)
+                }
+            };
+            ($name:expr, $level:expr) => {
                 tracing::event!(
+                    name: $name,
                     target: "guest",
                     $level,
                     actor = call.actor.name.as_str(),

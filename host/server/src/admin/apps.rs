@@ -10,4 +10,5 @@ pub(super) mod revisions;
 pub(super) mod rollouts;
 pub(super) mod schedules;
 pub(super) mod uploads;
+pub(super) mod verbosity;
 pub(super) mod views;

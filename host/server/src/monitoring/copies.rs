@@ -84,11 +84,16 @@ impl Row {
     }
 
     fn of((series, counts): &(Series, Counts)) -> Option<Self> {
+        let status;
         let (kind, name, target) = match series {
             Series::Actor(actor) => ("actor", actor, ""),
             Series::Provider(provider) => ("provider", provider, ""),
             Series::Push(app) => ("push", app, ""),
             Series::Route(actor, route) => ("route", actor, &**route),
+            Series::Status(actor, code) => {
+                status = code.to_string();
+                ("status", actor, status.as_str())
+            }
             Series::Call(actor, callee) => ("call", actor, &**callee),
             Series::Server(actor, address) => ("server", actor, &**address),
             Series::Far(actor, provider) => ("far", actor, &**provider),
@@ -111,12 +116,13 @@ impl Row {
 
     /// Returns `None` for a kind of a later version.
     fn read(self) -> Option<(Series, Counts)> {
-        let (name, target) = (self.name.into(), self.target.into());
+        let (name, target): (_, Arc<str>) = (self.name.into(), self.target.into());
         let series = match self.kind.as_str() {
             "actor" => Series::Actor(name),
             "provider" => Series::Provider(name),
             "push" => Series::Push(name),
             "route" => Series::Route(name, target),
+            "status" => Series::Status(name, target.parse().ok()?),
             "call" => Series::Call(name, target),
             "server" => Series::Server(name, target),
             "far" => Series::Far(name, target),

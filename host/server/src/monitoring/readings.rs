@@ -30,6 +30,13 @@ impl Monitoring {
         for (name, app) in &progress.desired.apps {
             out.add(&APP_REVISION, [name.as_str()], app.revision);
         }
+        for (app, record) in &progress.desired.verbosities {
+            out.add(
+                &APP_VERBOSE,
+                [app.as_str()],
+                u64::from(seconds_now() < record.until),
+            );
+        }
         for (_, record) in progress.desired.scheduled_backups() {
             if let Some(last) = &record.last {
                 let age = Duration::from_secs(seconds_now().saturating_sub(last.at));

@@ -1,6 +1,6 @@
 // One actor: where it runs, its calls, limits, traces and log.
 
-import { charts } from "../charts.js";
+import { charts, metricCharts } from "../charts.js";
 import { problemsOf } from "../problems.js";
 import { appOf, duration, size } from "../format.js";
 import { facts, FIGURES, heading, link, LOAD, named, ordered, section, table, windows, windowS } from "../ui.js";
@@ -13,7 +13,7 @@ import { traceFilters, traceQuery, traceTable } from "./traces.js";
 /** @type {View} */
 export async function actor(reader, params) {
   const [{ name, limits, placed_on, start_up }] = (await reader.get("/v1/actors", { name: params.name })).actors;
-  const [problems, history, changes, stats, { traces }, lines, details] = await Promise.all([
+  const [problems, history, changes, stats, { traces }, lines, details, curves] = await Promise.all([
     problemsOf(reader, name),
     reader.history(name),
     reader.optional("/v1/events", { name: appOf(name), tail: 200 }, 4),
@@ -21,6 +21,7 @@ export async function actor(reader, params) {
     reader.get("/v1/traces", { ...traceQuery(params), actor: name, limit: 10 }),
     reader.get("/v1/logs", { actor: name, hosts: true, tail: 20 }, 4),
     detailsOf(reader, name),
+    reader.curves({ name }),
   ]);
   const hosts = ordered(stats.hosts.filter((row) => row.calls || !placed_on || placed_on.includes(row.name)));
   return [
@@ -31,6 +32,7 @@ export async function actor(reader, params) {
     endpointsOf(details),
     statementsOf(details),
     serversOf(stats),
+    metricCharts(curves, changes?.events ?? []),
     section(
       "Calls",
       table(

@@ -3,11 +3,12 @@
 import { appOf, clock, count, percent, seconds, sender, short, size, span } from "../format.js";
 import { map } from "../map.js";
 import { findProblems, isDown, problemsOf } from "../problems.js";
-import { charts } from "../charts.js";
+import { charts, metricCharts } from "../charts.js";
 import { certificatesOf } from "./certificates.js";
 import { detailsOf, endpointsOf, statementsOf } from "./endpoints.js";
 import { recordingsOf } from "./recordings.js";
-import { serversOf } from "./requests.js";
+import { requestSummary, serversOf } from "./requests.js";
+import { raisedVerbosity, raiseVerbosity } from "./verbosity.js";
 import {
   action,
   badge,
@@ -148,6 +149,7 @@ export async function app(reader, params) {
     policies,
     recordings,
     details,
+    curves,
   ] = await Promise.all([
     reader.stats(windowS(), name),
     reader.history(name),
@@ -164,6 +166,7 @@ export async function app(reader, params) {
     reader.get("/v1/policies", { name: name.split("/")[0] }, 10).catch(() => undefined),
     recordingsOf(reader, "Latest recorded failures", { name, failed: true, limit: 5 }),
     detailsOf(reader, name),
+    reader.curves({ name }),
   ]);
   const own = providers
     .filter((one) => appOf(one.name) === name && matches(one.name))
@@ -171,14 +174,17 @@ export async function app(reader, params) {
   const back = (/** @type {number} */ to) =>
     action("Roll back", `Roll ${short(name)} back to revision ${to}`, "/v1/rollback", { app: name, to, by: "console" });
   return [
-    heading(short(name), input("Filter by name"), windows()),
+    heading(short(name), input("Filter by name"), app.verbosity ? "" : raiseVerbosity(app), windows()),
     html`<p class="muted">${app.description}</p>`,
+    raisedVerbosity(app),
+    requestSummary(stats),
     problems,
     charts(history, changes?.events ?? []),
     map(app, links, subscriptions, stats, { actors, problems: allProblems }),
     endpointsOf(details),
     statementsOf(details),
     serversOf(stats),
+    metricCharts(curves, changes?.events ?? []),
     section("Releases", [
       rollouts.map(rollout),
       rollouts.map(({ revision, rehearsal }) =>

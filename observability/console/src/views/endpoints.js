@@ -13,7 +13,7 @@ const UNNAMED = { own: "own code", queue: "queue", actor: "other actors", other:
 
 /** The endpoints and statements of everything, or of one app or actor. @param {import("../api.js").Reader} reader @param {string} [name] */
 export const detailsOf = (reader, name) =>
-  reader.optional("/v1/stats", { window_s: windowS(), name, details: true, limit: 200 }, 4);
+  reader.optional("/v1/stats", { window_s: windowS(), until: reader.until, name, details: true, limit: 200 }, 4);
 
 /** @param {Api["TimePart"]} part */
 const toneOf = ({ kind, is_far }) => (is_far ? "far" : kind);
@@ -82,14 +82,15 @@ function statementOf({ name, target, calls, invocations, loops }) {
     <div class="muted">${named("actor", name)} ${loops ? badge(repeats, "warn") : ""}</div>`;
 }
 
-/** @param {Api["Stats"] | undefined} stats */
-export function statementsOf(stats) {
-  if (!stats?.statements?.length) return "";
+/** @param {Api["Stats"] | undefined} stats @param {string[]} [actors] Only the statements of these. */
+export function statementsOf(stats, actors) {
+  const rows = stats?.statements?.filter((row) => actors?.includes(row.name) ?? true) ?? [];
+  if (!rows.length) return "";
   return section(
-    "Statements that take the most time",
+    `Statements ${actors ? "of the linked actors " : ""}that take the most time`,
     table(
       "statements",
-      stats.statements.filter((row) => matches(row.name, row.target)),
+      rows.filter((row) => matches(row.name, row.target)),
       [
         ["Statement", statementOf, "text"],
         ...FIGURES.filter(([title]) => title === "Calls" || title === "Errors"),

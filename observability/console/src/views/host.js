@@ -1,6 +1,7 @@
 // One host: its resources, calls, actors, stores and log.
 
-import { charts } from "../charts.js";
+import { post } from "../api.js";
+import { charts, memoryChart } from "../charts.js";
 import { size, span } from "../format.js";
 import { problemsOn } from "../problems.js";
 import {
@@ -13,6 +14,7 @@ import {
   link,
   LOAD,
   named,
+  notify,
   ordered,
   section,
   table,
@@ -25,13 +27,29 @@ import { logTable } from "./logs.js";
 /** @param {number | null | undefined} part @param {number | null | undefined} whole */
 const bytesOf = (part, whole) => (part == null ? undefined : size(part) + (whole ? ` of ${size(whole)}` : ""));
 
+/** A button that runs `weft drain`. @param {string} host @param {boolean} movesData */
+function drainButton(host, movesData) {
+  const question = `Move the actors ${movesData ? "and the data " : ""}of ${host} to other hosts`;
+  const run = async () => {
+    if (!confirm(`${question}?`)) return;
+    notify(`Draining ${host}, which can take minutes …`);
+    try {
+      const { may_stop: mayStop, reasons } = await post("/drain", { host, move_data: movesData });
+      notify(mayStop ? `${host} can be stopped.` : `${host} should not be stopped yet: ${reasons.join(". Also, ")}.`);
+    } catch (error) {
+      notify(`The drain of ${host} failed: ${error instanceof Error ? error.message : error}`);
+    }
+  };
+  return html`<button @click=${run} title=${question}>${movesData ? "Drain and move data" : "Drain"}</button>`;
+}
+
 /** @type {View} */
 export async function host(reader, { name }) {
   const [listed, problems] = await Promise.all([reader.get("/v1/hosts", { name }), problemsOn(reader, name)]);
   const [own] = listed.hosts;
   if (!own) return [heading(["Host ", name, " ", badge(listed.gone?.length ? "gone" : "unknown", "bad")]), problems];
-  const [stats, history, diagnostics, { actors }, { providers }, changes, lines, ofLattice] = await Promise.all([
-    reader.get("/v1/stats", { window_s: windowS(), host: name, limit: 5000 }),
+  const [stats, history, diagnostics, { actors }, { providers }, changes, lines, ofLattice, curves] = await Promise.all([
+    reader.get("/v1/stats", { window_s: windowS(), until: reader.until, host: name, limit: 5000 }),
     reader.history(undefined, { host: name }),
     reader.optional("/v1/diagnostics", {}, 4),
     reader.get("/v1/actors", {}, 4),
@@ -40,6 +58,7 @@ export async function host(reader, { name }) {
     reader.optional("/v1/logs", { host: name, tail: 20 }, 4),
     // The operations of a store are counted on the hosts of its callers.
     reader.stats(windowS()),
+    reader.curves({ host: name }),
   ]);
   const measured = diagnostics?.hosts.find((one) => one.host === name);
   const here = actors.filter(({ placed_on }) => !placed_on || placed_on.includes(name));
@@ -47,17 +66,13 @@ export async function host(reader, { name }) {
     .filter((one) => one.host === name)
     .map((one) => ({ ...one, ...figuresOf(ofLattice.providers, one.name) }));
   const change = { host: name, by: "console" };
-  const drain = own.cordoned
-    ? action("Uncordon", `Let the planner place actors on ${name} again`, "/v1/cordons", change, "DELETE")
-    : action(
-        "Drain",
-        `Move the planned actors of ${name} to other hosts (stores stay, and the host keeps running)`,
-        "/v1/cordons",
-        { ...change, drain: true },
-        "PUT",
-      );
+  const buttons = [
+    drainButton(name, false),
+    stores.length ? drainButton(name, true) : "",
+    own.cordoned ? action("Uncordon", `Let the planner place actors on ${name} again`, "/v1/cordons", change, "DELETE") : "",
+  ];
   return [
-    heading(["Host ", name], own.cordoned ? badge("cordoned", "warn") : "", own.labels ? drain : "", windows()),
+    heading(["Host ", name], own.cordoned ? badge("cordoned", "warn") : "", own.labels ? buttons : "", windows()),
     problems,
     facts([
       [
@@ -78,6 +93,7 @@ export async function host(reader, { name }) {
       ],
     ]),
     charts(history, changes?.events ?? []),
+    memoryChart(curves, changes?.events ?? []),
     section(
       "Actors",
       table(

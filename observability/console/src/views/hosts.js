@@ -1,5 +1,6 @@
 // Hosts by region.
 
+import { memoryChart } from "../charts.js";
 import { clock, count, size } from "../format.js";
 import {
   badge,
@@ -66,11 +67,12 @@ const sizeOrDash = (bytes) => (bytes == null ? "–" : size(bytes));
 
 /** @type {View} */
 export async function hosts(reader) {
-  const [listed, stats, diagnostics, members] = await Promise.all([
+  const [listed, stats, diagnostics, members, curves] = await Promise.all([
     reader.get("/v1/hosts"),
     reader.stats(windowS()),
     reader.optional("/v1/diagnostics", {}, 10),
     membersOf(reader),
+    reader.curves({}),
   ]);
   const controllers = listed.hosts.some((host) => host.controller)
     ? await reader.optional("/v1/controllers")
@@ -104,5 +106,5 @@ export async function hosts(reader) {
         )
       : "";
   });
-  return [heading("Hosts", input("Filter hosts"), windows()), tables, members];
+  return [heading("Hosts", input("Filter hosts"), windows()), memoryChart(curves, []), tables, members];
 }

@@ -1,7 +1,7 @@
 // The logs of all hosts, in the order of time.
 
 import { clock, seconds, short } from "../format.js";
-import { badge, heading, input, link, matches, select, table, windows, windowS } from "../ui.js";
+import { badge, heading, input, link, matches, select, selection, table, windows, windowS } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
 /** The lines that are read from each host, and the lines that are shown. */
@@ -66,9 +66,10 @@ export function logTable(lines, tail, isNewestFirst = false) {
 /** @type {View} */
 export async function logs(reader, { actor, host, level }) {
   // The time is rounded, so that refreshes can share an answer.
-  const since = new Date(Math.floor((seconds() - windowS()) / 10) * 10_000).toISOString();
+  const { from, to } = selection() ?? { from: Math.floor((seconds() - windowS()) / 10) * 10 };
+  const [since, until] = [from, to].map((at) => at && new Date(at * 1000).toISOString());
   const [lines, { actors }, hosts] = await Promise.all([
-    reader.get("/v1/logs", { actor, host, hosts: !host, level, since, tail: READ_MAX }, 2),
+    reader.get("/v1/logs", { actor, host, hosts: !host, level, since, until, tail: READ_MAX }, 2),
     reader.get("/v1/actors", {}, 10),
     reader.optional("/v1/hosts"),
   ]);
@@ -86,7 +87,12 @@ export async function logs(reader, { actor, host, level }) {
       select("Actor", "actor", [["", "All actors"], ...actors.map(({ name }) => [name, short(name)])]),
       windows(),
     ),
-    logTable(lines, SHOWN_MAX, true),
+    // A host of an older version ignores `until`.
+    logTable(
+      lines.filter(({ timestamp }) => !to || seconds(timestamp) <= to),
+      SHOWN_MAX,
+      true,
+    ),
     html`<p class="muted">${limits}</p>`,
   ];
 }

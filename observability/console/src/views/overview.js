@@ -1,9 +1,9 @@
-// The first screen: what is wrong, the regions and the charts. Changes, endpoints and apps follow.
+// The first screen: what users experience, what is wrong, and the regions. Changes, endpoints and apps follow.
 
-import { count, span } from "../format.js";
+import { count } from "../format.js";
 import { byCause, card, findProblems, hasEnded, isSerious } from "../problems.js";
-import { charts } from "../charts.js";
-import { heading, params, section, set, windows, windowS } from "../ui.js";
+import { charts, requestCharts } from "../charts.js";
+import { heading, params, section, set, windows, windowS, windowText } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 import { appTable } from "./apps.js";
 import { detailsOf, endpointsOf } from "./endpoints.js";
@@ -33,16 +33,17 @@ export async function overview(reader) {
   const shown = params().all ? problems : urgent.slice(0, SHOWN_MAX);
   const more = html`<p><button @click=${() => set({ all: true })}>Show all ${problems.length}</button></p>`;
   const calm = reader.gaps.size ? "Not everything could be checked" : html`<span class="good">Nothing is wrong</span>`;
-  const current = problems.filter((problem) => !hasEnded(problem));
+  const current = problems.filter((one) => !hasEnded(one) && (one.kind !== "advice" || one.needs_person));
   const events = changes?.events.filter(({ kind }) => kind !== "payloads") ?? [];
   return [
     heading(current.length ? count(current.length, "problem") : calm, windows()),
     requestSummary(stats),
     html`${shown.map(card)}${shown.length < problems.length ? more : ""}`,
+    requestCharts(history, events) ?? charts(history, events),
     hosts && section("Hosts", regions(hosts, all)),
-    section("Changes and errors", [charts(history, events), eventTable(events.slice(-3))]),
+    section("Latest changes", eventTable(events.slice(-3))),
     busiestRoutes(stats),
     endpointsOf(details, 5),
-    section(`Apps, last ${span(windowS())}`, appTable(apps, stats, 10)),
+    section(`Apps, ${windowText()}`, appTable(apps, stats, 10)),
   ];
 }

@@ -5,17 +5,19 @@ import { appOf } from "../format.js";
 import { findProblems, problemsOf } from "../problems.js";
 import { facts, FIGURES, figuresOf, heading, named, section, table, windows, windowS } from "../ui.js";
 import { health } from "./apps.js";
+import { detailsOf, statementsOf } from "./endpoints.js";
 
 /** @type {View} */
 export async function provider(reader, params) {
   const [own] = (await reader.get("/v1/providers", { name: params.name, hosts: true })).providers;
   const [{ name }, app] = [own, appOf(own.name)];
-  const [problems, history, stats, allProblems, changes] = await Promise.all([
+  const [problems, history, stats, allProblems, changes, details] = await Promise.all([
     problemsOf(reader, name),
     reader.history(name, { providers: true }),
     reader.stats(windowS()),
     findProblems(reader),
     reader.optional("/v1/events", { name: app, tail: 200 }, 4),
+    own.capability === "sql" ? detailsOf(reader, app) : undefined,
   ]);
   const users = own.linked_by.map((actor) => figuresOf(stats.actors, actor));
   return [
@@ -33,6 +35,7 @@ export async function provider(reader, params) {
       ["Data survives", own.survives],
     ]),
     charts(history, changes?.events ?? [], "Operations"),
+    statementsOf(details, own.linked_by),
     section(
       "Linked actors",
       table("linked actors", users, [["Actor", (row) => named("actor", row.name), "name"], ...FIGURES]),

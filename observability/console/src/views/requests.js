@@ -1,23 +1,52 @@
 // The requests of users, and the requests of actors to servers outside the lattice.
 
-import { appOf, rate, span } from "../format.js";
-import { badge, matches, named, ordered, REQUEST_FIGURES, section, table, windowS } from "../ui.js";
+import { appOf, goodPercent, percent, percentile, rate } from "../format.js";
+import { badge, link, matches, named, ordered, REQUEST_FIGURES, section, table, windowText } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
-/** One line about the requests to all routes. @param {Api["Stats"]} stats */
-export function requestSummary({ routes }) {
-  const sum = (/** @type {"calls" | "errors" | "rejected" | "rate"} */ field) =>
-    routes.reduce((total, row) => total + (row[field] ?? 0), 0);
-  const [all, failed, rejected] = [sum("calls"), sum("errors"), sum("rejected")];
-  if (!all) return "";
+/** The number of requests with each status, as links to their traces. @param {Api["StatsRow"][]} rows */
+function statusesOf(rows) {
+  const byStatus = [...Map.groupBy(rows, ({ target }) => Number(target))].sort(([a], [b]) => (a || 1e3) - (b || 1e3));
 
-  // The share is rounded down, so that a failure never hides behind 100%.
-  const good = Math.floor((1000 * (all - failed - rejected)) / all) / 10;
-  return html`<p class="row">
-    <span class="muted">Requests of users, last ${span(windowS())}: ${rate(sum("rate"))}</span>
-    ${badge(`${good}% good`, good >= 99 ? "good" : "")} ${badge(`${rejected} rejected`, rejected ? "warn" : "")}
-    ${badge(`${failed} failed`, failed ? "bad" : "")}
-  </p>`;
+  return byStatus.map(([status, all]) => {
+    const count = all.reduce((sum, { calls }) => sum + calls, 0).toLocaleString("en");
+    if (!status) return badge(html`client left <b>${count}</b>`);
+
+    const tone = status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
+    const q = `faas.trigger=http http.response.status_code=${status}`;
+    return link({ view: "traces", q }, badge(html`${status} × <b>${count}</b>`, tone));
+  });
+}
+
+/** The success, the statuses and the latency of the requests to all routes. @param {Api["Stats"]} stats */
+export function requestSummary({ requests, statuses = [] }) {
+  if (!requests) return "";
+
+  const { calls, errors } = requests;
+  const rejected = requests.rejected ?? 0;
+  const figures = [
+    ["Good", `${goodPercent(calls - errors - rejected, calls)}%`],
+    ["Rejected", percent({ calls, errors: rejected }), rejected ? "warn" : ""],
+    ["Failed", percent({ calls, errors }), errors ? "bad" : ""],
+    ["Rate", rate(requests.rate)],
+    ["Median", percentile(requests.p50_ms)],
+    ["95th percentile", percentile(requests.p95_ms)],
+  ];
+  return html`<section class="card summary" aria-label="Requests of users">
+    <div class="row">
+      <h2>Requests of users <span class="muted">${windowText()}</span></h2>
+      ${statusesOf(statuses)}
+    </div>
+    <dl>
+      ${figures.map(
+        ([label, value, tone]) =>
+          html`<div>
+            <dt>${label}</dt>
+            <dd class=${tone ?? ""}>${value}</dd>
+          </div>`,
+      )}
+    </dl>
+  </section>`;
 }
 
 /** The routes with the most errors and requests. @param {Api["Stats"]} stats */

@@ -1,32 +1,50 @@
-// Lists of requests, and one request with its spans and its lines.
+// Lists of requests, and their search by time, duration and attribute.
 
-import { clock, duration, short } from "../format.js";
-import { badge, heading, input, link, matches, named, section, select, table } from "../ui.js";
+import { clock, duration, seconds, short } from "../format.js";
+import { badge, heading, input, link, params, select, set, table } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
-import { logTable } from "./logs.js";
-import { recordingsOf } from "./recordings.js";
 
-/** Deeper spans are not indented further. */
-const INDENT_MAX = 12;
+const LISTED_MAX = 200;
+/** @type {Record<string, number>} */
+const MICROS = { us: 1, µs: 1, ms: 1e3, "": 1e3, s: 1e6, m: 6e7, min: 6e7 };
 
-export const traceFilters = () => [
-  select("Outcome", "failed", [
-    ["", "Any outcome"],
-    ["true", "Failed"],
-  ]),
-  select("Duration", "over", [
-    ["", "Any duration"],
-    ["10", "Over 10 ms"],
-    ["100", "Over 100 ms"],
-    ["1000", "Over 1 s"],
-  ]),
-];
+/** Reads a duration such as `250ms` or `1,5 s`. A bare number means milliseconds. The result is NaN for other text. @param {string} [text] */
+function microsOf(text) {
+  if (!text?.trim()) return undefined;
+  const [, number = "?", unit = ""] = /^(\d+(?:\.\d*|,\d{0,2})?) *(\D*)$/.exec(text.trim().toLowerCase()) ?? [];
+  return Math.round(Number(number.replace(",", ".")) * MICROS[unit]);
+}
+
+/** @param {string} label @param {string} name The parameter, which has seconds since 1970. */
+function timeInput(label, name) {
+  const at = new Date(Number(params()[name]) * 1000);
+  const local = Number(at) ? new Date(Number(at) - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 19) : "";
+  const change = (/** @type {{ target: HTMLInputElement }} */ { target: { value } }) =>
+    set({ [name]: value && seconds(value), window: null });
+  return html`<label>${label} <input type="datetime-local" step="1" .value=${local} @change=${change} /></label>`;
+}
+
+export function traceFilters() {
+  const isReadable = [params().over, params().under].every((text) => !Number.isNaN(microsOf(text)));
+  return [
+    select("Outcome", "failed", [
+      ["", "Any outcome"],
+      ["true", "Failed"],
+    ]),
+    html`<span class="durations">${input("At least, as 250ms", "over")} ${input("At most, as 2s", "under")}</span>`,
+    isReadable ? "" : badge("This duration is ignored: write it as 250ms or 1.5s", "warn"),
+  ];
+}
 
 /** @param {Record<string, string>} params */
-export const traceQuery = ({ failed, over }) => ({ failed, over_us: over && Number(over) * 1000 });
+export function traceQuery({ failed, over, under, window, from, to }) {
+  // The time is rounded, so that refreshes can share an answer.
+  const since = from || (Number(window) && Math.floor((seconds() - Number(window)) / 10) * 10) || undefined;
+  return { failed, over_us: microsOf(over), under_us: microsOf(under), since, until: to };
+}
 
 /** @param {Api["Span"]} span */
-function callOf({ name, actor, attributes }) {
+export function callOf({ name, actor, attributes }) {
   const callee = attributes["rpc.service"]?.split(/[/@]/)[1];
   if (callee) return `${callee}.${attributes["rpc.method"]}`;
   if (attributes["db.query.summary"]) return attributes["db.query.summary"];
@@ -40,120 +58,70 @@ function callOf({ name, actor, attributes }) {
   return `${name} ${short(subject ?? "")}`;
 }
 
+/** @param {Api["Span"]} span */
+function outcomeOf({ attributes, outcome, is_error: isError }) {
+  const status = isError ? undefined : attributes["http.response.status_code"];
+  const isRejected = attributes["weft.result"] || status?.startsWith("4");
+  return badge(attributes["weft.result"] ?? status ?? outcome, isError ? "bad" : isRejected ? "warn" : "");
+}
+
 /** @type {Column<Api["Span"]>[]} */
-const RESULT = [
+export const RESULT = [
   ["Host", (span) => span.host, "name wide"],
   ["Took", (span) => duration(span.duration_us / 1000), "number"],
-  ["Outcome", (span) => badge(span.attributes["weft.result"] ?? span.outcome, span.is_error ? "bad" : "")],
+  ["Outcome", outcomeOf],
 ];
 
 /** @param {Api["Span"][]} spans */
 export function traceTable(spans) {
+  const longest = Math.max(1, ...spans.map((span) => span.duration_us));
+  const bar = (/** @type {Api["Span"]} */ span) =>
+    html`<svg class="bar" aria-hidden="true">
+      <rect class="calls" width="${1 + (99 * span.duration_us) / longest}%" height="12" rx="2" />
+    </svg>`;
+
   return table("traces", spans, [
-    ["At", (span) => link({ view: "trace", id: span.root_id }, clock(span.start_us / 1e6))],
-    ["Call", (span) => `${short(span.actor)} ${callOf(span)}`, "call"],
+    ["At", (span) => link({ view: "trace", id: span.root_id }, clock(span.start_us / 1e6)), "name"],
+    ["Call", (span) => html`${short(span.actor)} ${callOf(span)}<div class="muted">${span.cause}</div>`, "text"],
+    ["Duration", bar, "lengths wide"],
     ...RESULT,
-    ["Cause", (span) => span.cause, "text wide"],
   ]);
 }
 
 /** @type {View} */
 export async function traces(reader, params) {
-  const listed = await reader.get("/v1/traces", { ...traceQuery(params), control: params.control, limit: 200 });
-  const id = params.q?.trim() ?? "";
+  const search = params.q?.trim() ?? "";
+  const query = { ...traceQuery(params), search, control: params.control, limit: LISTED_MAX };
+  // A search that is too long must not hide the field in which it can be corrected.
+  const listed = await reader.get("/v1/traces", query, search ? 6 : 1).catch((error) => {
+    if (error.status !== 400) throw error;
+    reader.gaps.add(error.message);
+  });
+
+  const recent = select("Window", "window", [
+    ["", "Any time"],
+    ["60", "Last minute"],
+    ["600", "Last 10 minutes"],
+    ["3600", "Last hour"],
+  ]);
+  const notes = [
+    search && "Each row is the first span of a request that passes all filters.",
+    listed?.traces.length === LISTED_MAX && `The search stops at the newest ${LISTED_MAX} requests.`,
+    search && "Requests that are fast, good and not sampled lack some attributes, such as the path.",
+  ];
   return [
     heading(
       "Traces",
-      input("Filter, or paste an id"),
       select("Kind", "control", [
         ["", "Requests"],
         ["true", "Control plane"],
       ]),
-      traceFilters(),
+      params.from || params.to ? html`<button @click=${() => set({ from: null, to: null })}>Any time</button>` : recent,
     ),
-    /^[\da-f-]{8,}$/i.test(id)
-      ? html`<p>${link({ view: "trace", id }, `Open trace ${id}`)}</p>`
-      : traceTable(listed.traces.filter((span) => matches(span.actor, span.host, callOf(span)))),
-  ];
-}
-
-/** @type {View} */
-export async function trace(reader, { id }) {
-  const [{ spans, corrections, is_truncated }, lines, recordings] = await Promise.all([
-    reader.get("/v1/trace", { id }, 60),
-    reader.get("/v1/logs", { invocation: id, hosts: true, tail: 1000 }, 60),
-    recordingsOf(reader, "Recordings", { id }),
-  ]);
-  const start = Math.min(...spans.map((span) => span.start_us));
-  const length = Math.max(1, ...spans.map((span) => span.start_us + span.duration_us - start));
-  // In tree order, the descendants of a span follow it directly.
-  const containsFailure = (/** @type {number} */ at) =>
-    Number(spans.slice(at + 1).find((span) => span.is_error || span.depth <= spans[at].depth)?.depth) > spans[at].depth;
-  const causes = spans
-    .filter((span, at) => span.is_error && !containsFailure(at))
-    .sort((a, b) => b.depth - a.depth)
-    .slice(0, 3);
-  const axis = html`<div class="axis">
-    ${[0, 0.25, 0.5, 0.75, 1].map((share) => html`<span>${share ? duration((share * length) / 1000) : 0}</span>`)}
-  </div>`;
-  const isCall = (/** @type {Api["Span"]} */ span) => span.kind === "client" || span.kind === "producer";
-  const notes = corrections.map(
-    ({ host, shift_us }) =>
-      `The clock of ${host} is about ${duration(Math.abs(shift_us) / 1000)} off, which is corrected. `,
-  );
-  return [
-    heading(
-      ["Trace ", html`<code>${id.slice(0, 16)}</code>`],
-      html`<span class="muted">${spans.length ? clock(start / 1e6) : ""}</span>`,
-    ),
-    causes.map(
-      (span) =>
-        html`<article class="card">
-          <h2>The failure began in ${span.actor ? named("actor", span.actor) : span.name} on ${span.host}</h2>
-          <p>${span.cause ?? span.outcome}</p>
-        </article>`,
-    ),
-    recordings,
-    spans.length
-      ? ""
-      : html`<p>No host has this trace in memory. A busy host keeps ordinary requests only briefly.</p>`,
-    table("spans", spans, [
-      [
-        "Span",
-        (span) =>
-          html`<details>
-            <summary>
-              ${"\u2003".repeat(Math.min(span.depth, INDENT_MAX))}${isCall(span) ? "→" : html`<b>${short(span.actor)}</b>`}
-              ${callOf(span)}
-            </summary>
-            <pre>${Object.entries(span.attributes).map(([key, value]) => `${key}: ${value}\n`)}</pre>
-          </details>`,
-        "name span",
-      ],
-      [
-        axis,
-        (span) =>
-          html`<svg class="bar ${isCall(span) ? "call" : ""}" aria-hidden="true">
-            <rect
-              class=${span.is_error ? "errors" : "calls"}
-              x="${(99 * (span.start_us - start)) / length}%"
-              width="${0.5 + (99 * span.duration_us) / length}%"
-              height="12"
-              rx="2"
-            />
-          </svg>`,
-        "text timeline",
-      ],
-      ...RESULT,
-    ]),
-    html`<p class="muted">${notes}${is_truncated ? "More spans are not shown." : ""}</p>`,
-    // A host of an older version sends all its lines.
-    section(
-      "Log",
-      logTable(
-        lines.filter((line) => line.root_id),
-        1000,
-      ),
-    ),
+    html`<div class="row search">${input("Search for words, key=value, or an id")}</div>
+      <div class="row">${traceFilters()} ${timeInput("From", "from")} ${timeInput("to", "to")}</div>`,
+    /^[\da-f-]{8,}$/i.test(search) ? html`<p>${link({ view: "trace", id: search }, `Open trace ${search}`)}</p>` : "",
+    traceTable(listed?.traces ?? []),
+    html`<p class="muted">${notes.filter(Boolean).join(" ")}</p>`,
   ];
 }

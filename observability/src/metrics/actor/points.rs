@@ -98,6 +98,12 @@ impl ActorMetrics {
         shown.map(point).collect()
     }
 
+    fn client_error_points(&self) -> Vec<Point> {
+        let count = self.client_errors.value();
+        let is_shown = self.name.is_some() || count > 0;
+        Vec::from_iter(is_shown.then(|| self.point(Vec::new(), PointValue::Number(count))))
+    }
+
     fn call_error_points(&self) -> Vec<Point> {
         let callees = self.own().into_iter().flat_map(|own| own.callees.all());
         let point = |(name, latency): (Option<&Arc<str>>, &Latency)| {
@@ -257,6 +263,7 @@ pub(in crate::metrics) fn families(actors: &[Arc<ActorMetrics>]) -> Vec<Family> 
         family(&HTTP_RESULTS, &|actor| {
             actor.result_points(["ok", "failed"], &actor.requests)
         }),
+        family(&HTTP_CLIENT_ERRORS, &ActorMetrics::client_error_points),
         family(&CALL_ERRORS, &ActorMetrics::call_error_points),
         family(&INVOCATION_CPU_TIME, &|actor| {
             actor.measured(|own| &own.cpu_time, vec![])

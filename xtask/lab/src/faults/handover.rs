@@ -1,17 +1,15 @@
 //! Moves actors of real size between hosts, under load. The example `checkout` runs on Postgres, and each host has its own empty
 //! cache, so that its interpreters take as long to compile as on a new machine.
 
-mod buyers;
-mod shop;
-
 use std::collections::BTreeMap;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use weft_servers::Process;
 use xtask::project::Project;
 
-use self::shop::{CONTROLLERS, Shop};
+use super::checkout::{self, CONTROLLERS, Caches, Shop};
 use super::testbed::Programs;
 
 /// The actor in Python, which runs on one host.
@@ -53,7 +51,19 @@ const EVENTS: [Event; 7] = [
 
 /// Causes one event after another, and prints a row for each.
 pub(super) fn run(project: &Project, programs: &Programs) -> anyhow::Result<ExitCode> {
-    let mut shop = Shop::open(project, &programs.weft)?;
+    let scratch = project.root().join("target/faults-handover");
+    let script = include_str!("handover/build.sh");
+    checkout::build(
+        project,
+        &programs.weft,
+        &scratch,
+        script,
+        weft_servers::free_port(),
+    )?;
+    let _payments = Process::start(Command::new("node").arg(scratch.join("app/tests/payments.js")));
+
+    let mut shop = Shop::open(&programs.weft, scratch, Caches::Separate)?;
+    shop.buyers.start();
     println!(
         "\n{:<36} {:>8} {:>16}  first failure",
         "event", "took", "requests failed"

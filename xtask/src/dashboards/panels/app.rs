@@ -127,8 +127,9 @@ fn own_metrics() -> Vec<Panel> {
             "none",
             "{{metric}}",
             &format!("max by (metric) ({gauges})"),
-            "This panel shows the highest value of any host. For other sums, query the series whose names begin with `guest_`.",
-        ),
+            "Read the highest value of any host for a gauge, and the sum of all hosts for an up-down counter.",
+        )
+        .and("{{metric}}, sum", &format!("sum by (metric) ({gauges})")),
         graph(
             "p95 of the app's histograms",
             "none",

@@ -110,6 +110,7 @@ pub(crate) fn run(args: &Replay, output: Output) -> Result<Exit, Failure> {
     for (recording, original) in std::iter::zip(&recordings, &originals) {
         let mut report = player.replay(recording)?;
         check_against_original(&mut report, original, &mut player, !given.is_empty());
+        withdraw_fix_of_unchanged_code(&mut report, recording, original);
         *counts.entry(report.verdict).or_default() += 1;
         if exit != Exit::Failed && exit_of(&report) != Exit::Ok {
             exit = exit_of(&report);
@@ -184,6 +185,22 @@ fn check_against_original(
     }
 }
 
+/// A failure can depend on what a replay does not reproduce, such as the speed of a machine or the timeout of a caller.
+fn withdraw_fix_of_unchanged_code(report: &mut Report, replayed: &Recording, original: &Recording) {
+    let is_unchanged = replayed.actors.iter().all(|(name, setup)| {
+        let recorded = original.actors.get(name);
+        recorded.is_some_and(|recorded| recorded.actor == setup.actor && recorded.links == setup.links)
+    });
+
+    if is_unchanged && report.verdict == Verdict::Fixed {
+        let reason = "the failure does not repeat, although the components and their settings are unchanged";
+        report.verdict = Verdict::NotJudged;
+        report
+            .notes
+            .insert(std::mem::replace(&mut report.reason, reason.to_owned()));
+    }
+}
+
 fn exit_of(report: &Report) -> Exit {
     match report.verdict {
         Verdict::NotJudged => Exit::Input,
@@ -214,6 +231,7 @@ pub(super) fn run_tests(
             ));
         }
     }
+    let originals = recordings.clone();
     source.provide(changes::use_app(
         deployment,
         &mut recordings,
@@ -221,8 +239,9 @@ pub(super) fn run_tests(
     )?);
     let (mut player, mut passed, mut failed, mut outdated) =
         (Player::new(source, variables, output)?, 0, 0, 0);
-    for recording in &recordings {
-        let report = player.replay(recording)?;
+    for (recording, original) in std::iter::zip(&recordings, &originals) {
+        let mut report = player.replay(recording)?;
+        withdraw_fix_of_unchanged_code(&mut report, recording, original);
         if exit_of(&report) == Exit::Ok {
             passed += 1;
             print_stderr(&show::summary(&report));

@@ -3,6 +3,7 @@
 //! The page acts with the permissions of this command. [`access`] decides which browsers may use it.
 
 mod access;
+mod drain;
 mod files;
 
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post, put};
+use axum::routing::{delete, get, post, put};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, StatusCode, Uri};
@@ -67,7 +68,7 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
     let AdminClient {
         endpoint, runtime, ..
     } = client;
-    runtime.block_on(async {
+    let served = runtime.block_on(async {
         let unavailable = |error| {
             let text = format!(
                 "failed to listen on {} ({error}): choose another address with --listen",
@@ -95,8 +96,16 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
                 get(problems).with_state(upstream.clone()),
             )
             .route(
-                ops::PUT_CORDON.path,
+                ops::DELETE_CORDON.path,
+                delete(pass_on).with_state(upstream.clone()),
+            )
+            .route(
+                ops::PUT_VERBOSITY.path,
                 put(pass_on).delete(pass_on).with_state(upstream),
+            )
+            .route(
+                "/drain",
+                post(drain::run).with_state(Arc::new(drain::Drains::new(args.host))),
             )
             .route_layer(from_fn_with_state(access.clone(), access::require_session))
             .route("/session", post(access::sign_in).with_state(access.clone()))
@@ -104,7 +113,11 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
             .layer(from_fn_with_state(access, access::require_own_site));
         serve_until(listener, router, signals.next()).await;
         Ok(())
-    })
+    });
+
+    // A drain is safe to interrupt, so the command does not wait for it.
+    runtime.shutdown_background();
+    served
 }
 
 /// Opens `link` in a browser. Returns `None` if there is no desktop or `xdg-open` can't be started.

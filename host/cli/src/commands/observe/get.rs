@@ -207,7 +207,7 @@ pub(crate) fn run(get: &Get, output: Output) -> Result<(), Failure> {
                     failed: get.failed,
                     over_us,
                     limit,
-                    local: false,
+                    ..TracesQuery::default()
                 },
                 output,
             )

@@ -61,6 +61,7 @@ pub(crate) fn run(args: &Logs, output: Output) -> Result<(), Failure> {
         provider: args.provider.clone(),
         invocation: args.invocation.clone(),
         since: args.since.map(|since| since.to_string()),
+        until: None,
         level: args.level.map(|level| level.to_string()),
         tail: args.tail,
         host: args.host.clone(),

@@ -62,7 +62,7 @@ pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Resu
         }),
         ("CALL", name),
         ("TOOK", |span| micros(span.duration_us as f64)),
-        ("OUTCOME", |span| text(&span.outcome)),
+        ("OUTCOME", outcome),
         ("CAUSE", |span| or_dash(span.cause.as_deref().map(text))),
     ];
     let listed: Traces = host.client()?.send(&ops::LIST_TRACES.query(query))?;
@@ -74,6 +74,18 @@ pub(crate) fn list(host: &HostArgs, query: &TracesQuery, output: Output) -> Resu
         print_stderr("showing only the newest traces: raise --limit to list more");
     }
     print_table("traces", COLUMNS, &listed.traces)
+}
+
+/// How a span has ended. A rejected request and a refused statement are no errors, but they are not `ok` either.
+fn outcome(span: &Span) -> String {
+    let status = span.attributes.get("http.response.status_code");
+    let rejection = status.filter(|status| status.starts_with('4') && !span.is_error);
+    text(
+        span.attributes
+            .get("weft.result")
+            .or(rejection)
+            .unwrap_or(&span.outcome),
+    )
 }
 
 /// Draws the spans as a tree with a bar for each span, and lists where failures began.
@@ -105,7 +117,7 @@ pub(crate) fn waterfall(trace: &Trace) -> String {
             text(&span.host),
             micros(span.duration_us as f64),
             " ".repeat(start) + &block.repeat(end - start),
-            text(span.attributes.get("weft.result").unwrap_or(&span.outcome)),
+            outcome(span),
         ]
     }));
     let statement = |span: &Span| {

@@ -58,7 +58,7 @@ pub(crate) struct Drain {
 
 /// The result of a drain: what was moved, and what still prevents stopping the host.
 #[derive(Debug, Default, Serialize)]
-struct Drained {
+pub(crate) struct Drained {
     /// The host.
     host: String,
     /// The new hosts of actors that were placed there.
@@ -179,6 +179,21 @@ pub(crate) fn run(drain: &Drain, output: Output) -> Result<(), Failure> {
         Output::Json => Ok(()),
         Output::Text => print(&format!("{own} can be stopped")),
     }
+}
+
+/// Drains a host for the console, with the checks and the steps of the command.
+pub(crate) fn for_console(
+    client: &AdminClient,
+    name: &HostName,
+    move_data: bool,
+) -> Result<Drained, Failure> {
+    let order = Order {
+        name,
+        move_data,
+        keep_data: false,
+        is_evicted: false,
+    };
+    move_work(client, &order, Output::Json)
 }
 
 /// Moves the actors and the data off the host of a machine that is about to be evicted.

@@ -119,6 +119,8 @@ fn clients_of_one_namespace_are_denied_lattice_wide_routes() {
             "GET /v1/faults",
             "PUT /v1/faults",
             "DELETE /v1/faults",
+            "PUT /v1/verbosity",
+            "DELETE /v1/verbosity",
         ]
     );
 }

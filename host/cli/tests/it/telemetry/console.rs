@@ -151,6 +151,26 @@ mod browser {
     }
 
     #[test]
+    fn leads_from_the_overview_to_traces_and_selects_a_time() {
+        run(&["inquiry.js", "traces"]);
+    }
+
+    #[test]
+    fn charts_own_metrics_and_memory_and_raises_the_verbosity() {
+        run(&["inquiry.js", "metrics"]);
+    }
+
+    #[test]
+    fn draws_a_legible_map_of_thirty_actors() {
+        run(&["inquiry.js", "map"]);
+    }
+
+    #[test]
+    fn drains_with_the_checks_of_the_command() {
+        run(&["inquiry.js", "drain"]);
+    }
+
+    #[test]
     fn changes_only_what_its_rights_allow() {
         run(&["pages.js", "rights"]);
     }

@@ -199,6 +199,10 @@ pub(crate) async fn apps(
             providers: texts(providers.get(name).into_iter().flatten()),
             routes: shown(routes.get(name).map_or(&[][..], Vec::as_slice)),
             conditions: conditions.get(&Some(name.to_string())).map_or(0, |of| len(of)),
+            verbosity: desired
+                .verbosities
+                .get(name)
+                .and_then(|record| super::verbosity::shown(record)),
         }
     });
     Ok(Json(api::Apps {

@@ -45,6 +45,10 @@ pub(crate) async fn read(
             query.since.as_deref(),
             "`since` must be a time such as 2026-03-01T12:00:00Z",
         )?,
+        until: parsed(
+            query.until.as_deref(),
+            "`until` must be a time such as 2026-03-01T12:00:00Z",
+        )?,
         level: parsed(
             query.level.as_deref(),
             "`level` must be error, warn, info, debug or trace",
@@ -114,6 +118,7 @@ struct LogFilter {
     provider: Option<ProviderName>,
     tail: Option<usize>,
     since: Option<jiff::Timestamp>,
+    until: Option<jiff::Timestamp>,
     level: Option<tracing::Level>,
     scope: Scope,
     id: Option<IdPattern>,
@@ -133,6 +138,7 @@ impl LogFilter {
                 .scope
                 .can_see_actor(actor.or(provider.filter(|_| record.is_about_process)))
             && self.since.is_none_or(|since| record.at >= since)
+            && self.until.is_none_or(|until| record.at <= until)
             && self.level.is_none_or(|level| record.level <= level)
             && self.id.is_none_or(|id| {
                 record

@@ -1,5 +1,6 @@
 //! `GET /v1/stats`: adds up the samples of all hosts in a window.
 
+mod curves;
 mod sums;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -34,6 +35,7 @@ pub(crate) async fn read(
         window_s: up_to("window_s", query.window_s.unwrap_or(60), RETAINED_S)?,
     };
     let mut sums = filter.sums_of_host(&admin);
+    let mut curves = Vec::from_iter(query.curves.then(|| filter.curves(&admin.services.monitoring)));
     let local_limit = query.limit.filter(|limit| *limit == 0);
     let copies = admin.services.monitoring.copies_of_absent_hosts().into_iter();
     let mut copies = Vec::from_iter(copies.map(|copied| filter.stats_of_copy(copied, local_limit)));
@@ -45,6 +47,7 @@ pub(crate) async fn read(
         return Ok(Json(Stats {
             run,
             copies,
+            curves: curves.pop(),
             ..sums.finish(local_limit)
         }));
     }
@@ -57,6 +60,7 @@ pub(crate) async fn read(
     for mut other in others {
         answered.insert(other.run.take());
         copies.append(&mut other.copies);
+        curves.extend(other.curves.take());
         sums.add(other);
     }
     copies.retain(|copy| !answered.contains(&copy.run));
@@ -64,8 +68,16 @@ pub(crate) async fn read(
     let mut stats = sums.finish(Some(limit));
     for sample in &mut stats.history {
         (sample.buckets, sample.long_buckets) = Default::default();
+        sample
+            .requests
+            .iter_mut()
+            .for_each(|requests| requests.buckets.clear());
     }
-    Ok(Json(Stats { unanswered, ..stats }))
+    Ok(Json(Stats {
+        unanswered,
+        curves: (!curves.is_empty()).then(|| curves::merged(curves)),
+        ..stats
+    }))
 }
 
 /// Selects the counts of one host that a request asks for, and may see.
@@ -106,9 +118,14 @@ impl Filter<'_> {
     }
 
     fn row_of<'s>(&self, sums: &'s mut Sums, series: &Series) -> Option<&'s mut Sum> {
+        let status: Arc<str>;
         let (rows, name, target) = match series {
             Series::Actor(actor) => (&mut sums.actors, actor, None),
             Series::Route(actor, route) => (&mut sums.routes, actor, Some(route)),
+            Series::Status(actor, code) => {
+                status = code.to_string().into();
+                (&mut sums.statuses, actor, Some(&status))
+            }
             Series::Call(caller, callee) => (&mut sums.calls, caller, Some(callee)),
             Series::Server(actor, address) => (&mut sums.servers, actor, Some(address)),
             Series::Provider(provider) => (&mut sums.providers, provider, None),
@@ -152,7 +169,10 @@ impl Filter<'_> {
                 Series::Endpoint(..) => {
                     sum.add_part(&time_part(&Part::of(PartKind::Queue), &Counts::default()))
                 }
-                Series::Route(..) => interval.failed_requests += counts.errors,
+                Series::Route(..) => {
+                    interval.failed_requests += counts.errors;
+                    interval.requests.add(counts);
+                }
                 Series::Actor(_) if !self.query.providers => interval.counts.add(counts),
                 Series::Provider(_) if self.query.providers => interval.counts.add(counts),
                 _ => {}

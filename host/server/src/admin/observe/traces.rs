@@ -1,7 +1,9 @@
 //! Lists and gathers the spans that hosts have in memory.
 
+mod search;
 mod tree;
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,6 +13,7 @@ use axum::http::StatusCode;
 use weft_api::{Span, Trace, TraceQuery, Traces, TracesQuery, ops};
 use weft_observability::trace::{InvocationId, SpanRecord};
 
+use self::search::Search;
 use super::logs::actor_of;
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;
@@ -78,45 +81,122 @@ pub(crate) async fn list(
     }
     let actor = query
         .actor
-        .map(|name| actor_of(&admin, &scope, &name))
+        .as_deref()
+        .map(|name| actor_of(&admin, &scope, name))
         .transpose()?
         .map(String::from);
-    let over = Duration::from_micros(query.over_us.unwrap_or_default());
-    let traces = find(&admin, &scope, limit, |span| {
-        let is_listed = match actor.as_deref() {
-            Some(actor) => span.is_invocation() && *span.actor == *actor,
-            None => span.is_entry && span.is_step() == query.control,
-        };
-        is_listed && span.duration >= over && (span.is_error() || !query.failed)
-    });
+    let filter = Filter {
+        search: Search::parse(query.search.as_deref().unwrap_or_default())?,
+        query: TracesQuery { actor, ..query },
+    };
+
     let mut listed = Traces {
-        traces,
+        traces: filter.find(&admin, &scope, limit).await,
         unanswered: Vec::new(),
     };
-    if !query.local {
-        let request = ops::LIST_TRACES.query(&TracesQuery {
-            actor,
-            local: true,
-            ..query
-        });
-        let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &request).await;
-        // A host of an older version ignores `control`, and lists its requests.
-        let others = others.into_iter().flat_map(|other| other.traces);
-        listed
-            .traces
-            .extend(others.filter(|span| span.actor.is_empty() == query.control));
-        // A forwarded request has a span on both hosts. Keep only the parent.
-        let ids: HashSet<_> = listed
-            .traces
-            .iter()
-            .map(|span| Some(span.span_id.clone()))
-            .collect();
-        listed.traces.retain(|span| !ids.contains(&span.parent_id));
-        listed.traces.sort_by_key(|span| std::cmp::Reverse(span.start_us));
-        listed.traces.truncate(limit);
-        listed.unanswered = unanswered;
+    if filter.query.local {
+        return Ok(Json(listed));
     }
+
+    let request = ops::LIST_TRACES.query(&TracesQuery {
+        local: true,
+        ..filter.query.clone()
+    });
+    let (others, unanswered) = other_hosts::gather(&admin, &scope, &sender, &request).await;
+    // A host of an older version ignores the filters that it does not know.
+    let others = others.into_iter().flat_map(|other| other.traces);
+    listed.traces.extend(others.filter(|span| filter.admits(span)));
+    listed.unanswered = unanswered;
+
+    // A forwarded request has a span on both hosts. Keep only the parent.
+    let ids = HashSet::<_>::from_iter(listed.traces.iter().map(|span| Some(span.span_id.clone())));
+    listed.traces.retain(|span| !ids.contains(&span.parent_id));
+    filter.keep_newest(&mut listed.traces, limit);
     Ok(Json(listed))
+}
+
+/// Selects the spans of a list.
+#[derive(Clone)]
+struct Filter {
+    /// The request, with the full name of its actor.
+    query: TracesQuery,
+    search: Search,
+}
+
+impl Filter {
+    /// Returns the newest spans of this host that pass.
+    async fn find(&self, admin: &Admin, scope: &Scope, limit: usize) -> Vec<Span> {
+        let now = (Instant::now(), SystemTime::now());
+        if self.search.is_empty() {
+            return find(admin, scope, limit, |span| self.may_admit(span, now));
+        }
+
+        // A search formats the attributes of all spans, which would hold up the other tasks of this thread.
+        let (filter, admin, scope) = (self.clone(), admin.clone(), scope.clone());
+        let searched = tokio::task::spawn_blocking(move || {
+            let is_visible = |span: &SpanRecord| match &*span.actor {
+                "" => scope.namespace().is_none(),
+                actor => scope.can_see_actor(Some(actor)),
+            };
+            let mut found = Vec::new();
+            for records in admin
+                .services
+                .tracer
+                .batches(|span| filter.may_admit(span, now) && is_visible(span))
+            {
+                let spans = records
+                    .iter()
+                    .map(|record| shown(record, &admin.status.host_id, now));
+                found.extend(spans.filter(|span| filter.search.matches(span)));
+                filter.keep_newest(&mut found, limit);
+            }
+            found
+        });
+        searched.await.unwrap_or_default()
+    }
+
+    /// Applies the filters that need no attributes.
+    fn may_admit(&self, span: &SpanRecord, now: (Instant, SystemTime)) -> bool {
+        let is_searched = !self.search.is_empty();
+        let is_listed = match self.query.actor.as_deref() {
+            Some(actor) => (span.is_invocation() || is_searched && !span.is_step()) && *span.actor == *actor,
+            None => (span.is_entry || is_searched) && span.is_step() == self.query.control,
+        };
+
+        is_listed
+            && (span.is_error() || !self.query.failed)
+            && self.has_time(start_us(span, now), micros(span.duration))
+    }
+
+    /// Applies the filters that a host of an older version may have ignored.
+    fn admits(&self, span: &Span) -> bool {
+        span.actor.is_empty() == self.query.control
+            && self.has_time(span.start_us, span.duration_us)
+            && self.search.matches(span)
+    }
+
+    fn has_time(&self, start_us: i64, duration_us: i64) -> bool {
+        let [start_us, duration_us] = [start_us, duration_us].map(i64::unsigned_abs);
+        let query = &self.query;
+
+        (query.over_us.unwrap_or(0)..=query.under_us.unwrap_or(u64::MAX)).contains(&duration_us)
+            && query
+                .since
+                .is_none_or(|since| start_us.saturating_add(duration_us) / 1_000_000 >= since)
+            && query.until.is_none_or(|until| start_us / 1_000_000 < until)
+    }
+
+    /// Sorts `spans` with the newest first, and keeps `limit` of them. A search keeps the first span of each request.
+    fn keep_newest(&self, spans: &mut Vec<Span>, limit: usize) {
+        if !self.search.is_empty() {
+            let mut requests = HashSet::new();
+            spans.sort_by_key(|span| (span.start_us, Reverse(span.duration_us)));
+            spans.retain(|span| requests.insert(span.root_id.clone()));
+        }
+
+        spans.sort_by_key(|span| Reverse(span.start_us));
+        spans.truncate(limit);
+    }
 }
 
 pub(crate) async fn gather(
@@ -158,27 +238,39 @@ fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord)
         found = without_foreign_steps(found);
     }
     let now = (Instant::now(), SystemTime::now());
-    let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    let span = |record: &SpanRecord| Span {
+    Vec::from_iter(
+        found
+            .iter()
+            .map(|record| shown(record, &admin.status.host_id, now)),
+    )
+}
+
+fn micros(time: Duration) -> i64 {
+    i64::try_from(time.as_micros()).unwrap_or(i64::MAX)
+}
+
+fn start_us(record: &SpanRecord, now: (Instant, SystemTime)) -> i64 {
+    let since_epoch = record.started_at(now).duration_since(SystemTime::UNIX_EPOCH);
+    micros(since_epoch.unwrap_or_default())
+}
+
+/// Converts a span of `host` for the API, given simultaneous readings of both clocks.
+fn shown(record: &SpanRecord, host: &str, now: (Instant, SystemTime)) -> Span {
+    Span {
         trace_id: format!("{:032x}", record.trace_id),
         root_id: record.at.root.to_string(),
         span_id: format!("{:016x}", record.at.span_id),
         parent_id: (record.parent_id != 0).then(|| format!("{:016x}", record.parent_id)),
         depth: 0,
         kind: record.kind.as_str().to_owned(),
-        host: admin.status.host_id.clone(),
+        host: host.to_owned(),
         actor: if record.is_step() {
             String::new()
         } else {
             record.actor.to_string()
         },
         name: record.name.to_string(),
-        start_us: micros(
-            record
-                .started_at(now)
-                .duration_since(SystemTime::UNIX_EPOCH)
-                .unwrap_or_default(),
-        ),
+        start_us: start_us(record, now),
         duration_us: micros(record.duration),
         outcome: record
             .error_type()
@@ -190,8 +282,7 @@ fn find(admin: &Admin, scope: &Scope, limit: usize, wanted: impl Fn(&SpanRecord)
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value.to_string()))
             .collect(),
-    };
-    found.iter().map(span).collect()
+    }
 }
 
 /// Removes the steps that name no namespace, unless they lie within a step of the reader's namespace. `spans` must

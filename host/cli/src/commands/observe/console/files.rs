@@ -12,6 +12,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "/api.js",
+    "/chart.js",
     "/charts.js",
     "/format.js",
     "/icon.svg",
@@ -40,7 +41,9 @@ const FILES: &[(&str, &str)] = files![
     "/views/recordings.js",
     "/views/requests.js",
     "/views/stores.js",
+    "/views/trace.js",
     "/views/traces.js",
+    "/views/verbosity.js",
 ];
 
 pub(super) async fn serve(uri: Uri) -> Result<impl IntoResponse, StatusCode> {

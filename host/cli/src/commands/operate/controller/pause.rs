@@ -30,9 +30,14 @@ pub(super) fn pause(records: &mut Vec<StoredRecord>, index: u64) -> Result<BTree
                 pause_app(&current, &backup_targets, index, &mut changed)?;
             }
             // The keys of apps sort before these keys, so each app is still read with its rollout.
-            Some(Key::Rollout(_) | Key::Canary(..) | Key::Migration(_) | Key::Plan(_) | Key::Fault(..)) => {
-                drop(changed.remove(&record.key))
-            }
+            Some(
+                Key::Rollout(_)
+                | Key::Canary(..)
+                | Key::Migration(_)
+                | Key::Plan(_)
+                | Key::Fault(..)
+                | Key::Verbosity(_),
+            ) => drop(changed.remove(&record.key)),
             _ => {}
         }
     }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use weft_api::{Load, Stats, StatsRow, StatsSample, TimePart};
+use weft_api::{Load, RequestsSample, Stats, StatsRow, StatsSample, TimePart};
 use weft_observability::stats::{Counts, RETAINED_S, STEP_S, Sample};
 
 /// The kind of the part that remains of an endpoint's time.
@@ -16,6 +16,7 @@ pub(super) struct Sums {
     pub(super) actors: Rows,
     pub(super) hosts: Rows,
     pub(super) routes: Rows,
+    pub(super) statuses: Rows,
     pub(super) calls: Rows,
     pub(super) servers: Rows,
     pub(super) providers: Rows,
@@ -34,6 +35,8 @@ pub(super) struct Sums {
 pub(super) struct Interval {
     pub(super) counts: Counts,
     pub(super) failed_requests: u64,
+    /// The HTTP requests. Unlike `failed_requests`, this lacks the requests of hosts up to Weft 0.4.
+    pub(super) requests: Counts,
 }
 
 /// Sums by name and target.
@@ -64,6 +67,7 @@ impl Sums {
             (&mut self.actors, other.actors),
             (&mut self.hosts, other.hosts),
             (&mut self.routes, other.routes),
+            (&mut self.statuses, other.statuses),
             (&mut self.calls, other.calls),
             (&mut self.servers, other.servers),
             (&mut self.providers, other.providers),
@@ -109,6 +113,19 @@ impl Sums {
         sum.counts
             .add_split_buckets(&sample.buckets, &sample.long_buckets);
         sum.failed_requests = sum.failed_requests.saturating_add(sample.failed_requests);
+
+        if let Some(requests) = &sample.requests {
+            sum.requests.add(&Counts {
+                calls: requests
+                    .good
+                    .saturating_add(requests.rejected)
+                    .saturating_add(requests.failed),
+                rejected: requests.rejected,
+                errors: requests.failed,
+                ..Counts::default()
+            });
+            sum.requests.add_buckets(&requests.buckets);
+        }
     }
 
     /// Builds the response. Without `limit`, it includes all rows and their buckets, so that another host can merge
@@ -118,6 +135,9 @@ impl Sums {
         for ((actor, _), sum) in &self.actors {
             row(&mut apps, app_of(actor), None).add(sum);
         }
+        let mut requests = Sum::default();
+        self.routes.values().for_each(|sum| requests.add(sum));
+
         let mut omitted = 0;
         let mut sorted = |rows: Rows, key: fn(&StatsRow) -> (u64, u64)| {
             let mut rows: Vec<_> = rows
@@ -138,6 +158,8 @@ impl Sums {
             actors: list(self.actors),
             hosts: list(self.hosts),
             routes: list(self.routes),
+            requests: (requests.counts.calls > 0).then(|| requests.into_row(Default::default(), false)),
+            statuses: list(self.statuses),
             calls: list(self.calls),
             servers: list(self.servers),
             providers: list(self.providers),
@@ -270,6 +292,7 @@ impl Interval {
             calls: self.counts.calls,
             errors: self.counts.errors,
             failed_requests: self.failed_requests,
+            requests: requests_sample(&self.requests, |count| count),
             p50_ms,
             p95_ms,
             p99_ms,
@@ -277,6 +300,25 @@ impl Interval {
             long_buckets,
         }
     }
+}
+
+/// The `share` of some requests, unless there are none.
+fn requests_sample(requests: &Counts, share: impl Fn(u64) -> u64) -> Option<RequestsSample> {
+    let [p50_ms, p95_ms, p99_ms] = percentiles(requests);
+    let good = requests
+        .calls
+        .saturating_sub(requests.errors)
+        .saturating_sub(requests.rejected);
+
+    (requests.calls > 0).then(|| RequestsSample {
+        good: share(good),
+        rejected: share(requests.rejected),
+        failed: share(requests.errors),
+        p50_ms,
+        p95_ms,
+        p99_ms,
+        buckets: requests.buckets.map(&share).into(),
+    })
 }
 
 /// The counts of a sample, spread evenly over its steps.
@@ -297,6 +339,7 @@ pub(super) fn steps(sample: &Sample, sums: &Interval) -> impl Iterator<Item = St
             calls: share(sums.counts.calls),
             errors: share(sums.counts.errors),
             failed_requests: share(sums.failed_requests),
+            requests: requests_sample(&sums.requests, share),
             buckets,
             long_buckets,
             ..StatsSample::default()

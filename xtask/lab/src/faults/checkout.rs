@@ -1,19 +1,23 @@
-//! The example `checkout` on a lattice, with its database, its payment API and its clients.
+//! The example `checkout` on a lattice, with its database and its clients.
+
+mod buyers;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use weft_servers::{Nats, Postgres, Process};
+use weft_servers::{Nats, Postgres};
 use xtask::cache::{self, Cache};
 use xtask::project::Project;
 use xtask::{actors, setup, sh};
 
-use super::buyers::{Buyers, buy};
+pub(super) use self::buyers::purchase;
+use self::buyers::{Buyers, buy};
 use crate::hosts::{Host, Launch};
 
 pub(super) const CONTROLLERS: [&str; 3] = ["h1", "h2", "h3"];
@@ -22,31 +26,38 @@ const LIMIT: Duration = Duration::from_mins(20);
 /// The time in which hosts notice a change, and report what they will compile.
 const NOTICE: Duration = Duration::from_secs(4);
 
+/// Where the hosts keep their machine code.
+#[derive(Clone, Copy)]
+pub(super) enum Caches {
+    /// Each host compiles for itself, as on separate machines.
+    Separate,
+    Shared,
+}
+
 pub(super) struct Shop {
     // Fields are dropped in this order: the clients end first, and the servers last.
     pub(super) buyers: Buyers,
     hosts: BTreeMap<String, Host>,
-    nats: Nats,
-    postgres: Postgres,
-    _payments: Process,
+    monitors: BTreeMap<String, SocketAddr>,
+    pub(super) nats: Nats,
+    pub(super) postgres: Postgres,
+    caches: Caches,
     weft: PathBuf,
     scratch: PathBuf,
 }
 
 impl Shop {
-    /// Builds and deploys the app, and starts its clients.
-    pub(super) fn open(project: &Project, weft: &Path) -> anyhow::Result<Self> {
-        let scratch = project.root().join("target/faults-handover");
-        cache::remove(&scratch)?;
-        build(project, weft, &scratch.join("app"))?;
-
+    /// Deploys the app that [`build`] has left in `scratch`, with its overlay `first.yaml`.
+    pub(super) fn open(weft: &Path, scratch: PathBuf, caches: Caches) -> anyhow::Result<Self> {
         eprintln!("Deploying it on three hosts with empty caches, which takes minutes");
         let mut shop = Self {
             buyers: Buyers::default(),
             hosts: BTreeMap::new(),
+            monitors: BTreeMap::new(),
             nats: Nats::start(""),
-            postgres: Postgres::start(),
-            _payments: Process::start(Command::new("node").arg(scratch.join("app/tests/payments.js"))),
+            // A prepared transaction can hold a lock without a session.
+            postgres: Postgres::start_with(&["max_prepared_transactions=1"]),
+            caches,
             weft: weft.to_owned(),
             scratch,
         };
@@ -57,7 +68,6 @@ impl Shop {
         shop.put_secret("database-url", &shop.postgres.url())?;
         shop.deploy("first.yaml")?;
         shop.wait_until_selling()?;
-        shop.buyers.start();
         Ok(shop)
     }
 
@@ -94,8 +104,13 @@ impl Shop {
 
     /// Starts a host, and sends it requests as soon as it is ready.
     pub(super) fn launch(&mut self, name: &str) -> anyhow::Result<()> {
+        let monitor = self.monitor_of(name).to_string();
         let mut command = Command::new(&self.weft);
-        command.env("WEFT_CACHE_DIR", self.scratch.join(format!("cache-of-{name}")));
+        let cache = match self.caches {
+            Caches::Separate => format!("cache-of-{name}"),
+            Caches::Shared => "cache".to_owned(),
+        };
+        command.env("WEFT_CACHE_DIR", self.scratch.join(cache));
         command.env("WEFT_ROOT_KEY_FILE", self.scratch.join("app/root.key"));
         let launch = Launch {
             command,
@@ -106,22 +121,32 @@ impl Shop {
             data: &self.scratch.join(name),
         };
 
-        let host = Host::start_at(None, &["--shutdown-delay", "1s"], launch)?;
+        let host = Host::start_at(None, &["--shutdown-delay", "1s", "--monitor", &monitor], launch)?;
         host.wait_at_most(LIMIT, "it is ready", || host.check_ready())?;
         self.buyers.add_host(name, host.http);
         self.hosts.insert(name.to_owned(), host);
         Ok(())
     }
 
+    /// The address of a host's metrics, which is the same for each of its runs.
+    pub(super) fn monitor_of(&mut self, name: &str) -> SocketAddr {
+        let free = || (Ipv4Addr::LOCALHOST, weft_servers::free_port()).into();
+        *self.monitors.entry(name.to_owned()).or_insert_with(free)
+    }
+
     /// Stops a host with SIGTERM, and starts it again.
     pub(super) fn restart(&mut self, name: &str) -> anyhow::Result<()> {
+        self.stop(name)?;
+        self.launch(name)?;
+        self.entry()?.wait_for_voters(CONTROLLERS.len())
+    }
+
+    /// Stops a host with SIGTERM.
+    pub(super) fn stop(&mut self, name: &str) -> anyhow::Result<()> {
         let host = self.hosts.remove(name).context("the host does not run")?;
         host.terminate();
         self.buyers.remove_host(name);
-        host.wait_for_exit()?;
-
-        self.launch(name)?;
-        self.entry()?.wait_for_voters(CONTROLLERS.len())
+        host.wait_for_exit()
     }
 
     pub(super) fn kill(&mut self, name: &str) {
@@ -133,7 +158,13 @@ impl Shop {
         self.hosts.keys().cloned().collect()
     }
 
-    fn entry(&self) -> anyhow::Result<&Host> {
+    pub(super) fn host(&self, name: &str) -> anyhow::Result<&Host> {
+        self.hosts
+            .get(name)
+            .with_context(|| format!("{name} does not run"))
+    }
+
+    pub(super) fn entry(&self) -> anyhow::Result<&Host> {
         self.hosts.values().next().context("no host runs")
     }
 
@@ -182,16 +213,26 @@ impl Shop {
     }
 }
 
-fn build(project: &Project, weft: &Path, folder: &Path) -> anyhow::Result<()> {
-    fs::create_dir_all(folder)?;
-    let script = setup::wasm::ensure(&Cache::open()?)?.shell_lines() + include_str!("build.sh");
+/// Copies the example into `scratch/app`, and runs `script` there. The app expects its payment API at `port`.
+pub(super) fn build(
+    project: &Project,
+    weft: &Path,
+    scratch: &Path,
+    script: &str,
+    port: u16,
+) -> anyhow::Result<()> {
+    let folder = scratch.join("app");
+    cache::remove(scratch)?;
+    fs::create_dir_all(&folder)?;
+    let script =
+        setup::wasm::ensure(&Cache::open()?)?.shell_lines() + include_str!("checkout/copy.sh") + script;
 
     let mut shell = Command::new("bash");
     actors::clear_cargo_env(&mut shell);
     shell.args(["-ec", &script, "build.sh"]).arg(weft);
     shell
         .arg(project.actors().join("examples/checkout"))
-        .arg(weft_servers::free_port().to_string());
+        .arg(port.to_string());
     // The tests of projects have compiled the same dependencies there.
     shell.env(
         "CARGO_BUILD_BUILD_DIR",

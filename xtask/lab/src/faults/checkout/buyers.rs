@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 /// The clients, which end when this is dropped.
 #[derive(Default)]
-pub(super) struct Buyers(Arc<Mutex<State>>);
+pub(crate) struct Buyers(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -29,30 +29,30 @@ struct State {
 
 /// The outcomes of purchases.
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) paid: u64,
-    pub(super) failed: u64,
-    pub(super) first_failure: Option<String>,
+pub(crate) struct Tally {
+    pub(crate) paid: u64,
+    pub(crate) failed: u64,
+    pub(crate) first_failure: Option<String>,
 }
 
 impl Buyers {
-    pub(super) fn start(&self) {
+    pub(crate) fn start(&self) {
         for first_turn in 0..BUYERS {
             let state = Arc::downgrade(&self.0);
             thread::spawn(move || (first_turn..).try_for_each(|turn| take_turn(&state, turn)));
         }
     }
 
-    pub(super) fn add_host(&self, name: &str, address: SocketAddr) {
+    pub(crate) fn add_host(&self, name: &str, address: SocketAddr) {
         lock(&self.0).hosts.insert(name.to_owned(), address);
     }
 
-    pub(super) fn remove_host(&self, name: &str) {
+    pub(crate) fn remove_host(&self, name: &str) {
         lock(&self.0).hosts.remove(name);
     }
 
     /// Returns the outcomes since the last call.
-    pub(super) fn take_tally(&self) -> Tally {
+    pub(crate) fn take_tally(&self) -> Tally {
         std::mem::take(&mut lock(&self.0).tally)
     }
 }
@@ -84,9 +84,14 @@ fn take_turn(state: &Weak<Mutex<State>>, turn: usize) -> Option<()> {
 
 /// Makes a purchase, which needs all three actors. Fails unless it is paid.
 pub(super) fn buy(host: SocketAddr) -> anyhow::Result<()> {
+    purchase(host, PATIENCE)
+}
+
+/// Like [`buy`], but gives up if the host is silent for `patience`.
+pub(crate) fn purchase(host: SocketAddr, patience: Duration) -> anyhow::Result<()> {
     static NUMBERS: AtomicUsize = AtomicUsize::new(0);
     let id = format!("00000000-0000-4000-8000-{:012}", NUMBERS.fetch_add(1, Relaxed));
 
     let purchase = json!({ "id": id, "product": "rug", "quantity": 1, "country": "DE", "card": "visa" });
-    request_within(PATIENCE, host, "POST", "/checkout", &purchase.to_string()).map(drop)
+    request_within(patience, host, "POST", "/checkout", &purchase.to_string()).map(drop)
 }
