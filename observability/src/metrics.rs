@@ -49,6 +49,7 @@ pub fn names_of_readings() -> impl Iterator<Item = &'static str> {
         &PLACEMENT_HOSTS,
         &APP_BELOW_MINIMUM,
         &APP_REVISION,
+        &APP_VERBOSE,
         &EVENT_TIME,
         &PROVIDER_DURATION,
         &PROVIDER_INFO,

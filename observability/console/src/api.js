@@ -60,7 +60,7 @@ async function request(address, options) {
     .map((line) => JSON.parse(line));
 }
 
-/** @param {keyof Routes | "/session" | "/drain"} path @param {object} body */
+/** @param {keyof Routes | "/session" | "/v1/console/drain"} path @param {object} body */
 export function post(path, body, method = "POST") {
   return request(path, { method, body: JSON.stringify(body) }).finally(() => cache.clear());
 }

@@ -73,7 +73,7 @@ export function requestCharts(history, events) {
   });
   const results = [
     { label: "good", tone: "good", values: rateOf("good") },
-    warning("rejected", "warn", rateOf("rejected")),
+    warning("rejected", "amber", rateOf("rejected")),
     warning("failed", "bad", rateOf("failed")),
   ];
 

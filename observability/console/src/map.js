@@ -24,6 +24,7 @@ const [PAGE_WIDTH_MAX, MARGINS] = [1160, 62];
 const SCALE_MIN = 0.85;
 
 /** @typedef {{ x: number, y: number }} Point */
+/** @typedef {Point & { width: number, height: number }} Box */
 /** @typedef {{ actors: Api["Actor"][], problems: Api["LatticeProblem"][] }} State */
 
 /** @param {Api["StatsRow"] | undefined} row */
@@ -81,14 +82,25 @@ const STATES = ["idle", "busy", "slow", "failing"];
 /** @param {Judged[]} arrows @param {(id: string) => object} nodeFor @param {"LR" | "TB"} rankdir */
 function arranged(arrows, nodeFor, rankdir) {
   const isSparse = arrows.length <= LABELLED_MAX;
-  const graph = new Graph().setGraph({ rankdir, nodesep: 14, edgesep: 6, ranksep: isSparse ? 36 : 56, marginx: 4, marginy: 14 });
+  const graph = new Graph().setGraph({
+    rankdir,
+    nodesep: 14,
+    edgesep: 6,
+    ranksep: isSparse ? 40 : 76,
+    marginx: 4,
+    marginy: 14,
+  });
 
   // In the order of the links, so that the layout does not change with the figures.
   for (const arrow of arrows) {
     for (const id of [arrow.from, arrow.to]) if (!graph.hasNode(id)) graph.setNode(id, nodeFor(id));
     const hasRoom = isSparse && innerWidth >= NARROW && (arrow.things || !arrow.to.startsWith("provider"));
     if (arrow.from !== arrow.to)
-      graph.setEdge(arrow.from, arrow.to, { labelpos: "c", width: hasRoom ? LABEL_WIDTH : 0, height: hasRoom ? 32 : 0 });
+      graph.setEdge(arrow.from, arrow.to, {
+        labelpos: "c",
+        width: hasRoom ? LABEL_WIDTH : 0,
+        height: hasRoom ? 32 : 0,
+      });
   }
   layout(graph);
   return graph;
@@ -96,7 +108,9 @@ function arranged(arrows, nodeFor, rankdir) {
 
 /** Fades all but the arrows of the node under the pointer or with the focus. @param {Event & { currentTarget: SVGElement }} event */
 function highlight({ type, target, currentTarget }) {
-  const id = type.endsWith("out") ? undefined : /** @type {Element} */ (target).closest("[data-id]")?.getAttribute("data-id");
+  const id = type.endsWith("out")
+    ? undefined
+    : /** @type {Element} */ (target).closest("[data-id]")?.getAttribute("data-id");
   for (const arrow of currentTarget.querySelectorAll(".arrow")) {
     const isOwn = [arrow.getAttribute("data-from"), arrow.getAttribute("data-to")].includes(id ?? null);
     arrow.setAttribute("data-focus", id ? String(isOwn) : "");
@@ -138,12 +152,12 @@ export function map(app, links, subscriptions, stats, state) {
           (state) =>
             svg`<marker id="tip-${state}" class=${state} viewBox="0 0 8 8" refX="8" refY="4" markerUnits="userSpaceOnUse" markerWidth="8" markerHeight="8" orient="auto"><path d="M0 0L8 4L0 8z" /></marker>`,
         )}
-        ${drawn.map((one) => arrow(one, graph))}${graph.nodes().map((id) => node(id, graph.node(id)))}
+        ${drawn.map((one) => arrow(one, graph, isSparse))}${graph.nodes().map((id) => node(id, graph.node(id)))}
       </svg>
     </div>
     <p class="muted">
-      Figures show the rate and the 95th percentile. A red arrow is failing, an amber one is slow, and a faint one is idle.
-      ${isSparse ? "" : "Point at a box to see the figures of its arrows."}
+      ${isSparse ? "Figures show the rate and the 95th percentile." : ""} A red arrow is failing, an amber one is slow,
+      and a faint one is idle. ${isSparse ? "" : "Point at a box to see the rates of its arrows."}
       ${all.length > shown.length ? `${shown.length} of ${all.length} arrows, failing ones first: filter to see others.` : ""}
     </p>`;
 }
@@ -197,19 +211,44 @@ function curve(points) {
   return `M${at(points[0])}L${between(points[0], points[1])}${corners.join("")}L${at(points[points.length - 1])}`;
 }
 
-/** A small loop on the top edge of a node that calls itself. @param {Point & { width: number }} node */
+/** A small loop on the top edge of a node that calls itself. @param {Box} node */
 const loop = ({ x, y, width }) => `M${x + width / 2 - 32},${y - NODE_HEIGHT / 2}c-2,-16 22,-16 20,0`;
 
-/** @param {Judged} arrow @param {ReturnType<typeof arranged>} graph */
-function arrow({ from, to, row, things, condition, state }, graph) {
+/** The middle of the side of a box that faces the next rank. Dagre aims at the center, which crosses other boxes. @param {Box} box @param {Point} next @param {boolean} isUpright */
+function sideOf({ x, y, width, height }, next, isUpright) {
+  return isUpright
+    ? { x, y: y + (Math.sign(next.y - y) * height) / 2 }
+    : { x: x + (Math.sign(next.x - x) * width) / 2, y };
+}
+
+/** @param {string} from @param {string} to @param {ReturnType<typeof arranged>} graph @returns {Point[]} */
+function pointsOf(from, to, graph) {
+  const [edge, isUpright] = [graph.edge(from, to), graph.graph().rankdir === "TB"];
+  // The line runs horizontally where it passes below its label.
+  const reach = isUpright ? 0 : (Math.sign(graph.node(to).x - graph.node(from).x) * edge.width) / 2;
+  const inner = edge.points
+    .slice(1, -1)
+    .flatMap((/** @type {Point} */ { x, y }) =>
+      x === edge.x && y === edge.y && reach ? [-reach, 0, reach].map((by) => ({ x: x + by, y })) : { x, y },
+    );
+
+  return [sideOf(graph.node(from), inner[0], isUpright), ...inner, sideOf(graph.node(to), inner.at(-1), isUpright)];
+}
+
+/** @param {Judged} arrow @param {ReturnType<typeof arranged>} graph @param {boolean} hasRoom Whether all figures fit. */
+function arrow({ from, to, row, things, condition, state }, graph, hasRoom) {
   const text = row && (things ? `${rate(row.rate)} ${things}` : figures(row));
   const errors = row && fails(row) ? `${percent(row)} errors` : "";
+  const brief = row && (errors ? percent(row) : state === "slow" ? percentile(row.p95_ms) : rate(row.rate));
 
-  const edge = from === to ? undefined : graph.edge(from, to);
-  const middle = edge?.width ? edge : edge?.points[edge.points.length >> 1];
+  const points = from === to ? undefined : pointsOf(from, to, graph);
+  const middle = points?.[points.length >> 1];
   const label =
-    row && middle && svg`<text x=${middle.x} y=${middle.y - 6}>${text}</text><text x=${middle.x} y=${middle.y + 15}>${errors}</text>`;
+    row &&
+    middle &&
+    svg`<text x=${middle.x} y=${middle.y - 6}>${hasRoom ? text : brief}</text>
+    <text x=${middle.x} y=${middle.y + 15}>${hasRoom ? errors : ""}</text>`;
   return svg`<g class="arrow ${state}" data-from=${from} data-to=${to}>
     <title>${[condition, text, errors].filter(Boolean).join(", ")}</title>
-    <path d=${edge ? curve(edge.points) : loop(graph.node(from))} marker-end="url(#tip-${state})" />${label}</g>`;
+    <path d=${points ? curve(points) : loop(graph.node(from))} marker-end="url(#tip-${state})" />${label}</g>`;
 }

@@ -120,7 +120,8 @@ function exampleOf({ kind, object, app, affects = [] }) {
 /** The filter for the log lines about a problem. @param {Problem} problem @returns {Query} */
 function logsOf({ kind, object, app, affects = [], hosts = [] }) {
   if (kind === "server") return { actor: affects[0] };
-  if (["release", "saturated", "failing", "route", "rejected", "messages", "far"].includes(kind)) return { actor: object };
+  if (["release", "saturated", "failing", "route", "rejected", "messages", "far"].includes(kind))
+    return { actor: object };
   if (app) return { q: short(app) };
   // Only the other hosts can tell about a host that is gone.
   return ["host", "region", "drained"].includes(kind) ? { q: hosts[0] } : { host: hosts.length === 1 && hosts[0] };

@@ -21,7 +21,10 @@ const SCENARIOS = {
     await until("the rejected requests are listed", async () => (await rowsOf(page, "traces")) === 3);
 
     await page.getByLabel("Search for words").fill("weft.provider=shop/ledger");
-    await page.getByRole("cell", { name: /shop\/orders/ }).first().waitFor();
+    await page
+      .getByRole("cell", { name: /shop\/orders/ })
+      .first()
+      .waitFor();
     for (const [text, result] of [
       ["2 min", "No traces."],
       ["soon", "This duration is ignored"],
@@ -76,7 +79,9 @@ const SCENARIOS = {
     await until("the verbosity has ended", async () => !(await verbosity()));
 
     await page.goto("/?view=hosts");
-    await chart("Memory").getByText(/\d MiB/).waitFor();
+    await chart("Memory")
+      .getByText(/\d MiB/)
+      .waitFor();
     await page.goto("/?view=provider&name=db");
     await page.getByText("SELECT ? AS name").waitFor();
   },
@@ -90,13 +95,18 @@ const SCENARIOS = {
         const next = layers[layer + 1]?.[at % layers[layer + 1].length];
         const links = { "wasi:http/handler": { actor: next }, "wasi:keyvalue": { provider: `store-${at % 3}` } };
         const config = [{ "sleep-ms": 1100 }, { "trap-percent": 100 }][at];
-        return [name, next ? { component: `${GUESTS}/middleware.wasm`, links } : { component: `${GUESTS}/config.wasm`, config }];
+        return [
+          name,
+          next ? { component: `${GUESTS}/middleware.wasm`, links } : { component: `${GUESTS}/config.wasm`, config },
+        ];
       }),
     );
     await deploy({
       name: "mall",
       actors: Object.fromEntries(actors),
-      providers: Object.fromEntries([0, 1, 2].map((at) => [`store-${at}`, { capability: "key-value", backend: "memory" }])),
+      providers: Object.fromEntries(
+        [0, 1, 2].map((at) => [`store-${at}`, { capability: "key-value", backend: "memory" }]),
+      ),
       routes: layers[0].map((actor, at) => ({ actor, path: `/${at}`, stripPrefix: true })),
     });
     load(2, () => Promise.all([0, 1, 2].map((at) => send(`${http}/${at}`))));
@@ -107,7 +117,9 @@ const SCENARIOS = {
       await page.locator(`.arrow.${state}`).first().waitFor({ state: "attached" });
 
     const map = page.getByRole("group", { name: "map" });
-    const boxes = await map.locator(".node.actor rect").evaluateAll((all) => all.map((one) => one.getBoundingClientRect().height));
+    const boxes = await map
+      .locator(".node.actor rect")
+      .evaluateAll((all) => all.map((one) => one.getBoundingClientRect().height));
     assert.equal(boxes.length, 30);
     assert(Math.min(...boxes) >= 37, `the boxes have shrunk to ${Math.min(...boxes)} pixels`);
     assert(await map.evaluate((card) => card.scrollWidth <= card.clientWidth), "the map is wider than the page");
@@ -120,13 +132,21 @@ const SCENARIOS = {
 
   async drain() {
     await threeHosts();
-    await deploy(app("notes", "kv", { links: { "wasi:keyvalue": { provider: "keys" } } }, {
-      providers: { keys: { capability: "key-value", backend: "redb", hostLabels: { region: "eu" } } },
-    }));
+    await deploy(
+      app(
+        "notes",
+        "kv",
+        { links: { "wasi:keyvalue": { provider: "keys" } } },
+        {
+          providers: { keys: { capability: "key-value", backend: "redb", hostLabels: { region: "eu" } } },
+        },
+      ),
+    );
     const home = async () => JSON.parse(await weft("get", "providers")).providers[0].host;
     if ((await home()) !== "eu-2") await weft("provider", "move", "keys", "--to", "eu-2");
     const cordoned = async () =>
-      JSON.parse(await weft("get", "hosts")).hosts.filter((/** @type {{ cordoned: boolean }} */ host) => host.cordoned).length;
+      JSON.parse(await weft("get", "hosts")).hosts.filter((/** @type {{ cordoned: boolean }} */ host) => host.cordoned)
+        .length;
 
     const page = await signIn();
     for (const [name, reason] of [

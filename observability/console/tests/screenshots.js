@@ -14,7 +14,9 @@ await run(async () => {
     const [{ http }, choice] = [hosts[Math.floor(Math.random() * hosts.length)], Math.random()];
     const lines = [{ product: "rug", quantity: 1 }];
     if (choice < 0.1) return send(`${http}/api/orders`, JSON.stringify({ customer: "Ada", lines }));
-    return send(`${http}${choice < 0.105 ? "/api/products/sofa" : choice < 0.5 ? "/api/products/rug" : "/api/products"}`);
+    return send(
+      `${http}${choice < 0.105 ? "/api/products/sofa" : choice < 0.5 ? "/api/products/rug" : "/api/products"}`,
+    );
   };
   load(40, async () => Math.random() < 0.6 + 0.25 * Math.sin(Date.now() / 25_000) && visit());
 

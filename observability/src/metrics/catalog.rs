@@ -59,7 +59,7 @@ catalog! {
              series exist as soon as the actor is deployed.";
         HTTP_CLIENT_ERRORS: Counter, count("{request}"), "weft.http.client_errors", [WEFT_ACTOR],
             "Requests for the routes of an actor that were rejected with a 4xx status, by the actor or by its route. \
-             `weft.http.results` counts them as `ok`. The series exists as soon as the actor is deployed.";
+             `weft.http.results` counts them as `ok`. The series exists as soon as the actor has been called.";
         HTTP_ACTIVE_REQUESTS: UpDownCounter, count("{request}"), "http.server.active_requests", [],
             "Requests in progress.";
         HTTP_REQUESTS_REJECTED: Counter, count("{request}"), "weft.http.requests.rejected", [WEFT_REASON],

@@ -34,7 +34,7 @@ function drainButton(host, movesData) {
     if (!confirm(`${question}?`)) return;
     notify(`Draining ${host}, which can take minutes …`);
     try {
-      const { may_stop: mayStop, reasons } = await post("/drain", { host, move_data: movesData });
+      const { may_stop: mayStop, reasons } = await post("/v1/console/drain", { host, move_data: movesData });
       notify(mayStop ? `${host} can be stopped.` : `${host} should not be stopped yet: ${reasons.join(". Also, ")}.`);
     } catch (error) {
       notify(`The drain of ${host} failed: ${error instanceof Error ? error.message : error}`);
@@ -48,18 +48,20 @@ export async function host(reader, { name }) {
   const [listed, problems] = await Promise.all([reader.get("/v1/hosts", { name }), problemsOn(reader, name)]);
   const [own] = listed.hosts;
   if (!own) return [heading(["Host ", name, " ", badge(listed.gone?.length ? "gone" : "unknown", "bad")]), problems];
-  const [stats, history, diagnostics, { actors }, { providers }, changes, lines, ofLattice, curves] = await Promise.all([
-    reader.get("/v1/stats", { window_s: windowS(), until: reader.until, host: name, limit: 5000 }),
-    reader.history(undefined, { host: name }),
-    reader.optional("/v1/diagnostics", {}, 4),
-    reader.get("/v1/actors", {}, 4),
-    reader.get("/v1/providers"),
-    reader.optional("/v1/events", { tail: 200 }, 4),
-    reader.optional("/v1/logs", { host: name, tail: 20 }, 4),
-    // The operations of a store are counted on the hosts of its callers.
-    reader.stats(windowS()),
-    reader.curves({ host: name }),
-  ]);
+  const [stats, history, diagnostics, { actors }, { providers }, changes, lines, ofLattice, curves] = await Promise.all(
+    [
+      reader.get("/v1/stats", { window_s: windowS(), until: reader.until, host: name, limit: 5000 }),
+      reader.history(undefined, { host: name }),
+      reader.optional("/v1/diagnostics", {}, 4),
+      reader.get("/v1/actors", {}, 4),
+      reader.get("/v1/providers"),
+      reader.optional("/v1/events", { tail: 200 }, 4),
+      reader.optional("/v1/logs", { host: name, tail: 20 }, 4),
+      // The operations of a store are counted on the hosts of its callers.
+      reader.stats(windowS()),
+      reader.curves({ host: name }),
+    ],
+  );
   const measured = diagnostics?.hosts.find((one) => one.host === name);
   const here = actors.filter(({ placed_on }) => !placed_on || placed_on.includes(name));
   const stores = providers
@@ -69,7 +71,9 @@ export async function host(reader, { name }) {
   const buttons = [
     drainButton(name, false),
     stores.length ? drainButton(name, true) : "",
-    own.cordoned ? action("Uncordon", `Let the planner place actors on ${name} again`, "/v1/cordons", change, "DELETE") : "",
+    own.cordoned
+      ? action("Uncordon", `Let the planner place actors on ${name} again`, "/v1/cordons", change, "DELETE")
+      : "",
   ];
   return [
     heading(["Host ", name], own.cordoned ? badge("cordoned", "warn") : "", own.labels ? buttons : "", windows()),

@@ -31,7 +31,7 @@ export function traceFilters() {
       ["", "Any outcome"],
       ["true", "Failed"],
     ]),
-    html`<span class="durations">${input("At least, as 250ms", "over")} ${input("At most, as 2s", "under")}</span>`,
+    html`<span class="durations">${input("At least (250ms)", "over")} ${input("At most (2s)", "under")}</span>`,
     isReadable ? "" : badge("This duration is ignored: write it as 250ms or 1.5s", "warn"),
   ];
 }
@@ -82,7 +82,13 @@ export function traceTable(spans) {
 
   return table("traces", spans, [
     ["At", (span) => link({ view: "trace", id: span.root_id }, clock(span.start_us / 1e6)), "name"],
-    ["Call", (span) => html`${short(span.actor)} ${callOf(span)}<div class="muted">${span.cause}</div>`, "text"],
+    [
+      "Call",
+      (span) =>
+        html`${short(span.actor)} ${callOf(span)}
+          <div class="muted">${span.cause}</div>`,
+      "text",
+    ],
     ["Duration", bar, "lengths wide"],
     ...RESULT,
   ]);

@@ -100,7 +100,7 @@ impl ActorMetrics {
 
     fn client_error_points(&self) -> Vec<Point> {
         let count = self.client_errors.value();
-        let is_shown = self.name.is_some() || count > 0;
+        let is_shown = self.name.is_some() && self.own().is_some() || count > 0;
         Vec::from_iter(is_shown.then(|| self.point(Vec::new(), PointValue::Number(count))))
     }
 

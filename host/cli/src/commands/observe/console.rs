@@ -104,7 +104,7 @@ pub(crate) fn run(args: ConsoleArgs, output: Output) -> Result<(), Failure> {
                 put(pass_on).delete(pass_on).with_state(upstream),
             )
             .route(
-                "/drain",
+                "/v1/console/drain",
                 post(drain::run).with_state(Arc::new(drain::Drains::new(args.host))),
             )
             .route_layer(from_fn_with_state(access.clone(), access::require_session))

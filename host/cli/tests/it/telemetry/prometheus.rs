@@ -235,6 +235,7 @@ mod services {
             component(HELLO)
         );
         lattice.cli(&["deploy", &AppFile::new(&many).arg()]);
+        lattice.cli(&["verbose", "many"]);
         lattice.cli(&[
             "deploy",
             &crate::stores::backups::one_works_and_one_fails("@hourly").arg(),

@@ -101,7 +101,7 @@ async fn verbosity_survives_a_restart_replaces_an_earlier_one_and_ends_automatic
 
     // Without an exporter, sampling still gives a fast request its attributes.
     let paths = || {
-        host.api("/v1/traces?search=url.path%3D/shop/logging")["traces"]
+        host.api("/v1/traces?search=url.path%3D/logging")["traces"]
             .as_array()
             .unwrap()
             .len()

@@ -1,4 +1,4 @@
-//! `POST /drain`: runs `weft drain` for the page. The admin API has no such operation, because a drain is a series of changes.
+//! `POST /v1/console/drain`: runs `weft drain` for the page. The admin API has no such operation, because a drain is a series of changes.
 
 use std::sync::Arc;
 
