@@ -277,7 +277,9 @@ impl View {
         let may_lead = self.me.standing != Standing::Gone;
         let is_first = may_lead && rank == 0;
         let takes_over = since_digest > TAKE_OVER_AFTER.get() + waits;
-        let leads = is_first && self.has_joined(since_digest) || may_lead && takes_over;
+        let leads = is_first && self.has_joined(since_digest)
+            || may_lead && takes_over
+            || self.reports_own_departure();
         match (leads, self.term.is_some()) {
             (true, false) => {
                 self.own_region().begin_term(now);
@@ -290,6 +292,21 @@ impl View {
             _ => {}
         }
         leads || is_first
+    }
+
+    /// Whether this host is leaving a region in which no host remains to tell the other regions.
+    fn reports_own_departure(&self) -> bool {
+        let own = self.regions.get(&self.region).into_iter();
+        let is_last = own
+            .flat_map(Region::ranked)
+            .all(|(_, address)| address == self.me.address);
+        let has_turn = match self.me.standing {
+            Standing::Leaving => self.term.is_some(),
+            Standing::Gone => !self.incomplete_regions.contains(&self.region),
+            Standing::Alive | Standing::Suspect => false,
+        };
+
+        has_turn && is_last
     }
 
     /// Whether this host knows the others of its region, or has waited long enough for a digest of them.

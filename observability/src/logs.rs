@@ -162,6 +162,9 @@ where
             return writeln!(out, "{} root_id={root}", line.trim_end());
         };
         write!(out, r#"{object},"root_id":"{root}""#)?;
+        if let Some(fields) = fields_of_logger(event) {
+            write!(out, r#","attributes":{fields}"#)?;
+        }
         if span.is_sampled {
             write!(
                 out,
@@ -171,6 +174,27 @@ where
         }
         writeln!(out, "}}")
     }
+}
+
+/// The fields of a guest's logger, which an event carries as a string of JSON.
+fn fields_of_logger(event: &Event<'_>) -> Option<serde_json::Value> {
+    let mut json = None;
+    if event.metadata().target() == "guest" {
+        event.record(&mut LoggerFields(&mut json));
+    }
+    json
+}
+
+struct LoggerFields<'j>(&'j mut Option<serde_json::Value>);
+
+impl Visit for LoggerFields<'_> {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "attributes" {
+            *self.0 = serde_json::from_str(value).ok();
+        }
+    }
+
+    fn record_debug(&mut self, _: &Field, _: &dyn fmt::Debug) {}
 }
 
 /// The fields of a line.

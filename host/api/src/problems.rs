@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::calls::actors_to_examine;
-pub use self::servers::needs_outgoing_requests;
+pub use self::servers::{deploys_to_examine, needs_outgoing_requests};
 use crate::{
     App, Cause, ConditionKind, Conditions, DeadMessage, Diagnostics, GoneHost, Host, Provider, Rollout,
     Schedule, Span, Stats, StatsSample,
@@ -208,6 +208,8 @@ pub struct Evidence {
     pub histories: BTreeMap<String, ActorHistory>,
     /// If [`needs_outgoing_requests`] holds, the latest requests to outside servers that failed or were rejected.
     pub outgoing_requests: Vec<Span>,
+    /// The calls in the minute before each of the [`deploys_to_examine`], by app.
+    pub before_deploys: BTreeMap<String, Stats>,
 }
 
 /// The past of an actor that is failing.
@@ -217,6 +219,14 @@ pub struct ActorHistory {
     pub samples: Vec<StatsSample>,
     /// Its latest failed invocations, newest first.
     pub failures: Vec<Span>,
+}
+
+impl ActorHistory {
+    /// Whether most of its latest failures have run out of time, or have outlasted their callers.
+    fn has_timed_out(&self) -> bool {
+        let is_late = |failure: &&Span| matches!(failure.outcome.as_str(), "deadline" | "cancelled" | "504");
+        2 * self.failures.iter().filter(is_late).count() > self.failures.len()
+    }
 }
 
 impl Evidence {
@@ -238,6 +248,7 @@ pub fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
     all.extend(calls::problems(evidence));
     all.extend(servers::problems(evidence));
     servers::follow_traces(evidence, &mut all);
+    servers::find_slow(evidence, &mut all);
     all.extend(distance::problems(evidence));
     all.extend(work::problems(evidence));
     causes::assign(evidence, &mut all);

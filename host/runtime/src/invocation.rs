@@ -28,7 +28,7 @@ use weft_capabilities::sql::server_error::ServerError;
 use weft_compose::ActorName;
 use weft_engine::engine::{EPOCH_TICK, keep_ticking};
 use weft_engine::memory::guests::image::WriteMeter;
-use weft_observability::metrics::nanos;
+use weft_observability::metrics::{RequestResult, nanos};
 pub use weft_observability::trace::InvocationId;
 use weft_observability::trace::{Kind, Name, Span, Tracer};
 use weft_observability::{logs, verbosity};
@@ -142,6 +142,8 @@ pub struct Invocation {
     pub(crate) start_up: StartUp,
     new_calls: NewCalls,
     expired: AtomicBool,
+    /// Whether it was cancelled or has failed, so that its guest did not choose to drop what was still running.
+    pub(crate) is_interrupted: AtomicBool,
     failed: AtomicBool,
     log_bytes: AtomicU64,
     log_was_truncated: AtomicBool,
@@ -176,6 +178,19 @@ impl Invocation {
             && self.stream_end.get().is_none()
             && self.jobs.current().is_none()
             && !self.causes.is_unattended()
+    }
+
+    /// Whether a server has failed if this invocation drops a request to it after it has `waited` in vain. That is so after the guest's
+    /// own timeout, and if a client has given up.
+    pub(crate) fn has_given_up(&self, waited: Duration) -> bool {
+        /// A guest that drops a request sooner has not waited for its answer.
+        const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+        if self.is_interrupted.load(Ordering::Relaxed) {
+            self.is_awaited() && RequestResult::is_abandoned(waited)
+        } else {
+            waited >= TIMEOUT_MIN
+        }
     }
 
     /// Notes that the guest has given the head of its response. Returns the deadline of the stream.
@@ -396,6 +411,7 @@ impl Invocation {
             start_up: StartUp::default(),
             new_calls: NewCalls::default(),
             expired: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             log_bytes: AtomicU64::new(0),
             log_was_truncated: AtomicBool::new(false),

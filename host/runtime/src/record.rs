@@ -93,12 +93,16 @@ impl Record {
             if let ErrorKind::Overloaded(reason) = error.kind {
                 self.call.actor.metrics.shed(reason);
             }
-            error.set_cause_of(&self.call.span);
             // The cause of a callee's failure belongs to the callee's tape, which may be in another app.
             let is_own = error
                 .source
                 .as_ref()
                 .is_some_and(|source| !source.is::<CallError>());
+            // The trap of a guest that got no more memory does not name that limit.
+            if is_own && error.kind == ErrorKind::MemoryExhausted {
+                self.call.span.set_cause(&error.kind);
+            }
+            error.set_cause_of(&self.call.span);
             self.detail = (is_own && self.call.tape.is_some()).then(|| error.detail().into());
             log_failure(&self.call, error.kind, &error.detail());
         }
@@ -144,6 +148,10 @@ impl Record {
         self.written = true;
         let now = Instant::now();
         let call = &self.call;
+        if outcome != Outcome::Ok {
+            call.is_interrupted
+                .store(true, std::sync::atomic::Ordering::Relaxed);
+        }
         let uncaught = call.causes.uncaught();
         if self.answer == Answer::Rejection {
             self.answer = if call.causes.is_unattended() {

@@ -11,11 +11,12 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use weft_api::problems::{
-    ActorHistory, Evidence, Problems, actors_to_examine, needs_outgoing_requests, problems,
+    ActorHistory, Evidence, Problems, actors_to_examine, deploys_to_examine, needs_outgoing_requests,
+    problems,
 };
 use weft_api::{
     ApiRequest, ConditionKind, ConditionQuery, Controllers, DeadMessageQuery, Hosts, RolloutQuery, Span,
-    StatsQuery, TracesQuery, ops,
+    Stats, StatsQuery, TracesQuery, ops,
 };
 use weft_os::clock::seconds_now;
 
@@ -104,8 +105,13 @@ pub async fn collect(get: Get<'_>) -> Problems {
     };
     let needs_controllers = has(ConditionKind::Lattice) || has(ConditionKind::Election);
     let needs_placements = hides_hosts && has(ConditionKind::ActorUnplaced);
-    let (histories, outgoing, controllers, actors) = tokio::join!(
+    let (histories, before_deploys, outgoing, controllers, actors) = tokio::join!(
         join_all(histories),
+        join_all(
+            deploys_to_examine(&evidence)
+                .into_iter()
+                .map(|(app, until)| reader.minute_of(app, until))
+        ),
         OptionFuture::from(needs_outgoing_requests(&evidence).then(|| reader.outgoing_requests())),
         OptionFuture::from(needs_controllers.then(|| reader.controllers())),
         OptionFuture::from(needs_placements.then(|| reader.read(ops::LIST_ACTORS.request())))
@@ -115,6 +121,7 @@ pub async fn collect(get: Get<'_>) -> Problems {
         .filter_map(|actor| Some((actor.name, actor.placed_on?)))
         .collect();
     evidence.histories = histories.into_iter().collect();
+    evidence.before_deploys = before_deploys.into_iter().flatten().collect();
     evidence.outgoing_requests = outgoing.unwrap_or_default();
     evidence.controllers = controllers.flatten().unwrap_or_default();
     let mut unchecked = reader.unchecked.into_inner();
@@ -172,6 +179,17 @@ impl Reader<'_> {
                 .map(|controller| controller.name)
                 .collect(),
         )
+    }
+
+    /// The calls of an app in the minute before `until`.
+    async fn minute_of(&self, app: String, until: u64) -> Option<(String, Stats)> {
+        let query = StatsQuery {
+            name: Some(app.clone()),
+            until: Some(until),
+            limit: Some(500),
+            ..StatsQuery::default()
+        };
+        Some((app, self.read(ops::GET_STATS.query(&query)).await?))
     }
 
     /// The latest requests to outside servers that failed or were rejected.

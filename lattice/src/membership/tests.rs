@@ -265,6 +265,34 @@ fn a_host_that_leaves_is_gone_without_a_timeout() {
 }
 
 #[test]
+fn other_regions_learn_that_the_last_hosts_of_a_region_have_left() {
+    for (len, uptime_s) in [(2, 5), (2, 30), (3, 5), (3, 30)] {
+        let mut lattice = Lattice::new(len);
+        for view in &mut lattice.views[1..] {
+            *view = View::new(view.me.address.clone(), "us", false, Bytes::new(), Duration::ZERO);
+        }
+        lattice.seconds(uptime_s);
+
+        for view in &mut lattice.views[1..] {
+            view.set_standing(Standing::Leaving);
+        }
+        lattice.seconds(4);
+        assert_eq!(
+            lattice.standing(0, 1),
+            Standing::Leaving,
+            "{len} hosts, {uptime_s} s"
+        );
+
+        for at in 1..lattice.views.len() {
+            lattice.views[at].set_standing(Standing::Gone);
+            lattice.seconds(1);
+            lattice.stopped.insert(at);
+        }
+        assert_eq!(lattice.views[0].members().len(), 1, "{len} hosts, {uptime_s} s");
+    }
+}
+
+#[test]
 fn changed_details_reach_all_hosts_and_a_controller_leads_first() {
     let mut lattice = Lattice::new(4);
     lattice.views[2].me.controller = true;

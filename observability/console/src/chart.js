@@ -13,6 +13,7 @@ const RANGE_MIN_S = 60;
 const EVENT_REACH = 8;
 /** A shorter drag is a click. */
 const DRAG_MIN = 6;
+const POWERS_OF_TWO = Array.from({ length: 53 }, (_, power) => 2 ** power);
 
 /**
  * @typedef {(value: number) => string} Format
@@ -23,6 +24,7 @@ const DRAG_MIN = 6;
  * @property {Api["Event"][]} events
  * @property {Format} format For the values of the lines.
  * @property {Format} [axis] For the labels of the axis, if they differ from the values.
+ * @property {boolean} [isBytes] Whether the steps of the axis are powers of two.
  * @property {number} [top] The end of the axis, if the values have a limit.
  */
 
@@ -72,7 +74,7 @@ class Chart extends HTMLElement {
     if (!content || !this.clientWidth) return;
     if (!this.#tip.isConnected) this.append(this.#tip, this.#labels);
 
-    const shape = JSON.stringify([content.lines.map(({ tone }) => tone), content.top]);
+    const shape = JSON.stringify([content.lines.map(({ tone }) => tone), content.top, content.isBytes]);
     /** @type {uPlot.AlignedData} */
     const data = [content.times, ...content.lines.map((line) => line.values)];
     if (!this.#plot || shape !== this.#shape) {
@@ -96,7 +98,7 @@ class Chart extends HTMLElement {
   }
 
   /** @param {Content} content @returns {uPlot.Options} */
-  #options({ lines, top }) {
+  #options({ lines, top, isBytes }) {
     const axis = {
       stroke: () => this.#color("muted"),
       font: "11px system-ui, sans-serif",
@@ -122,7 +124,7 @@ class Chart extends HTMLElement {
       },
       axes: [
         { ...axis, size: 26, space: 64, values: (_, times) => times.map(timeLabel) },
-        { ...axis, size: 66, values: (_, values) => values.map(valueLabel) },
+        { ...axis, size: 66, ...(isBytes && { incrs: POWERS_OF_TWO }), values: (_, values) => values.map(valueLabel) },
       ],
       series: [
         {},

@@ -117,7 +117,7 @@ function curveChart(title, curves, labelOf, events) {
     const values = new Map(curve.points.map((point) => [point.end, valueOf(curve, point)]));
     return { label: labelOf(curve), tone: hue(at), values: times.map((end) => values.get(end) ?? null) };
   });
-  return chart(title, { times, lines, events, format: formatOf(curves[0]) });
+  return chart(title, { times, lines, events, format: formatOf(curves[0]), isBytes: curves[0].unit === "By" });
 }
 
 /** @type {Record<Api["CurveKind"], string>} */

@@ -87,10 +87,13 @@ function textOf({ reason, remedy, effects }, withEffects) {
 }
 
 /** The search for a trace that shows a problem, unless the problem affects no request. @param {Problem} problem @returns {Query | undefined} */
-function exampleOf({ kind, object, app, affects = [] }) {
+function exampleOf({ kind, object, app, needs_person, affects = [] }) {
   switch (kind) {
     case "server":
-      return { q: `weft.actor=${affects[0]} server.address=${object.replace(/:\d+$/, "")} error.type=` };
+      // A slow server has no failed spans, so only the failure of its actor shows it.
+      return needs_person
+        ? { actor: affects.at(-1), failed: true }
+        : { q: `weft.actor=${affects[0]} server.address=${object.replace(/:\d+$/, "")} error.type=` };
     case "store":
       return { q: `weft.provider=${object}`, failed: true };
     case "slow":
@@ -109,7 +112,6 @@ function exampleOf({ kind, object, app, affects = [] }) {
     case "messages":
       return { actor: object, failed: true };
     case "policy":
-    case "advice":
     case "drained":
       return undefined;
     default:
@@ -129,6 +131,8 @@ function logsOf({ kind, object, app, affects = [], hosts = [] }) {
 
 /** Links to an example trace and to the log. They leave a selected time behind, because a problem is current. @param {Problem} problem */
 function evidenceOf(problem) {
+  if (problem.kind === "advice") return "";
+
   const [example, now] = [exampleOf(problem), { from: null, to: null }];
   // A failure from before the problem would be a false example.
   const from = problem.since && problem.since - ONSET_MAX_S;

@@ -11,7 +11,7 @@ use opentelemetry::logs::{AnyValue, LogRecord as _};
 use opentelemetry::{InstrumentationScope, TraceFlags};
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value;
+use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::transform::logs::tonic::group_logs_by_resource_and_scope;
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -19,12 +19,17 @@ use opentelemetry_sdk::logs::{LogBatch, LogProcessor, SdkLogRecord, SdkLoggerPro
 use prost::Message as _;
 use tracing_subscriber::{Layer, Registry};
 
-use super::Source;
 use super::queue::{Item, Queue};
 use super::sender::Export;
+use super::{Source, of_json};
 use crate::attributes::WEFT_ACTOR;
 use crate::logs::FIELD_LEN_MAX;
 use crate::trace::current;
+
+/// The most fields of a logger that become attributes, which is OpenTelemetry's default limit.
+const FIELDS_MAX: usize = 128;
+/// A guest must not pass its lines off as those of another actor, service or trace.
+const RESERVED: [&str; 5] = ["weft_", "service_name", "service_instance", "trace_id", "span_id"];
 
 /// The queues of the lines that wait for their export.
 #[derive(Debug)]
@@ -120,6 +125,7 @@ impl ActorLine {
         {
             WEFT_ACTOR.clone_into(&mut attribute.key);
         }
+        add_fields_of_logger(&mut record.attributes);
         let attributes = record.attributes.iter_mut().map(|attribute| &mut attribute.value);
         for value in attributes.chain([&mut record.body]).flatten() {
             if let Some(any_value::Value::StringValue(text)) = &mut value.value {
@@ -130,6 +136,30 @@ impl ActorLine {
             actor,
             revision,
             record,
+        }
+    }
+}
+
+/// Gives each field of a guest's logger its own attribute. Released queries read the string of JSON, so that stays too.
+fn add_fields_of_logger(attributes: &mut Vec<KeyValue>) {
+    let json = attributes
+        .iter()
+        .find_map(|attribute| match attribute.value.as_ref()?.value.as_ref()? {
+            any_value::Value::StringValue(json) if attribute.key == "attributes" => Some(json),
+            _ => None,
+        });
+    let fields: Option<serde_json::Map<_, _>> = json.and_then(|json| serde_json::from_str(json).ok());
+
+    for (key, value) in fields.into_iter().flatten().take(FIELDS_MAX) {
+        // Stores merge these attributes with those of the resource, and replace dots with underscores.
+        let plain = key.replace('.', "_");
+        let is_reserved = RESERVED.iter().any(|start| plain.starts_with(start));
+        if !is_reserved && attributes.iter().all(|own| own.key != key) {
+            attributes.push(KeyValue {
+                key,
+                value: Some(of_json(value)),
+                ..Default::default()
+            });
         }
     }
 }

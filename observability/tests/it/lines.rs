@@ -14,11 +14,12 @@ async fn a_json_line_has_the_ids_of_the_span_that_it_comes_from() {
     let (telemetry, dispatch, lines) =
         start(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)], LogFormat::Json).unwrap();
     let parent = TraceContext::root(true);
+    let attributes = r#"{"order":"A-7731","root_id":"forged","service.name":"forged"}"#;
     let ids = tracing::dispatcher::with_default(&dispatch, || {
         let span = request(&telemetry, Some(parent.clone()));
         tracing::info!(target: "weft_test", answer = 42, "outside");
         let _entered = span.enter();
-        tracing::warn!(target: "guest", actor = "default/hello/hello", "inside }}");
+        tracing::warn!(target: "guest", actor = "default/hello/hello", attributes, "inside }}");
         span.at()
     });
     telemetry.shutdown().await;
@@ -39,6 +40,8 @@ async fn a_json_line_has_the_ids_of_the_span_that_it_comes_from() {
     assert!(outside.get("trace_id").is_none());
     assert_eq!(inside["target"], "guest");
     assert_eq!(inside["fields"]["message"], "inside }");
+    assert_eq!(inside["attributes"]["order"], "A-7731");
+    assert_eq!(inside["fields"]["attributes"], attributes);
     assert_eq!(inside["root_id"], ids.root.to_string());
     assert_eq!(inside["trace_id"], format!("{:032x}", parent.trace_id));
     assert_eq!(inside["span_id"], format!("{:016x}", ids.span_id));
@@ -57,6 +60,7 @@ async fn a_json_line_has_the_ids_of_the_span_that_it_comes_from() {
         ]
     );
     assert_eq!(exported[1].attributes["service.instance.id"], "host-1");
+    assert_eq!(exported[1].attributes["order"], "A-7731");
     assert_eq!(exported[1].attributes["root_id"], ids.root.to_string());
 }
 

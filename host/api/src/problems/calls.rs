@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weft_compose::rollout::Phase;
 
-use super::{Evidence, LatticeProblem, ProblemKind, app_of, seconds, short, some_of};
+use super::{Evidence, LatticeProblem, ProblemKind, app_of, seconds, servers, short, some_of};
 use crate::{Provider, Stats, StatsRow, StatsSample, describe_sender};
 
 /// Something is failing if it has this many errors, and they are at least 1% of its calls.
@@ -26,7 +26,7 @@ const BEFORE_DEPLOY_S: u64 = 15;
 /// After this many seconds without errors, the next error starts a new period of failures.
 const QUIET_S: u64 = 60;
 /// The length of a sample, in seconds.
-const SAMPLE_S: u64 = 10;
+pub(super) const SAMPLE_S: u64 = 10;
 /// The most failing actors whose history is looked up.
 const EXAMINED_MAX: usize = 5;
 
@@ -38,7 +38,10 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
             .into_values()
             .map(of_saturated),
     );
-    all.extend(failing(evidence).map(|row| of_failing(evidence, row)));
+    all.extend(
+        failing(evidence, |actor, stats| servers::explain(actor, stats, evidence))
+            .map(|row| of_failing(evidence, row)),
+    );
 
     let is_limited = |row: &StatsRow, _: &Stats| row.limited >= Some(LIMITED_MIN.max(row.calls.div_ceil(2)));
     all.extend(
@@ -51,7 +54,8 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
 
 /// The failing actors whose history tells whether a deploy has caused the failures.
 pub fn actors_to_examine(evidence: &Evidence) -> Vec<String> {
-    let current = failing(evidence).filter(|row| !has_ended(row));
+    // Whether a server explains the failures is known only with the evidence that is read along with the histories.
+    let current = failing(evidence, |_, _| false).filter(|row| !has_ended(row));
     current.take(EXAMINED_MAX).map(|row| row.name.clone()).collect()
 }
 
@@ -207,7 +211,10 @@ fn of_saturated(row: &StatsRow) -> LatticeProblem {
 
 /// The failing actors and routes. A caller fails when its callee fails, and a route fails when its actor fails, so only the end
 /// of that chain is returned.
-fn failing(evidence: &Evidence) -> impl Iterator<Item = &StatsRow> {
+fn failing(
+    evidence: &Evidence,
+    is_explained: impl Fn(&StatsRow, &Stats) -> bool,
+) -> impl Iterator<Item = &StatsRow> {
     let is_failing = |name: &str, stats: &Stats| {
         let mut actors = stats.actors.iter();
         actors.any(|actor| actor.name == name && fails(actor.errors, actor.calls))
@@ -223,7 +230,7 @@ fn failing(evidence: &Evidence) -> impl Iterator<Item = &StatsRow> {
             });
         fails(row.errors.saturating_sub(row.shed), row.calls)
             && 2 * blamed.map(|call| call.errors).sum::<u64>() < row.errors
-            && !super::servers::explain(row, stats)
+            && !is_explained(row, stats)
     };
     let is_route_at_fault =
         |row: &StatsRow, stats: &Stats| fails(row.errors, row.calls) && !is_failing(&row.name, stats);
@@ -312,25 +319,53 @@ pub(super) fn blame_releases(evidence: &Evidence, all: &mut [LatticeProblem]) {
     }
 }
 
-/// Attributes `problem` to the last deploy of its app, if the failures began soon after that deploy.
-fn blame_release(evidence: &Evidence, began: u64, problem: &mut LatticeProblem) {
-    let app = app_of(&problem.object);
+/// A deploy that has replaced an earlier revision, or is about to.
+pub(super) struct Deploy<'e> {
+    revision: u64,
+    /// In seconds since 1970.
+    pub(super) at: u64,
+    by: &'e str,
+    /// The command that takes it back.
+    command: &'static str,
+}
+
+pub(super) fn last_deploy<'e>(evidence: &'e Evidence, app: &str) -> Option<Deploy<'e>> {
     let mut rollouts = evidence.rollouts.iter();
     let canary = rollouts.find(|rollout| rollout.app == app && rollout.phase == Phase::Progressing);
     let deployed = evidence
         .apps
         .iter()
         .find(|one| one.name == app && one.revision > 1);
+
     let (revision, at, by, command) = match (canary, deployed) {
         (Some(canary), _) => (canary.revision, &canary.at, &canary.by, "rollout abort"),
         (None, Some(app)) => (app.revision, &app.at, &app.by, "rollback"),
-        (None, None) => return,
+        (None, None) => return None,
     };
-    let Some(at) =
-        seconds(at).filter(|at| (at.saturating_sub(BEFORE_DEPLOY_S)..=at + AFTER_DEPLOY_S).contains(&began))
+    Some(Deploy {
+        revision,
+        at: seconds(at)?,
+        by,
+        command,
+    })
+}
+
+/// Attributes `problem` to the last deploy of its app, if the failures began soon after that deploy.
+fn blame_release(evidence: &Evidence, began: u64, problem: &mut LatticeProblem) {
+    let app = app_of(&problem.object);
+    let is_near = |deploy: &Deploy<'_>| {
+        (deploy.at.saturating_sub(BEFORE_DEPLOY_S)..=deploy.at + AFTER_DEPLOY_S).contains(&began)
+    };
+    let Some(Deploy {
+        revision,
+        at,
+        by,
+        command,
+    }) = last_deploy(evidence, app).filter(is_near)
     else {
         return;
     };
+
     problem.remedy = Some(format!(
         "if nothing else explains it, run `weft {command} {}`",
         short(app)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Evidence, LatticeProblem, ProblemKind, distinct, some_of};
+use super::{ActorHistory, Evidence, LatticeProblem, ProblemKind, distinct, some_of};
 use crate::{Cause, ConditionKind};
 
 /// Adds a problem for each lost region, and sets the causes that the conditions do not name.
@@ -159,7 +159,10 @@ fn cause_of(
                 })
         }
         (ProblemKind::Failing | ProblemKind::Route, _) => {
-            lost_host().or_else(|| provider(ProblemKind::Store))
+            let history = evidence.histories.get(&problem.object);
+            let slow =
+                || provider(ProblemKind::Slow).filter(|_| history.is_some_and(ActorHistory::has_timed_out));
+            lost_host().or_else(|| provider(ProblemKind::Store)).or_else(slow)
         }
         (ProblemKind::Saturated, _) => provider(ProblemKind::Slow).or_else(|| provider(ProblemKind::Store)),
         (_, Some(C::ActorUnplaced | C::TooFewHosts | C::NoEligibleHost)) => lost_host(),

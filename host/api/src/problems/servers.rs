@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::calls::{actors_to_examine, fails, has_ended};
-use super::{Evidence, LatticeProblem, ProblemKind, app_of, short};
+use super::calls::{SAMPLE_S, actors_to_examine, fails, has_ended, last_deploy};
+use super::{ActorHistory, Evidence, LatticeProblem, ProblemKind, app_of, short};
 use crate::{Span, Stats, StatsRow};
 
 /// An app that sends webhooks may always have some failing servers, which must not flood the list.
@@ -14,12 +14,12 @@ fn is_failing(server: &StatsRow) -> bool {
 }
 
 /// Whether failing servers account for at least half of the errors of `actor`, apart from the calls that it has shed.
-pub(super) fn explain(actor: &StatsRow, stats: &Stats) -> bool {
+pub(super) fn explain(actor: &StatsRow, stats: &Stats, evidence: &Evidence) -> bool {
     let own_errors = actor.errors.saturating_sub(actor.shed);
     let servers = stats
         .servers
         .iter()
-        .filter(|server| server.name == actor.name && is_failing(server));
+        .filter(|server| server.name == actor.name && is_failing(server) && !was_tolerated(server, evidence));
 
     fails(own_errors, actor.calls) && 2 * servers.map(|server| server.errors).sum::<u64>() >= own_errors
 }
@@ -39,7 +39,7 @@ pub(super) fn problems(evidence: &Evidence) -> Vec<LatticeProblem> {
                 let harmed = stats
                     .actors
                     .iter()
-                    .find(|actor| actor.name == server.name && explain(actor, stats));
+                    .find(|actor| actor.name == server.name && explain(actor, stats, evidence));
                 found.insert(key, of_server(server, harmed));
             }
         }
@@ -81,7 +81,99 @@ pub fn needs_outgoing_requests(evidence: &Evidence) -> bool {
 
 fn troubled(evidence: &Evidence) -> impl Iterator<Item = &StatsRow> {
     let servers = evidence.windows.iter().flat_map(|stats| &stats.servers);
-    servers.filter(|server| is_failing(server) || fails(server.rejected.unwrap_or_default(), server.calls))
+    servers
+        .filter(|server| is_failing(server) || fails(server.rejected.unwrap_or_default(), server.calls))
+        .filter(|server| !was_tolerated(server, evidence))
+}
+
+/// The recently deployed apps that fail and use servers, each with the end of the last sample before its deploy.
+pub fn deploys_to_examine(evidence: &Evidence) -> BTreeMap<String, u64> {
+    let uses_servers = |app: &str| {
+        evidence.windows[0]
+            .servers
+            .iter()
+            .any(|server| app_of(&server.name) == app)
+    };
+    let recent = |actor: &String| {
+        let app = Some(app_of(actor)).filter(|app| uses_servers(app))?;
+        let at = last_deploy(evidence, app)
+            .map(|deploy| deploy.at)
+            .filter(|at| evidence.is_recent(*at))?;
+        Some((app.to_owned(), at - at % SAMPLE_S))
+    };
+
+    actors_to_examine(evidence).iter().filter_map(recent).collect()
+}
+
+/// The row of `server` before the last deploy of its app, if no actor of that app was failing then.
+fn while_healthy<'e>(server: &StatsRow, evidence: &'e Evidence) -> Option<&'e StatsRow> {
+    let app = app_of(&server.name);
+    let before = evidence.before_deploys.get(app)?;
+    let was_failing = before
+        .actors
+        .iter()
+        .any(|actor| app_of(&actor.name) == app && fails(actor.errors, actor.calls));
+
+    let mut rows = before.servers.iter().filter(|_| !was_failing);
+    rows.find(|row| row.name == server.name && row.target == server.target)
+}
+
+/// Whether the app coped with at least half of the present trouble of `server` before its last deploy. The server then explains nothing.
+fn was_tolerated(server: &StatsRow, evidence: &Evidence) -> bool {
+    let shares = |row: &StatsRow| {
+        [row.errors, row.rejected.unwrap_or_default()].map(|count| count as f64 / row.calls.max(1) as f64)
+    };
+
+    while_healthy(server, evidence).is_some_and(|before| {
+        std::iter::zip(shares(before), shares(server)).all(|(before, now)| 2.0 * before >= now)
+    })
+}
+
+/// Attributes the failures of an actor that runs out of time to a server that takes most of that time, although it answers.
+pub(super) fn find_slow(evidence: &Evidence, all: &mut [LatticeProblem]) {
+    for problem in all
+        .iter_mut()
+        .filter(|problem| problem.kind == ProblemKind::Failing)
+    {
+        let has_timed_out = evidence
+            .histories
+            .get(&problem.object)
+            .is_some_and(ActorHistory::has_timed_out);
+        if let Some(server) = slow_server_of(&problem.object, evidence).filter(|_| has_timed_out) {
+            *problem = of_slow(server, problem);
+        }
+    }
+}
+
+fn slow_server_of<'e>(actor: &str, evidence: &'e Evidence) -> Option<&'e StatsRow> {
+    let mean_ms = |row: &StatsRow| row.total_ms / row.calls.max(1) as f64;
+    // If the server is as fast as before a deploy, the release asks it too often.
+    let is_slower = |server: &StatsRow| {
+        while_healthy(server, evidence).is_none_or(|before| mean_ms(server) >= 2.0 * mean_ms(before))
+    };
+
+    evidence.windows.iter().find_map(|stats| {
+        let own_ms = stats.actors.iter().find(|row| row.name == actor)?.total_ms;
+        let mut servers = stats.servers.iter().filter(|server| server.name == actor);
+        servers.find(|server| 2.0 * server.total_ms > own_ms && is_slower(server))
+    })
+}
+
+fn of_slow(server: &StatsRow, failing: &LatticeProblem) -> LatticeProblem {
+    LatticeProblem {
+        title: format!(
+            "The server {} is slow",
+            server.target.as_deref().unwrap_or_default()
+        ),
+        reason: format!(
+            "{} runs out of time, and spends most of its time waiting for that server: {}",
+            short(&server.name),
+            failing.reason
+        ),
+        needs_person: true,
+        since: failing.since,
+        ..of_server(server, None)
+    }
 }
 
 /// Attributes the failures of an actor to a server that has failed or rejected a request in most of those failures. The
@@ -130,7 +222,9 @@ fn is_in_most(server: &StatsRow, failures: &[Span], evidence: &Evidence) -> bool
     let is_to_server = |request: &Span| {
         let attribute = |key: &str| request.attributes.get(key).map_or("", String::as_str);
         let address = format!("{}:{}", attribute("server.address"), attribute("server.port"));
-        request.actor == server.name && server.target == Some(address)
+        // A request that its link denies counts as rejected, but has not reached the server.
+        let has_arrived = is_failing(server) || request.attributes.contains_key("http.response.status_code");
+        request.actor == server.name && server.target == Some(address) && has_arrived
     };
     let contains_request = |failure: &&Span| {
         let mut requests = evidence.outgoing_requests.iter();
@@ -154,7 +248,7 @@ fn of_rejecting(server: &StatsRow) -> LatticeProblem {
             server.calls
         ),
         remedy: Some(format!(
-            "check the credentials and the quota that {actor} has at that server, and the link's `allow`; a trace from \
+            "check the credentials and the quota that {actor} has at that server; a trace from \
              `weft get traces --failed` shows the status"
         )),
         ..of_server(server, None)

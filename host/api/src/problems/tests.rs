@@ -407,9 +407,13 @@ fn a_server_behind_a_callee_that_copes_is_the_cause_only_if_the_failed_traces_co
     let span = |actor: &str, request: u32| Span {
         actor: actor.to_owned(),
         root_id: request.to_string(),
-        attributes: [("server.address", "example.com"), ("server.port", "443")]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into(),
+        attributes: [
+            ("server.address", "example.com"),
+            ("server.port", "443"),
+            ("http.response.status_code", "401"),
+        ]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into(),
         ..Span::default()
     };
     let mut evidence = shop(9_000);
@@ -433,4 +437,76 @@ fn a_server_behind_a_callee_that_copes_is_the_cause_only_if_the_failed_traces_co
 
     evidence.outgoing_requests.clear();
     assert_eq!(found(&evidence), [page]);
+}
+
+/// An actor whose calls have ended with `outcome` since a recent deploy.
+fn failing_since_deploy(outcome: &str) -> Evidence {
+    let mut evidence = shop(60);
+    evidence.windows[0].actors = vec![row(PAGE, 300)];
+
+    let history = evidence.histories.entry(PAGE.to_owned()).or_default();
+    history.samples.push(StatsSample {
+        end: NOW - 10,
+        errors: 300,
+        ..StatsSample::default()
+    });
+    history.failures.push(Span {
+        outcome: outcome.to_owned(),
+        ..Span::default()
+    });
+    evidence
+}
+
+fn kinds_of(evidence: &Evidence) -> Vec<ProblemKind> {
+    problems(evidence).iter().map(|problem| problem.kind).collect()
+}
+
+#[test]
+fn a_server_that_failed_without_harm_before_a_deploy_does_not_hide_that_release() {
+    let mut evidence = failing_since_deploy("500");
+    evidence.windows[0].servers = vec![call(PAGE, "example.com:443", 300)];
+    assert_eq!(
+        deploys_to_examine(&evidence),
+        [("default/shop".to_owned(), NOW - 60)].into()
+    );
+
+    for (of_server, of_actor, expected) in [
+        (300, 0, &[ProblemKind::Release, ProblemKind::Server][..]),
+        (30, 0, &[ProblemKind::Server]),
+        (300, 300, &[ProblemKind::Server]),
+    ] {
+        let before = evidence
+            .before_deploys
+            .entry("default/shop".to_owned())
+            .or_default();
+        before.servers = vec![call(PAGE, "example.com:443", of_server)];
+        before.actors = vec![row(PAGE, of_actor)];
+        assert_eq!(kinds_of(&evidence), expected, "{of_server} and {of_actor} errors");
+    }
+}
+
+#[test]
+fn a_server_is_the_cause_of_timeouts_only_if_it_has_become_slower() {
+    for (outcome, before_ms, expected) in [
+        ("cancelled", 10.0, ProblemKind::Server),
+        ("cancelled", 900.0, ProblemKind::Release),
+        ("trap", 10.0, ProblemKind::Release),
+    ] {
+        let server = |total_ms| {
+            vec![StatsRow {
+                total_ms,
+                ..call(PAGE, "example.com:443", 0)
+            }]
+        };
+        let mut evidence = failing_since_deploy(outcome);
+        evidence.windows[0].actors[0].total_ms = 1_000.0;
+        evidence.windows[0].servers = server(900.0);
+        evidence
+            .before_deploys
+            .entry("default/shop".to_owned())
+            .or_default()
+            .servers = server(before_ms);
+
+        assert_eq!(kinds_of(&evidence), [expected], "{outcome}, {before_ms} ms");
+    }
 }

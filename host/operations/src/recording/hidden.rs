@@ -8,6 +8,8 @@
 
 mod fields;
 
+mod wrapped;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -34,13 +36,16 @@ const ENCODINGS: [&str; 7] = [
     "base64",
 ];
 /// The forms of a value within longer Base64, such as that of `USER:PASSWORD`. The digit is its offset in a group of three bytes.
-const WITHIN_BASE64: [&str; 6] = [
+const WITHIN_BASE64: [&str; 9] = [
     "base64-0",
     "base64-1",
     "base64-2",
     "base64url-0",
     "base64url-1",
     "base64url-2",
+    "base64-escaped-0",
+    "base64-escaped-1",
+    "base64-escaped-2",
 ];
 /// A shorter credential is hidden only in its header, because it would match unrelated text.
 const SEARCHED_LEN_MIN: usize = 6;
@@ -76,7 +81,8 @@ fn encoded(value: &[u8], encoding: &str) -> Vec<u8> {
         ("base64", _) => BASE64_STANDARD.encode(value).into_bytes(),
         _ => match WITHIN_BASE64.iter().position(|known| *known == encoding) {
             Some(at @ ..3) => within_base64(value, at, &BASE64_STANDARD),
-            Some(at) => within_base64(value, at - 3, &BASE64_URL_SAFE),
+            Some(at @ ..6) => within_base64(value, at - 3, &BASE64_URL_SAFE),
+            Some(at) => encoded(&within_base64(value, at - 6, &BASE64_STANDARD), "url"),
             None => value.to_vec(),
         },
     }
@@ -133,6 +139,7 @@ impl Needles {
                 split(bytes, &self.0, &mut parts);
                 parts
             });
+            split_leaves(json, &mut |bytes| wrapped::split(bytes, &self.0));
         }
     }
 }
@@ -484,7 +491,10 @@ pub(super) fn reveal(
     let mut value = |mark: &Json| {
         if let Some(name) = mark[SECRET].as_str() {
             used.secrets.insert(name.to_owned());
-            return encoded(&secret(name), mark["as"].as_str().unwrap_or_default());
+            return wrapped::with_breaks(
+                encoded(&secret(name), mark["as"].as_str().unwrap_or_default()),
+                mark,
+            );
         }
         let [position, len] =
             [CREDENTIAL, "len"].map(|field| mark[field].as_u64().unwrap_or_default() as usize);
@@ -584,6 +594,47 @@ mod tests {
 
                 fill(&mut hidden, &mut |mark| {
                     encoded(secret.as_bytes(), mark["as"].as_str().unwrap())
+                });
+                assert_eq!(hidden, original);
+            }
+        }
+    }
+
+    #[test]
+    fn a_secret_is_hidden_within_base64_that_is_escaped_or_has_line_breaks() {
+        let secret = "MARK???>>>-0123456789-0123456789";
+        let needles =
+            Needles::of_secrets([(&"key".to_owned(), &Secret::new(secret.into()).unwrap())].into_iter());
+
+        for offset in 0..60 {
+            let text = BASE64_STANDARD.encode(".".repeat(offset) + secret + secret);
+            let lines = |len| {
+                Vec::from_iter(
+                    text.as_bytes()
+                        .chunks(len)
+                        .map(|line| str::from_utf8(line).unwrap()),
+                )
+            };
+            let escaped = String::from_utf8(encoded(text.as_bytes(), "url")).unwrap();
+
+            for original in [
+                lines(76).join("\r\n"),
+                lines(64).join("\\n"),
+                lines(10).join("\n"),
+                escaped,
+            ]
+            .map(Json::from)
+            {
+                let mut hidden = original.clone();
+                needles.hide(&mut hidden);
+                assert_eq!(
+                    starred(&hidden).to_string().matches("***").count(),
+                    2,
+                    "{original}"
+                );
+
+                fill(&mut hidden, &mut |mark| {
+                    wrapped::with_breaks(encoded(secret.as_bytes(), mark["as"].as_str().unwrap()), mark)
                 });
                 assert_eq!(hidden, original);
             }

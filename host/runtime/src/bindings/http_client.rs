@@ -23,7 +23,7 @@ use weft_observability::metrics::{Operation, Value, method_name};
 use weft_observability::stats::{Part, PartKind};
 use weft_observability::trace::Span;
 
-use self::awaited::AwaitedBody;
+use self::awaited::{AwaitedBody, ServerAnswer};
 use super::function::begin_async;
 use super::operation::Running;
 use crate::invocation::Invocation;
@@ -183,7 +183,7 @@ impl WasiHttpHooks for HttpHooks {
             async move {
                 let to = request.uri().clone();
                 let route = route_of(&call, (import, selected), &to);
-                let response = if route.actor.is_none() && route.handling.is_none() {
+                let mut response = if route.actor.is_none() && route.handling.is_none() {
                     let sent = attempt(&call, parent, route, request, options, None).await;
                     sent.map_err(|error| denied_or_failed(&call, route, &to, error))?
                 } else {
@@ -197,7 +197,8 @@ impl WasiHttpHooks for HttpHooks {
                     name: Some(name),
                     ..Part::of(kind)
                 };
-                Ok(response.map(|body| AwaitedBody::new(body, call, part).boxed_unsync()))
+                let answer = response.extensions_mut().remove();
+                Ok(response.map(|body| AwaitedBody::new(body, call, part, answer).boxed_unsync()))
             }
             .boxed()
         };
@@ -270,7 +271,11 @@ async fn attempt(
     let response = running
         .run(sent.map_err(|error| RequestFailure { to: &to, error }))
         .await;
-    let response = response.map_err(|failure| failure.error)?;
+    let mut response = response.map_err(|failure| failure.error)?;
+    if let Some(took) = running.uncounted.get() {
+        let answer = ServerAnswer::new(call.actor.metrics.clone(), server(&to), *took);
+        response.extensions_mut().insert(Arc::new(answer));
+    }
     note_status(call, &running.span, &server(&to), response.status());
     Ok(response)
 }

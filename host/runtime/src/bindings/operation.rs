@@ -192,6 +192,8 @@ pub(crate) struct Running<'a> {
     part: Part,
     /// The status of the response, if the operation is an HTTP request.
     status: OnceLock<http::StatusCode>,
+    /// How long a good response of a server has taken. It is counted when its body ends, because the server can still fail.
+    pub(super) uncounted: OnceLock<Timing>,
 }
 
 /// Records an operation when it is dropped, so that an operation which uses up the time of its invocation is recorded too.
@@ -222,6 +224,7 @@ impl<'a> Running<'a> {
             statement: None,
             part: Part::of(PartKind::Other),
             status: OnceLock::new(),
+            uncounted: OnceLock::new(),
         }
     }
 
@@ -357,6 +360,9 @@ impl Measured<'_, '_> {
         };
 
         match (part.kind, &part.name) {
+            (PartKind::Server, _) if result == RequestResult::Good && status.get().is_some() => {
+                self.running.uncounted.get_or_init(|| duration);
+            }
             (PartKind::Server, Some(address)) => call.actor.metrics.record_server(address, result, duration),
             (PartKind::Actor, Some(callee)) if *operation == Operation::HttpRequest => {
                 call.actor
@@ -366,6 +372,30 @@ impl Measured<'_, '_> {
             _ => {}
         }
         result
+    }
+
+    /// Whether the guest has dropped a request to a server because its own timeout has ended. The span then becomes an error.
+    fn has_timed_out(&self, now: Instant) -> bool {
+        let Running {
+            call,
+            operation,
+            span,
+            part,
+            ..
+        } = self.running;
+        let waited = now.saturating_duration_since(span.started());
+
+        let has_timed_out = *operation == Operation::HttpRequest
+            && part.kind == PartKind::Server
+            && call.has_given_up(waited);
+        if has_timed_out {
+            span.set_failed();
+            span.set_cause(&format_args!(
+                "the actor gave up after {} ms without an answer",
+                waited.as_millis()
+            ));
+        }
+        has_timed_out
     }
 
     fn record_statement(&self, has_failed: bool, duration: Timing) {
@@ -419,7 +449,8 @@ impl Drop for Measured<'_, '_> {
         });
         let expects_answer = *operation == Operation::HttpRequest || self.running.statement.is_some();
         let has_failed = of_span.is_failure()
-            || of_span == Outcome::Cancelled && expects_answer && call.is_awaited() && span.abandon(now);
+            || of_span == Outcome::Cancelled
+                && (expects_answer && call.is_awaited() && span.abandon(now) || self.has_timed_out(now));
         let (metrics, duration) = (&call.actor.metrics, span.end(of_span, now));
 
         let result = self.record_dependency(has_failed, duration);

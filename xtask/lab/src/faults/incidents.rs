@@ -52,11 +52,7 @@ pub(super) fn run(project: &Project, programs: &Programs, filters: &[String]) ->
     let mut missed = Vec::new();
     for change in changes {
         let raised = try_change(project, &mut stage, change).context(change.name)?;
-        println!(
-            "{:<32} raises {}",
-            change.name,
-            if raised.is_empty() { "nothing" } else { "something" }
-        );
+        println!("{:<32} raises {} problems and alerts", change.name, raised.len());
         missed.extend(raised.into_iter().map(|what| format!("{}: {what}", change.name)));
     }
 

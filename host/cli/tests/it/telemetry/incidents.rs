@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use weft_servers::{eventually, when};
 
+use crate::lattice::controllers::fresh;
 use crate::operations::runbooks::page::Runbook;
 use crate::support::apps::{again, component};
-use crate::support::guests::FETCH;
+use crate::support::guests::{FETCH, REPORTING};
 use crate::support::lattice::Lattice;
 use crate::support::{AppFile, Weft, assert_has};
 
@@ -75,6 +77,45 @@ async fn an_outside_server_counts_its_failures_and_rejections() {
 }
 
 #[tokio::test]
+async fn a_server_fails_if_the_actor_gives_up_by_its_own_timeout() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    let host = Weft::start(&[REPORTING], &["--allow-http", &url]);
+    for _ in 0..3 {
+        assert_has(
+            host.send("POST", "/wait", format!("{url}/")).await.text(),
+            "timeout",
+        );
+    }
+
+    assert_has(&only_problem(&host, "server").await.to_string(), "3 of 3");
+}
+
+#[tokio::test]
+async fn a_server_fails_if_it_breaks_off_within_a_body() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = listener.local_addr().unwrap().to_string();
+    let host = Weft::app(&fetcher(&server, ""), &[]);
+    let path = format!("/?url=http://{server}/");
+
+    for body in ["whole", "cut"] {
+        let serve = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            assert!(connection.read(&mut [0; 4096]).await.unwrap() > 0);
+            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\n{body}");
+            connection.write_all(response.as_bytes()).await.unwrap();
+        };
+        tokio::join!(host.try_send("GET", &path, ""), serve);
+    }
+
+    let is_counted = |row: &Value| row["calls"] == 2 && row["errors"] == 1;
+    eventually("each request is counted once", async || {
+        when(host.api("/v1/stats")["servers"][0].take(), is_counted)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn three_crashes_are_a_problem_and_orderly_restarts_are_none() {
     let mut host = Weft::start(&[], &[]);
     for _ in 0..2 {
@@ -118,6 +159,29 @@ mod slow {
             &host.api("/v1/traces?failed=true").to_string(),
             "without an answer",
         );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_problem_needs_a_person_at_any_moment_of_an_orderly_stop() {
+        let lattice = Lattice::of(2).await;
+        lattice.deploy(&fetcher("127.0.0.1:1", "")).await;
+
+        for (name, labels) in [("near", &[][..]), ("far", &["--label", "region=far"])] {
+            let mut host = Weft::host(&lattice.nats.url(), name, labels, fresh());
+            lattice.wait_for_members(3).await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+
+            host.signal("TERM");
+            eventually("the host has stopped", async || {
+                let all = problems(&lattice.hosts[0]);
+                assert!(
+                    all.iter().all(|problem| problem["needs_person"] == false),
+                    "{all:?}"
+                );
+                host.has_exited() && all.iter().any(|problem| problem["object"] == name)
+            })
+            .await;
+        }
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
 //! `GET /v1/diagnostics`: checks the environment of all hosts, and says what to change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -8,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use weft_api::{Diagnostics, DiagnosticsQuery, Finding, HostFacts, NatsFacts};
 
 use crate::admin::Admin;
+use crate::admin::transport::other_hosts;
 use crate::admin::transport::problem::Checked;
 
 /// Hosts that are asked at once.
@@ -42,17 +44,22 @@ pub(crate) async fn read(
         others.remove(mesh.name.as_str());
         let asked =
             stream::iter(others).map(|host| async move { mesh.view().facts_of(&host).await.ok_or(host) });
+        let (began, mut silent) = (Instant::now(), Vec::new());
         for answer in asked.buffered(HOSTS_AT_ONCE).collect::<Vec<_>>().await {
-            let silent = (
+            match answer {
+                Ok(facts) => hosts.push(facts),
+                Err(host) => silent.push(host),
+            }
+        }
+        for host in other_hosts::without_stopping(mesh, silent, began).await {
+            let unchecked = (
                 "host",
                 "not checked, because the host did not respond".to_owned(),
                 "check the host's process and its connection to NATS; a host of version 0.1 can't be checked",
             );
-            match answer {
-                Ok(facts) => hosts.push(facts),
-                Err(host) => found.entry(silent).or_default().push(host),
-            }
+            found.entry(unchecked).or_default().push(host);
         }
+
         let builds = Some(mesh.monitor().builds()).filter(|builds| builds.len() > 1);
         for ((level, version), names) in builds.into_iter().flatten() {
             let problem = format!("builds are mixed: these hosts run {version} with feature level {level}");

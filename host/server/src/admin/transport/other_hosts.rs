@@ -1,7 +1,7 @@
 //! Queries the other hosts of the lattice for their local data.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use weft_api::ApiRequest;
 use weft_api::protocol::HOST_TARGET;
 use weft_control_plane::mesh::{Mesh, NAMESPACE};
+use weft_lattice::membership::Standing;
 
 use super::lattice;
 use crate::admin::Admin;
@@ -24,7 +25,38 @@ const RESPONSE_LEN_MAX: usize = 16 << 20;
 /// Timeout for a query that a host answers from memory.
 pub(crate) const FROM_MEMORY: Duration = Duration::from_secs(2);
 
-/// Sends a `GET` to all other hosts. Returns their responses, and the names of the hosts that did not respond.
+/// A host that stops refuses requests at once, but its announcement arrives with the next digest of its region.
+const ANNOUNCEMENT_MAX: Duration = Duration::from_millis(1_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Keeps those of the `silent` hosts, which were asked at `asked`, that have not announced their stop.
+pub(crate) async fn without_stopping(mesh: &Mesh, mut silent: Vec<String>, asked: Instant) -> Vec<String> {
+    loop {
+        let members = mesh.members();
+        let runs_of = |name: &str| {
+            Vec::from_iter(
+                members
+                    .iter()
+                    .filter(|member| member.host.name == name)
+                    .map(|run| run.standing),
+            )
+        };
+        silent.retain(|name| {
+            runs_of(name)
+                .iter()
+                .any(|standing| *standing != Standing::Leaving)
+        });
+
+        let may_announce = silent.iter().any(|name| runs_of(name).contains(&Standing::Alive));
+        if !may_announce || asked.elapsed() >= ANNOUNCEMENT_MAX {
+            return silent;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Sends a `GET` to all other hosts. Returns their responses, and the names of the hosts that did not respond although they are not
+/// stopping.
 pub(crate) async fn gather<T: DeserializeOwned>(
     admin: &Admin,
     scope: &Scope,
@@ -44,12 +76,14 @@ pub(crate) async fn gather_from<T: DeserializeOwned>(
 ) -> (Vec<T>, Vec<String>) {
     let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
     if let Some(mesh) = &admin.status.mesh {
+        let asked = Instant::now();
         for (host, answer) in ask_some(mesh, (scope, sender.as_str()), request, FROM_MEMORY, only).await {
             match answer {
                 Some(answer) => answers.push(answer),
                 None => unanswered.push(host),
             }
         }
+        unanswered = without_stopping(mesh, unanswered, asked).await;
     }
     unanswered.sort();
     (answers, unanswered)
