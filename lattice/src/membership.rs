@@ -294,19 +294,21 @@ impl View {
         leads || is_first
     }
 
-    /// Whether this host is leaving a region in which no host remains to tell the other regions.
+    /// Whether this host must publish its own departure, because no other host of its region may remain to do that.
     fn reports_own_departure(&self) -> bool {
-        let own = self.regions.get(&self.region).into_iter();
-        let is_last = own
-            .flat_map(Region::ranked)
-            .all(|(_, address)| address == self.me.address);
-        let has_turn = match self.me.standing {
-            Standing::Leaving => self.term.is_some(),
-            Standing::Gone => !self.incomplete_regions.contains(&self.region),
-            Standing::Alive | Standing::Suspect => false,
-        };
+        let mut alive = self
+            .regions
+            .get(&self.region)
+            .into_iter()
+            .flat_map(Region::ranked);
+        let is_last = alive.all(|(_, address)| address == self.me.address);
 
-        has_turn && is_last
+        match self.me.standing {
+            // The first digest of a successor ends this term.
+            Standing::Leaving => self.term.is_some(),
+            Standing::Gone => is_last && !self.incomplete_regions.contains(&self.region),
+            Standing::Alive | Standing::Suspect => false,
+        }
     }
 
     /// Whether this host knows the others of its region, or has waited long enough for a digest of them.

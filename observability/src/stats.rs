@@ -15,6 +15,8 @@ use crate::trace::InvocationId;
 pub const STEP_S: u64 = 10;
 /// How many seconds are retained.
 pub const RETAINED_S: u64 = 3_600;
+/// Stands for the actor of the requests that have matched no route.
+pub const NO_ROUTE: &str = "(no route)";
 /// The most counts in all samples, some 9 MB: an hour of 90 series that are in constant use. With more, older samples are
 /// merged, so they get coarser but lose no call.
 const COUNTS_MAX: usize = 32_768;

@@ -51,11 +51,11 @@ pub struct Stats {
     pub hosts: Vec<StatsRow>,
     /// HTTP requests by actor and route. A status of 500 or higher counts as an error, and so does a client that has left after 5 s.
     pub routes: Vec<StatsRow>,
-    /// The sum of all `routes`, without a name. It is missing if there was no request.
+    /// The sum of all `routes` and of the requests without a route. It is missing if there was no request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<StatsRow>,
-    /// The number of HTTP requests by actor and status, which is `0` if the client has left. Hosts up to Weft 0.4 do not
-    /// report it.
+    /// The number of HTTP requests by actor and status, which is `0` if the client has left. Requests without a route
+    /// have the name `(no route)`. Hosts up to Weft 0.4 do not report it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<StatsRow>,
     /// Calls between actors by caller and callee, as the caller saw them.
@@ -281,7 +281,7 @@ pub enum CurveKind {
     Counter,
     /// A point has the sum of the values on all hosts.
     UpDownCounter,
-    /// A point has the highest value of any host.
+    /// A point has the highest value that a host has set during its interval. Other intervals have no point.
     Gauge,
     /// A point has the sum and the number of the measurements on all hosts during its interval.
     Histogram,

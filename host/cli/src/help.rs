@@ -50,7 +50,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Observe",
         &[
-            "get", "logs", "events", "top", "console", "trace", "spy", "profile", "doctor",
+            "get", "logs", "verbose", "events", "top", "console", "trace", "spy", "profile", "doctor",
         ],
     ),
     (

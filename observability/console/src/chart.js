@@ -13,6 +13,13 @@ const RANGE_MIN_S = 60;
 const EVENT_REACH = 8;
 /** A shorter drag is a click. */
 const DRAG_MIN = 6;
+/** The labels of the steps of a rollout, by the first word of their events. Other steps get only a dot. */
+const ROLLOUT_STEPS = new Map([
+  ["begins", "begins"],
+  ["promoted", "promoted"],
+  ["failed", "rolled back"],
+  ["aborted", "aborted"],
+]);
 const POWERS_OF_TWO = Array.from({ length: 53 }, (_, power) => 2 ** power);
 
 /**
@@ -30,8 +37,12 @@ const POWERS_OF_TWO = Array.from({ length: 53 }, (_, power) => 2 ** power);
 
 /** The label of an event that changes the code which serves an app. @param {Api["Event"]} event */
 function labelOf({ kind, app, message }) {
-  const revision = /revision (\d+)/.exec(message.split("; ")[0])?.[1];
-  return app && revision && ["app", "rollout"].includes(kind) ? `${short(app)} rev. ${revision}` : undefined;
+  const [, revision, step = ""] = /revision (\d+)(?: \((\w+))?/.exec(message.split("; ")[0]) ?? [];
+  if (!app || !revision) return undefined;
+  if (kind === "app") return `${short(app)} rev. ${revision}`;
+
+  const phase = kind === "rollout" && ROLLOUT_STEPS.get(step);
+  return phase ? `${short(app)} rev. ${revision} ${phase}` : undefined;
 }
 
 /** A chart that follows the width of its element and the colors of the page. */

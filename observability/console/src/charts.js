@@ -59,10 +59,12 @@ export function charts(history, events, things = "Calls") {
   </div>`;
 }
 
-/** The results and the latency of users' requests. Without requests, there is no chart. @param {Sample[]} history @param {Api["Event"][]} events */
+/** The results and the latency of users' requests. Without complete figures, there is no chart. @param {Sample[]} history @param {Api["Event"][]} events */
 export function requestCharts(history, events) {
   const shown = shownOf(history);
-  if (!shown.some(({ requests }) => requests)) return undefined;
+  // A host of an older version reports only its failed requests, so no share can be computed.
+  const isComplete = shown.every((sample) => sample.failed_requests <= (sample.requests?.failed ?? 0) + 1);
+  if (!isComplete || !shown.some(({ requests }) => requests)) return undefined;
 
   const base = { times: shown.map(({ end }) => end), events };
   const rateOf = (/** @type {"good" | "rejected" | "failed"} */ result) =>
@@ -108,20 +110,26 @@ function valueOf({ kind }, { value, count }) {
 }
 
 /** @param {string} title @param {Api["Curve"][]} curves @param {(curve: Api["Curve"]) => string} labelOf @param {Api["Event"][]} events */
-function curveChart(title, curves, labelOf, events) {
+function curveChart(title, curves, labelOf, events, holdsGauges = false) {
   const ends = new Set(curves.flatMap(({ points }) => points.map(({ end }) => end)));
+  const last = Math.min(selection()?.to ?? Infinity, seconds());
+  if (holdsGauges && curves[0].kind === "gauge")
+    for (let end = Math.min(...ends); end <= last; end += STEP_S) ends.add(end);
   const times = [...ends].filter(isShown).sort((a, b) => a - b);
   if (!times.length) return "";
 
   const lines = curves.map((curve, at) => {
     const values = new Map(curve.points.map((point) => [point.end, valueOf(curve, point)]));
-    return { label: labelOf(curve), tone: hue(at), values: times.map((end) => values.get(end) ?? null) };
+    // A gauge has points only where it was set, and keeps its value in between.
+    const held = (/** @type {number} */ end) =>
+      holdsGauges && curve.kind === "gauge" ? curve.points.findLast((point) => point.end <= end)?.value : null;
+    return { label: labelOf(curve), tone: hue(at), values: times.map((end) => values.get(end) ?? held(end) ?? null) };
   });
   return chart(title, { times, lines, events, format: formatOf(curves[0]), isBytes: curves[0].unit === "By" });
 }
 
 /** @type {Record<Api["CurveKind"], string>} */
-const MEANINGS = { counter: "rate", "up-down-counter": "sum", gauge: "highest host", histogram: "mean" };
+const MEANINGS = { counter: "rate", "up-down-counter": "sum", gauge: "last value", histogram: "mean" };
 
 /** The metrics that actors record themselves. @param {Api["Curves"] | null | undefined} curves @param {Api["Event"][]} events */
 export function metricCharts(curves, events) {
@@ -133,10 +141,14 @@ export function metricCharts(curves, events) {
       .map((pair) => pair.join("="))
       .join(", ") || "all";
   const metrics = Map.groupBy(wanted, ({ owner, metric, kind }) => `${metric} of ${short(owner)}, ${MEANINGS[kind]}`);
-  const note = "The actors have more series than the console can show. Prometheus receives all of them.";
+  const cut = curves?.is_truncated ? "The actors have more series than the console can show." : "";
   return section("Own metrics", [
-    html`<div class="grid some">${[...metrics].map(([title, all]) => curveChart(title, all, labelOf, events))}</div>`,
-    curves?.is_truncated ? html`<p class="muted">${note}</p>` : "",
+    html`<div class="grid some">
+      ${[...metrics].map(([title, all]) => curveChart(title, all, labelOf, events, true))}
+    </div>`,
+    html`<p class="muted">
+      These charts lack the values that a host had recorded before it stopped or restarted. ${cut}
+    </p>`,
   ]);
 }
 
@@ -147,6 +159,9 @@ export function memoryChart(curves, events) {
   const largest = all.toSorted((a, b) => peak(b) - peak(a)).slice(0, HUES_LEN);
 
   const shown = all.filter((curve) => largest.includes(curve));
-  const title = shown.length < all.length ? `Memory of the ${shown.length} largest of ${all.length} hosts` : "Memory";
+  const title =
+    shown.length < all.length
+      ? `Memory of the ${shown.length} largest of ${all.length} running hosts`
+      : "Memory since the start";
   return curveChart(title, shown, ({ owner }) => owner, events);
 }

@@ -1,16 +1,16 @@
 // The call graph of an app: routes, actors, providers and outside servers, with their statistics on the arrows.
 
 import { appOf, isBuiltIn, percent, percentile, rate, short } from "./format.js";
+import { arrange } from "./layout.js";
 import { isDown } from "./problems.js";
 import { address, matches, selection } from "./ui.js";
-import { Graph, layout } from "./vendor/dagre.esm.js";
 import { html, svg } from "./vendor/lit-html.js";
 
 /** The maximum number of arrows. A larger graph is unreadable. */
 const ARROWS_MAX = 120;
 /** A map with more arrows has figures only on those that are slow or failing. */
 const LABELLED_MAX = 16;
-const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX, LABEL_WIDTH] = [44, 8, 28, 116];
+const [NODE_HEIGHT, CHARACTER_WIDTH, NAME_LEN_MAX] = [44, 8, 28];
 
 /** A node or an arrow stays red for this long after its last error. */
 const FAILING_MS = 15_000;
@@ -20,10 +20,9 @@ const [SLOW_MS, SLOW_PROVIDER_MS] = [1000, 250];
 const NARROW = 860;
 /** The widest content of a page, and the margins around the map. */
 const [PAGE_WIDTH_MAX, MARGINS] = [1160, 62];
-/** A map that is too wide shrinks to this share of its size, and then scrolls. */
-const SCALE_MIN = 0.85;
 
-/** @typedef {{ x: number, y: number }} Point */
+/** @typedef {import("./layout.js").Point} Point */
+/** @typedef {import("./layout.js").Layout} Layout */
 /** @typedef {Point & { width: number, height: number }} Box */
 /** @typedef {{ actors: Api["Actor"][], problems: Api["LatticeProblem"][] }} State */
 
@@ -79,33 +78,6 @@ function judged(arrow, links, stats) {
 /** The states of arrows, in the order in which they are drawn. */
 const STATES = ["idle", "busy", "slow", "failing"];
 
-/** @param {Judged[]} arrows @param {(id: string) => object} nodeFor @param {"LR" | "TB"} rankdir */
-function arranged(arrows, nodeFor, rankdir) {
-  const isSparse = arrows.length <= LABELLED_MAX;
-  const graph = new Graph().setGraph({
-    rankdir,
-    nodesep: 14,
-    edgesep: 6,
-    ranksep: isSparse ? 40 : 76,
-    marginx: 4,
-    marginy: 14,
-  });
-
-  // In the order of the links, so that the layout does not change with the figures.
-  for (const arrow of arrows) {
-    for (const id of [arrow.from, arrow.to]) if (!graph.hasNode(id)) graph.setNode(id, nodeFor(id));
-    const hasRoom = isSparse && innerWidth >= NARROW && (arrow.things || !arrow.to.startsWith("provider"));
-    if (arrow.from !== arrow.to)
-      graph.setEdge(arrow.from, arrow.to, {
-        labelpos: "c",
-        width: hasRoom ? LABEL_WIDTH : 0,
-        height: hasRoom ? 32 : 0,
-      });
-  }
-  layout(graph);
-  return graph;
-}
-
 /** Fades all but the arrows of the node under the pointer or with the focus. @param {Event & { currentTarget: SVGElement }} event */
 function highlight({ type, target, currentTarget }) {
   const id = type.endsWith("out")
@@ -126,17 +98,21 @@ export function map(app, links, subscriptions, stats, state) {
   const drawn = all.toSorted((a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state)).slice(-ARROWS_MAX);
   const shown = all.filter((arrow) => drawn.includes(arrow));
 
-  const room = Math.min(innerWidth, PAGE_WIDTH_MAX) - MARGINS;
-  const nodeFor = (/** @type {string} */ id) => nodeOf(id, app, stats, state);
-  let graph = arranged(shown, nodeFor, "LR");
-  if (graph.graph().width * SCALE_MIN > room) {
-    const upright = arranged(shown, nodeFor, "TB");
-    if (upright.graph().width < graph.graph().width) graph = upright;
-  }
-
-  const { width, height } = graph.graph();
-  const scale = Math.min(1, Math.max(SCALE_MIN, room / width));
+  // The boxes are in the order of the links, so that the layout does not change with the figures.
+  const ids = shown.flatMap(({ from, to }) => [from, to]);
+  const nodes = new Map([...new Set(ids)].map((id) => [id, nodeOf(id, app, stats, state)]));
   const isSparse = shown.length <= LABELLED_MAX;
+  const hasLabel = (/** @type {Arrow} */ { to, things }) =>
+    isSparse && innerWidth >= NARROW && Boolean(things || !to.startsWith("provider"));
+
+  const room = Math.min(innerWidth, PAGE_WIDTH_MAX) - MARGINS;
+  const layout = arrange(
+    nodes,
+    shown.map((one) => ({ ...one, hasLabel: hasLabel(one) })),
+    room,
+  );
+  const { width, height } = layout;
+  const scale = Math.min(1, room / width);
   return html`<div class="card scroll" tabindex="0" role="group" aria-label="map">
       <svg
         class="map ${isSparse ? "" : "dense"}"
@@ -152,7 +128,7 @@ export function map(app, links, subscriptions, stats, state) {
           (state) =>
             svg`<marker id="tip-${state}" class=${state} viewBox="0 0 8 8" refX="8" refY="4" markerUnits="userSpaceOnUse" markerWidth="8" markerHeight="8" orient="auto"><path d="M0 0L8 4L0 8z" /></marker>`,
         )}
-        ${drawn.map((one) => arrow(one, graph, isSparse))}${graph.nodes().map((id) => node(id, graph.node(id)))}
+        ${drawn.map((one) => arrow(one, layout, isSparse))}${[...nodes].map(([id, one]) => node(id, { ...one, ...layout.box(id) }))}
       </svg>
     </div>
     <p class="muted">
@@ -214,34 +190,26 @@ function curve(points) {
 /** A small loop on the top edge of a node that calls itself. @param {Box} node */
 const loop = ({ x, y, width }) => `M${x + width / 2 - 32},${y - NODE_HEIGHT / 2}c-2,-16 22,-16 20,0`;
 
-/** The middle of the side of a box that faces the next rank. Dagre aims at the center, which crosses other boxes. @param {Box} box @param {Point} next @param {boolean} isUpright */
+/** The middle of the side of a box that faces the next rank. @param {Box} box @param {Point} next @param {boolean} isUpright */
 function sideOf({ x, y, width, height }, next, isUpright) {
   return isUpright
     ? { x, y: y + (Math.sign(next.y - y) * height) / 2 }
     : { x: x + (Math.sign(next.x - x) * width) / 2, y };
 }
 
-/** @param {string} from @param {string} to @param {ReturnType<typeof arranged>} graph @returns {Point[]} */
-function pointsOf(from, to, graph) {
-  const [edge, isUpright] = [graph.edge(from, to), graph.graph().rankdir === "TB"];
-  // The line runs horizontally where it passes below its label.
-  const reach = isUpright ? 0 : (Math.sign(graph.node(to).x - graph.node(from).x) * edge.width) / 2;
-  const inner = edge.points
-    .slice(1, -1)
-    .flatMap((/** @type {Point} */ { x, y }) =>
-      x === edge.x && y === edge.y && reach ? [-reach, 0, reach].map((by) => ({ x: x + by, y })) : { x, y },
-    );
-
-  return [sideOf(graph.node(from), inner[0], isUpright), ...inner, sideOf(graph.node(to), inner.at(-1), isUpright)];
+/** @param {string} from @param {string} to @param {Layout} layout */
+function pointsOf(from, to, { box, corners, isUpright }) {
+  const inner = corners(from, to);
+  return [sideOf(box(from), inner[0], isUpright), ...inner, sideOf(box(to), inner[inner.length - 1], isUpright)];
 }
 
-/** @param {Judged} arrow @param {ReturnType<typeof arranged>} graph @param {boolean} hasRoom Whether all figures fit. */
-function arrow({ from, to, row, things, condition, state }, graph, hasRoom) {
+/** @param {Judged} arrow @param {Layout} layout @param {boolean} hasRoom Whether all figures fit. */
+function arrow({ from, to, row, things, condition, state }, layout, hasRoom) {
   const text = row && (things ? `${rate(row.rate)} ${things}` : figures(row));
   const errors = row && fails(row) ? `${percent(row)} errors` : "";
   const brief = row && (errors ? percent(row) : state === "slow" ? percentile(row.p95_ms) : rate(row.rate));
 
-  const points = from === to ? undefined : pointsOf(from, to, graph);
+  const points = from === to ? undefined : pointsOf(from, to, layout);
   const middle = points?.[points.length >> 1];
   const label =
     row &&
@@ -250,5 +218,5 @@ function arrow({ from, to, row, things, condition, state }, graph, hasRoom) {
     <text x=${middle.x} y=${middle.y + 15}>${hasRoom ? errors : ""}</text>`;
   return svg`<g class="arrow ${state}" data-from=${from} data-to=${to}>
     <title>${[condition, text, errors].filter(Boolean).join(", ")}</title>
-    <path d=${points ? curve(points) : loop(graph.node(from))} marker-end="url(#tip-${state})" />${label}</g>`;
+    <path d=${points ? curve(points) : loop(layout.box(from))} marker-end="url(#tip-${state})" />${label}</g>`;
 }

@@ -10,6 +10,8 @@ import { html } from "./vendor/lit-html.js";
 
 /** Problems of these kinds do not necessarily affect any call. */
 const MINOR = new Set(["rollout", "waiting", "policy", "schedule", "messages", "far", "advice"]);
+/** Problems of these kinds affect calls, but are no failures, so they are not red. */
+const WARNINGS = new Set(["rejected", "slow"]);
 /** A problem may be noticed this many seconds after its first failure. */
 const ONSET_MAX_S = 60;
 
@@ -87,13 +89,14 @@ function textOf({ reason, remedy, effects }, withEffects) {
 }
 
 /** The search for a trace that shows a problem, unless the problem affects no request. @param {Problem} problem @returns {Query | undefined} */
-function exampleOf({ kind, object, app, needs_person, affects = [] }) {
+function exampleOf({ kind, object, app, affects = [] }) {
   switch (kind) {
-    case "server":
-      // A slow server has no failed spans, so only the failure of its actor shows it.
-      return needs_person
-        ? { actor: affects.at(-1), failed: true }
-        : { q: `weft.actor=${affects[0]} server.address=${object.replace(/:\d+$/, "")} error.type=` };
+    case "server": {
+      const [, address, port] = /^(.*?)(?::(\d+))?$/.exec(object) ?? [];
+      // A server that is slow or rejects requests has no failed spans, so only the failure of an actor shows it.
+      const q = `weft.actor=${affects[0]} server.address=${address} server.port=${port ?? ""}`;
+      return { q, failed: true, otherwise: affects.at(-1) };
+    }
     case "store":
       return { q: `weft.provider=${object}`, failed: true };
     case "slow":
@@ -111,11 +114,19 @@ function exampleOf({ kind, object, app, needs_person, affects = [] }) {
     case "route":
     case "messages":
       return { actor: object, failed: true };
-    case "policy":
-    case "drained":
-      return undefined;
+    case "host":
+    case "region":
+      return affects.length
+        ? { q: `${short(affects[0])} error.type=unavailable`, failed: true, otherwise: affects[0] }
+        : undefined;
+    case "nats":
+    case "crashes":
+      return { q: "error.type=unavailable", failed: true };
+    case "condition":
+    case "schedule":
+      return app ? { q: `${app}/`, failed: true } : undefined;
     default:
-      return { q: app && `${app}/`, failed: true };
+      return undefined;
   }
 }
 
@@ -167,7 +178,9 @@ export function card(problem) {
     hosts?.length && `on ${some(hosts)}`,
     attempts && `tried ${count(attempts, "time")}`,
   ];
-  return html`<article class="card ${hasEnded(problem) ? "ended" : isMinor(problem) ? "minor" : ""}">
+  return html`<article
+    class="card ${hasEnded(problem) ? "ended" : isMinor(problem) || WARNINGS.has(kind) ? "minor" : ""}"
+  >
     <div>
       <h2>${titleOf(problem)}</h2>
       <span class="muted">${facts.filter(Boolean).join(" · ")}</span>

@@ -1,13 +1,25 @@
 // Tests what an on-call engineer does on the pages: search traces, select a time, read charts and the map, and drain a host.
 
 import assert from "node:assert/strict";
-import { run, signIn } from "./browser.js";
+import { PHONE, run, signIn, WIDE } from "./browser.js";
 import { app, deploy, GUESTS, host, load, send, shop, threeHosts, until, weft } from "./lattice.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
 /** The number of rows in a table. @param {Page} page @param {string} name */
 const rowsOf = (page, name) => page.getByRole("group", { name }).locator("tbody tr").count();
+
+/** All 30 actors must be in view, and at least 85% of their full size. @param {import("playwright-core").Locator} map */
+async function expectLegible(map) {
+  await map.waitFor();
+  const heights = await map
+    .locator(".node.actor rect")
+    .evaluateAll((all) => all.map((one) => one.getBoundingClientRect().height));
+
+  assert.equal(heights.length, 30);
+  assert(Math.min(...heights) >= 37, `the boxes have shrunk to ${Math.min(...heights)} pixels`);
+  assert(await map.evaluate((card) => card.scrollWidth <= card.clientWidth), "the map is wider than the page");
+}
 
 /** @type {Record<string, () => Promise<void>>} */
 const SCENARIOS = {
@@ -67,7 +79,7 @@ const SCENARIOS = {
     const page = await signIn();
     const chart = (/** @type {string} */ name) => page.locator(".chart").filter({ hasText: name });
     await page.goto("/?view=app&name=shelves");
-    await chart("stock of shelves/api, highest host").getByText("9", { exact: true }).waitFor();
+    await chart("stock of shelves/api, last value").getByText("9", { exact: true }).waitFor();
     await chart("price of shelves/api, mean").getByText("1.5", { exact: true }).waitFor();
     await chart("items of shelves/api, rate").getByText("shelf=north").waitFor();
 
@@ -117,17 +129,30 @@ const SCENARIOS = {
       await page.locator(`.arrow.${state}`).first().waitFor({ state: "attached" });
 
     const map = page.getByRole("group", { name: "map" });
-    const boxes = await map
-      .locator(".node.actor rect")
-      .evaluateAll((all) => all.map((one) => one.getBoundingClientRect().height));
-    assert.equal(boxes.length, 30);
-    assert(Math.min(...boxes) >= 37, `the boxes have shrunk to ${Math.min(...boxes)} pixels`);
-    assert(await map.evaluate((card) => card.scrollWidth <= card.clientWidth), "the map is wider than the page");
+    await expectLegible(map);
 
     const figures = map.locator('.arrow[data-from$="service-0-2"][data-to^="actor"] text').first();
     assert(!(await figures.isVisible()));
     await map.getByRole("link", { name: "service-0-2" }).hover();
     await figures.waitFor();
+
+    // Long chains with a cycle have too many layers for the page, and so has any large map on a phone.
+    const names = layers.flat();
+    const chained = names.map((name, at) => {
+      const links = { "wasi:http/outgoing-handler": { actor: names[(at + 4) % 29] }, "weft:sql": { provider: "db" } };
+      return [name, { component: `${GUESTS}/instrumented.wasm`, links }];
+    });
+    await deploy({
+      name: "chains",
+      actors: Object.fromEntries(chained),
+      providers: { db: { capability: "sql", backend: "sqlite" } },
+      routes: names.slice(0, 4).map((actor, at) => ({ actor, path: `/chains/${at}`, stripPrefix: true })),
+    });
+    for (const size of [WIDE, PHONE]) {
+      await page.setViewportSize(size);
+      await page.goto("/?view=app&name=chains");
+      await expectLegible(map);
+    }
   },
 
   async drain() {

@@ -14,8 +14,8 @@ use std::time::{Duration, SystemTime};
 pub(super) use self::points::families;
 use super::buckets::*;
 use super::details::{Details, Rooms};
-use super::guest::GuestMetrics;
 use super::guest::export::GuestSeries;
+use super::guest::{GuestMetrics, Measurement, SeriesKey};
 use super::http_series::{HttpKey, HttpRequest, HttpSeries};
 use super::instrument::{Counter, Histogram, Timing};
 use super::latency::{LastError, Latencies};
@@ -419,6 +419,11 @@ impl ActorMetrics {
     /// The guest's own metrics.
     pub fn guest(&self) -> &GuestMetrics {
         &self.guest
+    }
+
+    pub(super) fn take_guest_news(&self) -> Vec<((Arc<str>, SeriesKey), Measurement)> {
+        let news = self.guest.take_news().into_iter();
+        Vec::from_iter(news.filter_map(|(key, measured)| Some(((self.name.clone()?, key), measured))))
     }
 
     pub(super) fn guest_series(&self) -> Option<GuestSeries> {

@@ -175,7 +175,14 @@ impl Measurement {
 #[derive(Default)]
 pub struct GuestMetrics {
     app: Box<str>,
-    series: Mutex<BTreeMap<SeriesKey, (Measurement, Share)>>,
+    series: Mutex<BTreeMap<SeriesKey, Recorded>>,
+}
+
+struct Recorded {
+    total: Measurement,
+    /// Whether the guest has recorded something since [`GuestMetrics::take_news`].
+    is_new: bool,
+    _share: Share,
 }
 
 impl GuestMetrics {
@@ -199,14 +206,22 @@ impl GuestMetrics {
             );
         }
         let mut all = self.series.lock();
-        if let Some((total, _)) = all.get_mut(key) {
+        if let Some(Recorded { total, is_new, .. }) = all.get_mut(key) {
+            *is_new = true;
             *total = added
                 .combined(total, |added, total| added + total, u64::saturating_add)
                 .unwrap_or(added);
         } else if all.len() < ACTOR_SERIES_MAX
             && let Some(share) = SERIES.try_take(&self.app)
         {
-            all.insert(key.clone(), (added, share));
+            all.insert(
+                key.clone(),
+                Recorded {
+                    total: added,
+                    is_new: true,
+                    _share: share,
+                },
+            );
         } else {
             return Err(
                 "metrics are limited to 200 series per actor and 4,000 per host: use fewer distinct attribute \
@@ -220,8 +235,19 @@ impl GuestMetrics {
         let series = self.series.lock();
         series
             .iter()
-            .map(|(key, (total, _))| (key.clone(), total.clone()))
+            .map(|(key, recorded)| (key.clone(), recorded.total.clone()))
             .collect()
+    }
+
+    /// All series, except the gauges that were not set since the last call. Another host may have a later value of such a gauge.
+    pub(super) fn take_news(&self) -> Vec<(SeriesKey, Measurement)> {
+        let mut series = self.series.lock();
+        let news = series.iter_mut().filter_map(|(key, recorded)| {
+            let is_new = std::mem::take(&mut recorded.is_new);
+            let is_current = is_new || !matches!(recorded.total, Measurement::Gauge(_));
+            is_current.then(|| (key.clone(), recorded.total.clone()))
+        });
+        news.collect()
     }
 }
 
@@ -245,6 +271,20 @@ mod tests {
         assert!(add(0, f64::NAN).is_err() && add(0, -1.0).is_err());
         add(0, 2.0).unwrap();
         assert_eq!(metrics.all().pop_first().unwrap().1, Measurement::Counter(3.0));
+    }
+
+    #[test]
+    fn gauge_is_news_only_after_it_was_set() {
+        let metrics = GuestMetrics::default();
+        let key = |name| SeriesKey::new(name, "", Vec::new()).unwrap();
+        metrics
+            .record(&key("counter"), Measurement::Counter(1.0))
+            .unwrap();
+
+        for _ in 0..2 {
+            metrics.record(&key("gauge"), Measurement::Gauge(3.0)).unwrap();
+            assert_eq!([metrics.take_news().len(), metrics.take_news().len()], [2, 1]);
+        }
     }
 
     #[test]

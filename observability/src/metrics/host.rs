@@ -14,12 +14,13 @@ use super::actor::{self, ActorMetrics, SharedMeasures};
 use super::buckets::*;
 use super::catalog::*;
 use super::guest::export::GuestSeries;
+use super::guest::{Measurement, SeriesKey};
 use super::instrument::{Counter, Histogram};
 use super::nanos;
 use super::outcome::{CacheResult, CompileOutcome, Eviction, StartUpOutcome};
 use super::readings::Readings;
 use super::snapshot::Family;
-use crate::stats::{Series, Total};
+use crate::stats::{NO_ROUTE, Series, Total};
 
 /// The maximum number of actors with separate series. Further actors share the overflow series.
 pub(crate) const ACTORS_MAX: usize = 4096;
@@ -236,10 +237,22 @@ impl HostMetrics {
         self.0.readers.lock().push(Box::new(f));
     }
 
-    /// All that was recorded of the invocations, routes and calls of each actor.
+    /// All that was recorded of the invocations, routes and calls of each actor, and the requests without a route.
     pub fn totals(&self) -> Vec<(Series, Total)> {
         let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
-        actors.iter().flat_map(|actor| actor.totals()).collect()
+        let unrouted = self.0.requests_rejected.lock().get("no-route").copied();
+        let unrouted = unrouted.map(|count| {
+            (
+                Series::Status(NO_ROUTE.into(), 404),
+                Total::of(self.0.since, count, 0),
+            )
+        });
+
+        actors
+            .iter()
+            .flat_map(|actor| actor.totals())
+            .chain(unrouted)
+            .collect()
     }
 
     /// All that was recorded of the endpoints and statements of each actor.
@@ -263,6 +276,12 @@ impl HostMetrics {
     pub(crate) fn guest_series(&self) -> Vec<GuestSeries> {
         let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
         actors.iter().filter_map(|actor| actor.guest_series()).collect()
+    }
+
+    /// Like [`Self::guest_series`], without the gauges that were not set since the last call.
+    pub(crate) fn take_guest_news(&self) -> Vec<((Arc<str>, SeriesKey), Measurement)> {
+        let actors: Vec<_> = self.0.actors.lock().values().filter_map(Weak::upgrade).collect();
+        actors.iter().flat_map(|actor| actor.take_guest_news()).collect()
     }
 
     fn actor_families(&self) -> Vec<Family> {

@@ -51,14 +51,7 @@ pub struct Curves {
 impl Curves {
     /// Ends a sample at `end`, in seconds since 1970.
     pub fn push(&mut self, end: u64, metrics: &HostMetrics) {
-        let actors = metrics.guest_series().into_iter();
-        self.push_series(
-            end,
-            actors.flat_map(|of| {
-                let series = of.series.into_iter();
-                series.map(move |(key, measured)| ((of.actor.clone(), key), measured))
-            }),
-        );
+        self.push_series(end, metrics.take_guest_news().into_iter());
     }
 
     fn push_series(&mut self, end: u64, series: impl Iterator<Item = ((Arc<str>, SeriesKey), Measurement)>) {

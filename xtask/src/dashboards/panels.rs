@@ -127,15 +127,27 @@ fn statuses() -> Vec<Panel> {
     ]
 }
 
-/// The requests of users. These series exist before the first failure, so a rate misses none.
-const RESULTS: &str = "weft_http_results_total{ACTORS}";
+/// The shares of users' requests that have failed, and that were rejected. Their series exist before the first such request, so a
+/// rate misses none.
+fn shares_of_requests() -> (String, String) {
+    let or_zero = |series: &str| format!("({} or vector(0))", rate("", series));
+    // These requests belong to no app, so the filter admits them only while all apps are selected.
+    let unrouted = or_zero(r#"weft_http_requests_rejected_total{APP_HERE, weft_reason="no-route"}"#);
+    let all = format!(
+        "(({} + {unrouted}) > 0)",
+        or_zero("weft_http_results_total{ACTORS}")
+    );
+
+    let failed = or_zero(r#"weft_http_results_total{ACTORS, weft_outcome="failed"}"#);
+    let rejected = or_zero("weft_http_client_errors_total{ACTORS}");
+    (
+        format!("{failed} / {all}"),
+        format!("({rejected} + {unrouted}) / {all}"),
+    )
+}
 
 fn lattice() -> Vec<Vec<Panel>> {
-    // Hosts up to Weft 0.4 lack this series.
-    let rejections = format!(
-        "({} or vector(0))",
-        rate("", "weft_http_client_errors_total{ACTORS}")
-    );
+    let (share_failed, share_rejected) = shares_of_requests();
     let requests = "weft_http_route_duration_seconds_count{ACTORS}";
     vec![
         vec![
@@ -164,22 +176,22 @@ fn lattice() -> Vec<Vec<Panel>> {
                 "Requests good",
                 "percentunit",
                 PLAIN,
-                &format!("1 - {} - {rejections} / {}", failed("", RESULTS), rate("", RESULTS)),
+                &format!("1 - {share_failed} - {share_rejected}"),
                 "If this falls, check whether requests fail or are rejected.",
             ),
             stat(
                 "Requests failed",
                 "percentunit",
                 FEW_ARE_GOOD,
-                &failed("", RESULTS),
+                &share_failed,
                 "If requests fail, run `weft get traces --failed` to find the cause.",
             ),
             stat(
                 "Requests rejected",
                 "percentunit",
                 PLAIN,
-                &format!("{rejections} / ({} > 0)", rate("", RESULTS)),
-                "If many requests get a 4xx status, run `weft top routes` to find their route.",
+                &share_rejected,
+                "If many requests get a 4xx status, run `weft top routes` to find their route. Requests without a route count too.",
             ),
             stat(
                 "Apps below their minimum",

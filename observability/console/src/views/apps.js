@@ -177,7 +177,7 @@ export async function app(reader, params) {
     heading(short(name), input("Filter by name"), app.verbosity ? "" : raiseVerbosity(app), windows()),
     html`<p class="muted">${app.description}</p>`,
     raisedVerbosity(app),
-    requestSummary(stats),
+    requestSummary(stats, name),
     problems,
     charts(history, changes?.events ?? []),
     map(app, links, subscriptions, stats, { actors, problems: allProblems }),

@@ -1,7 +1,7 @@
 // Where the time of each endpoint goes, and the SQL statements that take the most time.
 
 import { duration, short } from "../format.js";
-import { badge, FIGURES, link, matches, named, section, table, windowS } from "../ui.js";
+import { badge, FIGURES, link, matches, named, section, selection, table, windowS } from "../ui.js";
 import { html, svg } from "../vendor/lit-html.js";
 
 /** Smaller parts of an endpoint's time are drawn, but not named. */
@@ -39,10 +39,16 @@ function partsOf({ parts = [], calls, total_ms: totalMs = 0 }) {
     <div class="row parts">${labels}</div>`;
 }
 
+/** A row's own example is recent, so a selected time leads to the traces of that time. @param {Api["StatsRow"]} row */
+function exampleOf({ name, example }) {
+  if (selection()) return link({ view: "traces", q: `weft.actor=${name}` }, "traces");
+  return example && link({ view: "trace", id: example }, "trace");
+}
+
 /** @type {Column<Api["StatsRow"]>[]} */
 const TIME_AND_EXAMPLE = [
   ["Total", (row) => duration(row.total_ms), "number wide"],
-  ["Example", ({ example }) => example && link({ view: "trace", id: example }, "trace"), "number"],
+  ["Example", exampleOf, "number"],
 ];
 
 /** @param {Api["Stats"] | undefined} stats @param {number} rowsMax */

@@ -4,26 +4,36 @@ import { appOf, goodPercent, percent, percentile, rate } from "../format.js";
 import { badge, link, matches, named, ordered, REQUEST_FIGURES, section, table, windowText } from "../ui.js";
 import { html } from "../vendor/lit-html.js";
 
-/** The number of requests with each status, as links to their traces. @param {Api["StatsRow"][]} rows */
-function statusesOf(rows) {
+/** The name of the row for requests that have matched no route. */
+const NO_ROUTE = "(no route)";
+
+/** @param {Api["StatsRow"][]} rows */
+const sumOf = (rows) => rows.reduce((sum, { calls }) => sum + calls, 0);
+
+/** The number of requests with each status, as links to their traces. @param {Api["StatsRow"][]} rows @param {string} [app] */
+function statusesOf(rows, app) {
   const byStatus = [...Map.groupBy(rows, ({ target }) => Number(target))].sort(([a], [b]) => (a || 1e3) - (b || 1e3));
 
   return byStatus.map(([status, all]) => {
-    const count = all.reduce((sum, { calls }) => sum + calls, 0).toLocaleString("en");
+    const count = sumOf(all).toLocaleString("en");
     if (!status) return badge(html`client left <b>${count}</b>`);
 
     const tone = status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
-    const q = `faas.trigger=http http.response.status_code=${status}`;
+    const q = `faas.trigger=http http.response.status_code=${status}${app ? ` ${app}/` : ""}`;
     return link({ view: "traces", q }, badge(html`${status} × <b>${count}</b>`, tone));
   });
 }
 
-/** The success, the statuses and the latency of the requests to all routes. @param {Api["Stats"]} stats */
-export function requestSummary({ requests, statuses = [] }) {
+/** The success, the statuses and the latency of the requests to all routes. @param {Api["Stats"]} stats @param {string} [app] */
+export function requestSummary({ requests, statuses = [] }, app) {
   if (!requests) return "";
 
   const { calls, errors } = requests;
   const rejected = requests.rejected ?? 0;
+  const routed = statuses.filter(({ name }) => name !== NO_ROUTE);
+  const unrouted = sumOf(statuses) - sumOf(routed);
+  // A host of an older version reports no statuses, and counts a rejected request as good.
+  const unknown = calls - sumOf(statuses);
   const figures = [
     ["Good", `${goodPercent(calls - errors - rejected, calls)}%`],
     ["Rejected", percent({ calls, errors: rejected }), rejected ? "warn" : ""],
@@ -35,7 +45,9 @@ export function requestSummary({ requests, statuses = [] }) {
   return html`<section class="card summary" aria-label="Requests of users">
     <div class="row">
       <h2>Requests of users <span class="muted">${windowText()}</span></h2>
-      ${statusesOf(statuses)}
+      ${statusesOf(routed, app)}
+      ${unrouted ? badge(html`no route × <b>${unrouted.toLocaleString("en")}</b>`, "warn") : ""}
+      ${unknown > calls / 100 ? badge(`${unknown.toLocaleString("en")} without a status, which may be rejected`, "warn") : ""}
     </div>
     <dl>
       ${figures.map(

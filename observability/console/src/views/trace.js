@@ -96,7 +96,10 @@ function spanTable(rows, start) {
 function causesOf(rows) {
   const causes = rows.filter((span) => span.is_error && !span.within.some((inner) => inner.is_error));
 
-  return causes
+  // The attempts of a job usually fail alike.
+  const distinct = new Map(causes.map((span) => [`${span.actor} ${callOf(span)} ${span.cause}`, span]));
+
+  return [...distinct.values()]
     .sort((a, b) => b.depth - a.depth)
     .slice(0, 3)
     .map(
@@ -108,12 +111,13 @@ function causesOf(rows) {
     );
 }
 
-/** Finds the newest trace that matches the parameters, and makes the page's address permanent. @param {import("../api.js").Reader} reader @param {Record<string, string>} wanted */
+/** Finds the newest trace that matches the parameters, or else of the actor `otherwise`, and makes the page's address permanent. @param {import("../api.js").Reader} reader @param {Record<string, string>} wanted */
 async function exampleOf(reader, wanted) {
-  const [before, { q, actor, control }] = [location.search, wanted];
-  const { traces } = await reader.get("/v1/traces", { ...traceQuery(wanted), search: q, actor, control, limit: 1 });
+  const [before, { q, actor, control, otherwise }] = [location.search, wanted];
+  const newest = async (/** @type {Query} */ filter) =>
+    (await reader.get("/v1/traces", { ...traceQuery(wanted), ...filter, limit: 1 })).traces.at(0)?.root_id;
 
-  const id = traces[0]?.root_id;
+  const id = (await newest({ search: q, actor, control })) ?? (otherwise && (await newest({ actor: otherwise })));
   if (id && location.search === before) history.replaceState(null, "", search({ view: "trace", id }));
   return id;
 }

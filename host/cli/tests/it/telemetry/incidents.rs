@@ -56,6 +56,28 @@ async fn a_rate_limit_that_rejects_most_requests_is_a_problem_but_no_error() {
 }
 
 #[tokio::test]
+async fn requests_without_a_route_are_rejected_requests_of_the_lattice_but_of_no_app() {
+    let host = Weft::app(&fetcher("127.0.0.1:1", "path: /serach"), &[]);
+    for _ in 0..3 {
+        assert_eq!(host.get("/search").await.status, 404);
+    }
+
+    let stats = host.api("/v1/stats?history=true");
+    assert_eq!(
+        [&stats["requests"]["calls"], &stats["requests"]["rejected"]],
+        [3, 3]
+    );
+    let samples = stats["history"].as_array().unwrap().iter();
+    assert_eq!(
+        samples
+            .filter_map(|sample| sample["requests"]["rejected"].as_u64())
+            .sum::<u64>(),
+        3
+    );
+    assert_eq!(host.api("/v1/stats?name=default/relay")["requests"], Value::Null);
+}
+
+#[tokio::test]
 async fn an_outside_server_counts_its_failures_and_rejections() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = listener.local_addr().unwrap().to_string();

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Query, State};
 use weft_api::{Load, Stats, StatsQuery, TimePart, ops};
-use weft_observability::stats::{Counts, Handover, Part, PartKind, RETAINED_S, Sample, Series, Total};
+use weft_observability::stats::{
+    Counts, Handover, NO_ROUTE, Part, PartKind, RETAINED_S, Sample, Series, Total,
+};
 
-use self::sums::{Interval, Sum, Sums, app_of, row, steps};
+use self::sums::{Interval, Sum, Sums, all_rejected, app_of, row, steps};
 use crate::admin::Admin;
 use crate::admin::security::access::Sender;
 use crate::admin::security::scope::Scope;
@@ -172,6 +174,9 @@ impl Filter<'_> {
                 Series::Route(..) => {
                     interval.failed_requests += counts.errors;
                     interval.requests.add(counts);
+                }
+                Series::Status(name, _) if &**name == NO_ROUTE => {
+                    interval.requests.add(&all_rejected(counts))
                 }
                 Series::Actor(_) if !self.query.providers => interval.counts.add(counts),
                 Series::Provider(_) if self.query.providers => interval.counts.add(counts),

@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = files![
     "/format.js",
     "/icon.svg",
     "/index.html",
+    "/layout.js",
     "/main.js",
     "/map.js",
     "/problems.js",

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use weft_api::{Load, RequestsSample, Stats, StatsRow, StatsSample, TimePart};
-use weft_observability::stats::{Counts, RETAINED_S, STEP_S, Sample};
+use weft_observability::stats::{Counts, NO_ROUTE, RETAINED_S, STEP_S, Sample};
 
 /// The kind of the part that remains of an endpoint's time.
 const OWN: &str = "own";
@@ -137,6 +137,10 @@ impl Sums {
         }
         let mut requests = Sum::default();
         self.routes.values().for_each(|sum| requests.add(sum));
+        for (_, unrouted) in self.statuses.iter().filter(|((name, _), _)| name == NO_ROUTE) {
+            requests.counts.add(&all_rejected(&unrouted.counts));
+            requests.rate += unrouted.rate;
+        }
 
         let mut omitted = 0;
         let mut sorted = |rows: Rows, key: fn(&StatsRow) -> (u64, u64)| {
@@ -299,6 +303,15 @@ impl Interval {
             buckets,
             long_buckets,
         }
+    }
+}
+
+/// The counts of requests that have matched no route, as rejections.
+pub(super) fn all_rejected(unrouted: &Counts) -> Counts {
+    Counts {
+        calls: unrouted.calls,
+        rejected: unrouted.calls,
+        ..Counts::default()
     }
 }
 

@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use weft_api::Span;
 
+use super::DIGITS_MIN;
 use crate::admin::transport::problem::Problem;
 
 /// Each term is compared with tens of thousands of spans.
@@ -60,6 +61,16 @@ fn is_quote(c: char) -> bool {
     matches!(c, '"' | '“' | '”')
 }
 
+/// Whether `text` contains `word`. A short number must not be a part of a longer number.
+fn contains(text: &str, word: &str) -> bool {
+    if word.len() < DIGITS_MIN && word.bytes().all(|byte| byte.is_ascii_digit()) {
+        text.split(|c: char| !c.is_ascii_digit())
+            .any(|number| number == word)
+    } else {
+        text.contains(word)
+    }
+}
+
 impl Term {
     fn parse(text: &str) -> Option<Self> {
         let plain = |part: &str| part.replace(is_quote, "").to_lowercase();
@@ -76,10 +87,14 @@ impl Term {
     fn matches(&self, span: &Span) -> bool {
         match self {
             Self::Word(word) => {
-                let mut texts = [&span.name, &span.host]
+                // A random id contains many short words and numbers.
+                let may_match =
+                    |(key, _): &(&String, &String)| word.len() >= DIGITS_MIN || *key != "faas.invocation_id";
+                let values = span.attributes.iter().filter(may_match).map(|(_, value)| value);
+                [&span.name, &span.host]
                     .into_iter()
-                    .chain(span.attributes.values());
-                texts.any(|text| text.to_lowercase().contains(word))
+                    .chain(values)
+                    .any(|text| contains(&text.to_lowercase(), word))
             }
             Self::Attribute { key, value } => {
                 let mut named = span
@@ -106,6 +121,7 @@ mod tests {
             ("weft.actor", "default/shop/orders"),
             ("db.query.text", "SELECT id FROM orders WHERE id = ?"),
             ("orderId", "Ä-7731"),
+            ("faas.invocation_id", "1bad500c0ffee000"),
         ];
         let span = Span {
             host: "eu-1".to_owned(),
@@ -120,6 +136,11 @@ mod tests {
             ("  ORDERID=ä-7731\teu-1 ", true),
             ("orderId=Ä-77", false),
             ("Ä-77", true),
+            ("7731", true),
+            ("773", false),
+            ("500", false),
+            ("bad", false),
+            ("1bad500c", true),
             ("orderId=", true),
             ("customer=", false),
             ("weft.actor=shop/orders", true),
