@@ -193,7 +193,7 @@ mod slow {
             lattice.wait_for_members(3).await;
             tokio::time::sleep(Duration::from_secs(2)).await;
 
-            host.signal("TERM");
+            host.signal("-TERM");
             eventually("the host has stopped", async || {
                 let all = problems(&lattice.hosts[0]);
                 assert!(
