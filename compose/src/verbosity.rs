@@ -14,7 +14,7 @@ use crate::text::excerpt;
 /// The longest duration, so that a forgotten change does not fill a store of logs or traces.
 pub const DURATION_MAX: Duration = Duration::from_hours(24);
 
-/// What hosts record about an app, in addition to what their own settings select.
+/// The log level and the sampling that hosts apply to an app, in addition to their own settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerbosityRecord {
     /// The version of the record.
@@ -54,7 +54,7 @@ impl VerbosityRecord {
 /// The level of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[expect(missing_docs, reason = "the names are those of every logger")]
+#[expect(missing_docs, reason = "every logger uses these names")]
 pub enum LogLevel {
     Error,
     Warn,

@@ -16,7 +16,7 @@ pub const RAISED_LINE: &str = "raised line";
 static IS_USED: AtomicBool = AtomicBool::new(false);
 static BY_APP: ArcSwapOption<BTreeMap<String, Raised>> = ArcSwapOption::const_empty();
 
-/// What is recorded about an app, in addition to what the filter and the sampler select.
+/// The log level and the sampling of an app, which add to the filter and the sampler.
 #[derive(Debug, Clone, Copy)]
 pub struct Raised {
     /// The most detailed level at which the lines of its actors are logged.

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What hosts record about an app, in addition to what their own settings select.
+/// The log level and the sampling that hosts apply to an app, in addition to their own settings.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Verbosity {
     /// The most detailed level at which the lines of its actors are logged; null if the level is not raised.

@@ -28,7 +28,7 @@ use crate::trace::current;
 
 /// The most fields of a logger that become attributes, which is OpenTelemetry's default limit.
 const FIELDS_MAX: usize = 128;
-/// A guest must not pass its lines off as those of another actor, service or trace.
+/// A guest must not attribute its lines to another actor, service or trace.
 const RESERVED: [&str; 5] = ["weft_", "service_name", "service_instance", "trace_id", "span_id"];
 
 /// The queues of the lines that wait for their export.
@@ -151,7 +151,7 @@ fn add_fields_of_logger(attributes: &mut Vec<KeyValue>) {
     let fields: Option<serde_json::Map<_, _>> = json.and_then(|json| serde_json::from_str(json).ok());
 
     for (key, value) in fields.into_iter().flatten().take(FIELDS_MAX) {
-        // Stores merge these attributes with those of the resource, and replace dots with underscores.
+        // Stores merge these attributes with the resource's attributes, and replace dots with underscores.
         let plain = key.replace('.', "_");
         let is_reserved = RESERVED.iter().any(|start| plain.starts_with(start));
         if !is_reserved && attributes.iter().all(|own| own.key != key) {

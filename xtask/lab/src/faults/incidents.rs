@@ -155,7 +155,7 @@ fn try_change(project: &Project, stage: &mut Stage, change: &Change) -> anyhow::
     Ok(raised)
 }
 
-/// What the client and the signals have shown during an incident.
+/// The observations of the client and the signals during an incident.
 #[derive(Default)]
 struct Seen {
     /// The first problem when it named the cause, or else at the end.

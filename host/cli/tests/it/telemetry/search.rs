@@ -1,4 +1,4 @@
-//! What the console reads beyond `weft top`: the search of traces, the statuses of requests, and curves.
+//! The data that the console reads beyond `weft top`: the search of traces, the statuses of requests, and curves.
 
 use serde_json::{Value, json};
 use weft_api::with_query;
@@ -8,7 +8,7 @@ use crate::support::guests::INSTRUMENTED;
 use crate::support::lattice::{Lattice, component};
 use crate::support::{AppFile, Weft};
 
-/// Two hosts that have each answered a request for an item, whose number is that of the host, and a request for nothing.
+/// Two hosts that have each answered a request for an item, which has the number of the host, and a request for nothing.
 async fn shelves() -> Lattice {
     let lattice = Lattice::of(2).await;
     let app = AppFile::new(&format!(

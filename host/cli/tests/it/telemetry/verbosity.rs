@@ -62,7 +62,7 @@ async fn one_app_is_logged_and_sampled_on_all_hosts_until_that_is_stopped() {
     assert_eq!(detailed_levels(host, "quiet").await, [""; 0]);
     assert_eq!(detailed_levels(host, "loud").await, ["DEBUG"]);
 
-    // One queue exports the spans in their order, so those of the earlier requests would have arrived first.
+    // One queue exports the spans in their order, so the spans of earlier requests would have arrived first.
     let requests = || {
         Vec::from_iter(
             collector

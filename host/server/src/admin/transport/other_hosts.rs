@@ -29,7 +29,7 @@ pub(crate) const FROM_MEMORY: Duration = Duration::from_secs(2);
 const ANNOUNCEMENT_MAX: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Keeps those of the `silent` hosts, which were asked at `asked`, that have not announced their stop.
+/// Keeps the `silent` hosts that have not announced their stop. They were asked at `asked`.
 pub(crate) async fn without_stopping(mesh: &Mesh, mut silent: Vec<String>, asked: Instant) -> Vec<String> {
     loop {
         let members = mesh.members();

@@ -1,4 +1,4 @@
-//! What an on-call engineer sees: the problems of `weft doctor`, and the alerts and a panel in a real Prometheus.
+//! The signals that an on-call engineer sees: the problems of `weft doctor`, and the alerts and a panel in a real Prometheus.
 
 use std::fs;
 use std::net::SocketAddr;
