@@ -66,12 +66,12 @@ struct Cli {
 enum Command {
     #[command(flatten)]
     Project(project::Command),
-    /// Convert a Spin or wasmCloud 1.x manifest to a Weft manifest.
+    /// Convert an app of Spin, wasmCloud 1.x or Cloudflare Workers to a Weft manifest.
     Import(import::Import),
     /// Start a standalone host and serve apps or components.
     ///
     /// A host is the process that runs actors (deployed WebAssembly components). A standalone host needs no other
-    /// server. To connect several hosts, use `weft host`.
+    /// server. To connect several hosts, use `weft lattice start`.
     Up(Box<up::Up>),
     /// Run a command-line component until it exits.
     Run(run::Run),
@@ -165,7 +165,7 @@ enum Command {
     /// Start or join a secured lattice, and manage its members.
     #[command(subcommand)]
     Lattice(lattice::Command),
-    /// Delete an app, or remove an offline host from the host list.
+    /// Delete an app or an unused replicated store, or remove an offline host from the list.
     Delete(delete::Delete),
     /// Upload a component to a running host or to an OCI registry.
     Push(push::Push),

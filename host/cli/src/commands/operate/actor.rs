@@ -25,7 +25,8 @@ enum Command {
     Place(Placement),
     /// Remove an actor's placement from a host.
     ///
-    /// When its last placement is removed, the actor runs on every host again.
+    /// When its last placement is removed, the `placement` in the manifest applies again. Without one, the actor runs
+    /// on every host.
     #[command(after_help = "Examples:\n  weft actor unplace catalog --host eu-1")]
     Unplace(Placement),
 }

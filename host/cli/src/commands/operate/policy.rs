@@ -31,7 +31,7 @@ pub(crate) enum Command {
         /// Name of the namespace.
         #[arg(id = "of", value_name = "NAMESPACE")]
         namespace: String,
-        /// The quantity that the quota limits.
+        /// The quantity that the policy limits.
         #[arg(value_parser = PossibleValuesParser::new(Limit::NAMES), ignore_case = true)]
         limit: String,
         /// A number, a size for memory and disk, or `none`.

@@ -33,10 +33,13 @@ pub(crate) struct Provider {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Back up a `redb`, `sqlite` or `fs` provider to a file.
+    /// Back up an embedded or replicated store to a file.
     ///
-    /// Actors can use the provider during the backup. The backup is a consistent snapshot that contains every write
-    /// that was acknowledged before the backup began. Only the file's owner can read it.
+    /// Actors can use the provider during the backup. The backup contains every write that was acknowledged before the
+    /// backup began. Only the file's owner can read it.
+    ///
+    /// The backup of a `redb`, `sqlite` or `fs` provider shows one moment. The backup of keys or objects on the lattice's
+    /// NATS servers does not, so stop the app's writes first if several keys must fit together.
     #[command(
         after_help = "Examples:\n  weft provider backup carts --to carts.tar\n  weft provider backup shop/carts --to carts.tar --nats nats://10.0.0.1:4222\n\n\
             If the file contains an earlier backup of the same provider, it is replaced only after the new\n\
