@@ -1,6 +1,6 @@
 //! Encodes and decodes typed values as CBOR (RFC 8949).
 //!
-//! Owns the mapping that `docs/reference/wire.md` describes, and errors that name the position in a value. It must know no Wasm:
+//! Owns the mapping that `lattice/wire.md` describes, and errors that name the position in a value. It must know no Wasm:
 //! [`Type`] and [`Value`] mirror the component model one to one, and callers convert from their own values.
 //!
 //! The output is deterministic (RFC 8949, section 4.2.1): the shortest form of every number, definite lengths, the keys

@@ -1,7 +1,7 @@
 //! Messages between hosts, encoded as CBOR: calls, control, frames of streams, membership.
 //!
 //! Owns the fields, their limits and the version. Must not know the arguments of calls, which `codec` encodes.
-//! `docs/reference/wire.md` has a test vector for each message.
+//! `lattice/wire.md` has a test vector for each message.
 //!
 //! An envelope is a map with text keys, in deterministic form. A reader accepts fields in any order, ignores unknown
 //! ones, and rejects unknown versions. So a change that old readers may ignore is a new field, and any other is a new

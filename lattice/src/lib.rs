@@ -5,7 +5,7 @@
 //! ([`control`]). Must know neither Wasm nor manifests: values have their own [`codec::Type`], and the control store
 //! holds bytes under keys.
 //!
-//! `docs/reference/wire.md` documents this for authors of providers in other languages.
+//! `lattice/wire.md` documents this for authors of providers in other languages.
 
 pub mod artifact;
 pub mod codec;

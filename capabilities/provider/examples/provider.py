@@ -2,7 +2,7 @@
 
     python provider.py nats://user:password@127.0.0.1:4222 LATTICE NAMESPACE/APP/NAME...
 
-It speaks docs/reference/wire.md with two libraries, nats-py and cbor2, and no code of Weft.
+It speaks lattice/wire.md with two libraries, nats-py and cbor2, and no code of Weft.
 """
 
 import asyncio

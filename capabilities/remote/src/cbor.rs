@@ -1,4 +1,4 @@
-//! Encodes arguments and results as CBOR, by the rules of `docs/reference/wire.md`.
+//! Encodes arguments and results as CBOR, by the rules of `lattice/wire.md`.
 //!
 //! Owns the mapping of Rust types, without an intermediate value: sending 8 MiB copies them once, and receiving them
 //! copies nothing. Must not know the called functions. The encoding is deterministic. Input is untrusted, so lengths

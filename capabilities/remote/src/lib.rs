@@ -2,7 +2,7 @@
 //!
 //! This crate implements both sides. On the calling side, [`Remote`] knows where a provider runs, and
 //! [`RemoteKeyValue`], [`RemoteSql`] and [`RemoteBlobStore`] implement the traits. On the serving side, [`Provided`]
-//! answers calls with any backend. `wit/deps/weft-provider.wit` declares the functions, and `docs/reference/wire.md` shows their
+//! answers calls with any backend. `wit/deps/weft-provider.wit` declares the functions, and `lattice/wire.md` shows their
 //! encoding for external providers in other languages. The crate must not know hosts, manifests or links: callers are
 //! authorized elsewhere, by the name that each call carries ([`called_by`]).
 //!

@@ -1,4 +1,4 @@
-// Calls the functions of actors over NATS, as docs/reference/wire.md describes it.
+// Calls the functions of actors over NATS, as lattice/wire.md describes it.
 import { randomBytes } from 'node:crypto';
 import { decode, encode } from 'cborg';
 import { connect } from '@nats-io/transport-node';

@@ -17,7 +17,7 @@ pub(super) const LATE_MAX_MS: u64 = 10_000;
 const RETENTION_MAX_MS: u64 = LATE_MAX_MS + 100;
 
 /// The maximum retention for requests without a sender's clock, which is as long as most callers wait. Duplicates of
-/// running calls are always recognized. `docs/reference/wire.md` quotes this value.
+/// running calls are always recognized. `lattice/wire.md` quotes this value.
 const CLIENT_RETENTION_MAX_MS: u64 = 60_000;
 
 /// Ids expire in steps of this length, and so up to this much late. That saves a search for the next id to expire among

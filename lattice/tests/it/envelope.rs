@@ -15,7 +15,7 @@ const ID: InvocationId = InvocationId([
     0, 17, 34, 51, 68, 85, 102, 119, 136, 153, 170, 187, 204, 221, 238, 255,
 ]);
 
-/// The example of docs/reference/wire.md.
+/// The example of lattice/wire.md.
 pub(crate) fn request() -> Request {
     let arguments = encode_all(
         "args",

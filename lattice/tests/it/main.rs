@@ -1,4 +1,4 @@
-//! The wire format (golden files, docs/reference/wire.md, properties of encoding and decoding), and hosts that use it, under
+//! The wire format (golden files, lattice/wire.md, properties of encoding and decoding), and hosts that use it, under
 //! faults and on a real server.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

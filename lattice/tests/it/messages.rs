@@ -1,4 +1,4 @@
-//! The messages between hosts besides plain requests and replies: golden files, docs/reference/wire.md, later versions, untrusted
+//! The messages between hosts besides plain requests and replies: golden files, lattice/wire.md, later versions, untrusted
 //! bytes.
 
 use bytes::Bytes;
@@ -139,7 +139,7 @@ fn artifact_replies() -> [(&'static str, ArtifactReply); 3] {
     ]
 }
 
-/// Each message by its name in docs/reference/wire.md, after a check that it decodes to what was encoded.
+/// Each message by its name in lattice/wire.md, after a check that it decodes to what was encoded.
 pub(crate) fn messages() -> Vec<(&'static str, Bytes)> {
     let cancel = Control {
         cancel: Some(InvocationId([0x11; 16])),

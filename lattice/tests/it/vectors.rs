@@ -1,8 +1,8 @@
-//! A value of each type with its bytes, as docs/reference/wire.md shows them.
+//! A value of each type with its bytes, as lattice/wire.md shows them.
 
 use weft_lattice::codec::{Fields, Names, Type, Value};
 
-/// A type and a value, with their notation in docs/reference/wire.md.
+/// A type and a value, with their notation in lattice/wire.md.
 pub(crate) struct Vector {
     pub(crate) type_text: &'static str,
     pub(crate) value_text: &'static str,

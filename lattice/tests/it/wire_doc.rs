@@ -1,4 +1,4 @@
-//! Checks docs/reference/wire.md: every vector in it must be what the code encodes and decodes.
+//! Checks lattice/wire.md: every vector in it must be what the code encodes and decodes.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use crate::vectors::vectors;
 use crate::{envelope, from_hex, path, to_hex};
 
 fn doc() -> String {
-    fs::read_to_string(path("../docs/reference/wire.md")).expect("docs/reference/wire.md is there")
+    fs::read_to_string(path("../lattice/wire.md")).expect("lattice/wire.md is there")
 }
 
 /// The bytes of the block that begins with "```hex" and `name`.
@@ -19,7 +19,7 @@ fn block(doc: &str, name: &str) -> Bytes {
     let start = format!("```hex {name}\n");
     let after = doc
         .split_once(&start)
-        .unwrap_or_else(|| panic!("docs/reference/wire.md has no block {start:?}"))
+        .unwrap_or_else(|| panic!("lattice/wire.md has no block {start:?}"))
         .1;
     from_hex(after.split_once("```").expect("a block has an end").0).into()
 }
@@ -97,7 +97,7 @@ fn every_kind_of_failure_is_documented() {
     for kind in FailureKind::ALL {
         assert!(
             doc.contains(&format!("| `{}` |", kind.as_str())),
-            "docs/reference/wire.md lacks {kind:?}"
+            "lattice/wire.md lacks {kind:?}"
         );
     }
 }

@@ -4,7 +4,7 @@
 //! the request has written to. A standby serves a read only if it has replayed the log up to that position. Work without a
 //! `Consistency`, such as a job, uses the primary.
 //!
-//! Positions travel as text between hosts and to clients. docs/reference/wire.md has the format.
+//! Positions travel as text between hosts and to clients. lattice/wire.md has the format.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -295,7 +295,7 @@ async fn blob_store_messages_match_the_wit_types() {
     );
 }
 
-/// Calls each function once, as in `docs/reference/wire.md`, except for those that return a time.
+/// Calls each function once, as in `lattice/wire.md`, except for those that return a time.
 #[tokio::test]
 async fn wire_document_shows_the_actual_bytes_of_blob_store_calls() {
     let wit = Wit::read();
@@ -352,11 +352,11 @@ async fn wire_document_shows_the_actual_bytes_of_blob_store_calls() {
             .unwrap();
         rows.push(format!("| {function} | `{}` | `{}` |", hex(&args), hex(&results)));
     }
-    let doc = std::fs::read_to_string(root("docs/reference/wire.md")).unwrap();
+    let doc = std::fs::read_to_string(root("lattice/wire.md")).unwrap();
     let all = rows.join("\n");
     assert!(
         doc.contains(&all),
-        "docs/reference/wire.md should have the rows\n{all}\n"
+        "lattice/wire.md should have the rows\n{all}\n"
     );
 }
 

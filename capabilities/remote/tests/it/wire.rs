@@ -1,4 +1,4 @@
-//! The wire format: functions match `wit/deps/weft-provider.wit`, their bytes match `docs/reference/wire.md`, and invalid input
+//! The wire format: functions match `wit/deps/weft-provider.wit`, their bytes match `lattice/wire.md`, and invalid input
 //! does no harm.
 
 use std::fmt::Write as _;
@@ -293,7 +293,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Calls each function once, as in `docs/reference/wire.md`.
+/// Calls each function once, as in `lattice/wire.md`.
 #[tokio::test]
 async fn wire_document_shows_the_actual_bytes_of_key_value_and_sql_calls() {
     let backend = Backend::KeyValue(Arc::new(MemoryKeyValue::default()));
@@ -371,15 +371,15 @@ async fn wire_document_shows_the_actual_bytes_of_key_value_and_sql_calls() {
     ] {
         rows.push(said(function, value(function, &values)).await);
     }
-    let doc = fs::read_to_string(root("docs/reference/wire.md")).unwrap();
+    let doc = fs::read_to_string(root("lattice/wire.md")).unwrap();
     let all = rows.join("\n");
     assert!(
         doc.contains(&all),
-        "docs/reference/wire.md should have the rows\n{all}\n"
+        "lattice/wire.md should have the rows\n{all}\n"
     );
 }
 
-/// Sends each message of a watch, as in `docs/reference/wire.md`. The id consists of bytes with the value 7.
+/// Sends each message of a watch, as in `lattice/wire.md`. The id consists of bytes with the value 7.
 #[tokio::test]
 async fn wire_document_shows_the_actual_messages_of_a_watch() {
     let store = Arc::new(MemoryKeyValue::default());
@@ -427,11 +427,11 @@ async fn wire_document_shows_the_actual_messages_of_a_watch() {
         let row = format!("| {function} | `{}` | {results}|", hex(&args));
         row.replace(&random, &shown)
     });
-    let doc = fs::read_to_string(root("docs/reference/wire.md")).unwrap();
+    let doc = fs::read_to_string(root("lattice/wire.md")).unwrap();
     let all = rows.join("\n");
     assert!(
         doc.contains(&all),
-        "docs/reference/wire.md should have the rows\n{all}\n"
+        "lattice/wire.md should have the rows\n{all}\n"
     );
 
     // A real client sends the same bytes.
