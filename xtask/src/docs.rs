@@ -98,12 +98,12 @@ fn suffix(file: &str) -> &'static str {
     }
 }
 
-/// Returns mdBook's table of contents: the pages in the tables of the index, and then the other pages among `files`.
+/// Returns mdBook's table of contents: the pages in the lists of the index, and then the other pages among `files`.
 fn summary(root: &Path, files: &BTreeSet<String>) -> anyhow::Result<String> {
     let mut lines = vec![format!("[The Weft manual]({INDEX})")];
     let mut listed = BTreeSet::from([INDEX.to_owned()]);
     for section in read_page(root, INDEX)?.split("\n## ").skip(1) {
-        let rows = section.lines().filter(|line| line.starts_with("| ["));
+        let rows = section.lines().filter(|line| line.starts_with("- ["));
         let pages: Vec<_> = rows
             .filter_map(|row| markdown::links(INDEX, row).into_iter().next())
             .collect();

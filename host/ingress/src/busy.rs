@@ -1,7 +1,7 @@
 //! Threads for CPU-bound guests, so that short requests never wait for them.
 //!
 //! There is one low-priority thread per core. [`turns`] divides the threads fairly among actors, regardless of how many
-//! guests each actor runs. docs/internals/adr/0001-busy-guests.md gives the reasons. This module must not depend on requests;
+//! guests each actor runs. xtask/internals/adr/0001-busy-guests.md gives the reasons. This module must not depend on requests;
 //! [`super::invoke`] chooses the guests that run here.
 
 mod starvation;

@@ -1,7 +1,7 @@
 //! Threads that serve connections, one for each core.
 //!
 //! A connection stays on its thread, so that its buffers, timers and instances stay in one core's cache. This serves
-//! more requests than work-stealing threads do (docs/internals/adr/0002-hot-path.md). A CPU-bound guest is moved to separate
+//! more requests than work-stealing threads do (xtask/internals/adr/0002-hot-path.md). A CPU-bound guest is moved to separate
 //! threads; see [`super::busy`].
 
 use std::io;

@@ -1,6 +1,6 @@
 //! Restores a used instance in place, so that the next invocation cannot distinguish it from a new instance.
 //!
-//! Restoring is much cheaper than instantiating (`docs/internals/adr/0004-restore.md`). It is also a security boundary: any state
+//! Restoring is much cheaper than instantiating (`xtask/internals/adr/0004-restore.md`). It is also a security boundary: any state
 //! that survives a restore leaks from one invocation to the next. This module must not know where idle instances are
 //! kept, or which invocations they serve.
 //!

@@ -3,7 +3,7 @@
 //! libFuzzer runs the pure readers and stores inputs that reach new code in `target/fuzz/corpus`, which starts with
 //! files of the repository. Coverage also works on the stable toolchain; only the sanitizers would need nightly, and
 //! they find little in code without `unsafe`. The host's own tests send damaged requests to its servers, for longer
-//! than in a normal run. `docs/internals/fuzzing.md` says how to reproduce a crash.
+//! than in a normal run. `xtask/internals/fuzzing.md` says how to reproduce a crash.
 
 use std::fs;
 use std::path::{Path, PathBuf};
