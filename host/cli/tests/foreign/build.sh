@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the components of docs/reference/foreign-components.md into FOLDER/components/SDK@VERSION/NAME.wasm. Needs rustup, Python 3.10
+# Builds the components of host/cli/tests/foreign/results.md into FOLDER/components/SDK@VERSION/NAME.wasm. Needs rustup, Python 3.10
 # and Node 20. An SDK whose folder is there is skipped.
 set -euo pipefail
 sources=$(cd "$(dirname "$0")" && pwd)

@@ -1,4 +1,4 @@
-//! Builds components with third-party SDKs, and runs the test that writes `docs/reference/foreign-components.md`.
+//! Builds components with third-party SDKs, and runs the test that writes `host/cli/tests/foreign/results.md`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) fn run(project: &Project) -> anyhow::Result<Finding> {
     let are_right = sh::foreground(LIMIT, &mut test)?.success();
     Ok(Finding::new(
         "components of other SDKs",
-        "docs/reference/foreign-components.md",
+        "host/cli/tests/foreign/results.md",
         "right, if they are served",
         are_right,
     ))
