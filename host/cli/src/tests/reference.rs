@@ -8,60 +8,37 @@ use crate::help::GROUPS;
 
 const INTRODUCTION: &str = "# Command reference
 
-This page is generated from the help of `weft`. `weft help COMMAND` prints the same text for one command.
+This page is generated from the help of `weft`. `weft help COMMAND` prints the flags and the examples of one command.
 ";
 
 fn page() -> String {
     let mut cli = Cli::command();
     cli.build();
-    let commands = |names: &[&str]| -> Vec<_> {
-        names
-            .iter()
-            .map(|name| cli.find_subcommand(name).unwrap())
-            .collect()
-    };
-    let mut page = format!("{INTRODUCTION}\n| group | commands |\n| --- | --- |\n");
+    let mut page = INTRODUCTION.to_owned();
     for (heading, names) in GROUPS {
-        let links: Vec<_> = names
-            .iter()
-            .map(|name| format!("[{name}](#weft-{name})"))
-            .collect();
-        page += &format!("| {heading} | {} |\n", links.join(", "));
+        page += &format!("\n## {heading}\n\n| command | purpose |\n| --- | --- |\n");
+        let commands = names.iter().map(|name| cli.find_subcommand(name).unwrap());
+        page.extend(commands.map(summary));
     }
     page += "\n## All commands\n";
     page += &table(&rows(cli.get_arguments()));
     page += &after_help(&cli);
     page += "\n## Connection options\n\nThese options select the host or lattice that a command talks to.\n";
     page += &table(&connection_rows());
-    for (heading, names) in GROUPS {
-        page += &format!("\n## {heading}\n");
-        page.extend(commands(names).into_iter().map(section));
-    }
     page
 }
 
-/// Describes a command and its subcommands.
-fn section(command: &Command) -> String {
-    let about = command.get_long_about().or(command.get_about()).unwrap();
-    let usage = command.clone().render_usage().to_string();
-    let mut text = format!(
-        "\n### {}\n\n{}\n\n```text\n{usage}\n```\n",
-        command.get_bin_name().unwrap(),
-        sentences(&about.to_string()),
-    );
-    let (mut own, shared) = (
-        rows(command.get_arguments().filter(|arg| arg.get_id() != "output")),
-        connection_rows(),
-    );
-    if shared.iter().all(|row| own.contains(row)) {
-        own.retain(|row| !shared.contains(row));
-        text += "\nThis command accepts the [connection options](#connection-options).\n";
-    }
-    text += &table(&own);
-    text += &after_help(command);
-    let visible = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
-    text.extend(command.get_subcommands().filter(visible).map(section));
+/// Returns one row for a command, and one for each of its subcommands.
+fn summary(command: &Command) -> String {
+    let about = sentences(&command.get_about().unwrap().to_string()).replace('|', "\\|");
+    let mut text = format!("| `{}` | {about} |\n", command.get_bin_name().unwrap());
+    text.extend(subcommands(command).map(summary));
     text
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    let all = command.get_subcommands();
+    all.filter(|command| !command.is_hide_set() && command.get_name() != "help")
 }
 
 fn after_help(command: &Command) -> String {
@@ -123,6 +100,18 @@ fn description(arg: &Arg) -> String {
 /// Restores the full stop that clap removes from a doc comment.
 fn sentences(help: &str) -> String {
     format!("{}.", help.trim_end_matches('.'))
+}
+
+#[test]
+fn every_argument_has_help() {
+    fn check(command: &Command) {
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+            let help = arg.get_long_help().or(arg.get_help());
+            assert!(help.is_some(), "{}: {}", command.get_name(), arg.get_id());
+        }
+        subcommands(command).for_each(check);
+    }
+    check(&Cli::command());
 }
 
 #[test]
