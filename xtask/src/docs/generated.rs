@@ -15,6 +15,8 @@ const START: &str = "<!-- generated: ";
 const END: &str = "<!-- end of generated -->";
 /// A string with a limit up to this length is a keyword or a percentage, so the limit would tell the reader nothing.
 const KEYWORD_LEN_MAX: u64 = 16;
+/// A setting that this many backends have in common is described once.
+const SHARED_BY_MIN: usize = 3;
 const BACKENDS: &str = "/properties/providers/additionalProperties/oneOf";
 
 fn path(file: &str) -> PathBuf {
@@ -57,6 +59,12 @@ fn table(rows: &[Vec<String>]) -> String {
     let mut lines: Vec<_> = rows.iter().map(line).collect();
     lines.insert(1, line(&vec!["---".to_owned(); rows[0].len()]));
     lines.join("\n")
+}
+
+fn key_table(keys: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut rows = vec![["key", "value", "description"].map(str::to_owned).to_vec()];
+    rows.extend(keys);
+    table(&rows)
 }
 
 /// The elements of a JSON array, or none for any other value.
@@ -120,26 +128,48 @@ struct Reference<'a> {
 
 impl Reference<'_> {
     fn part(&self, name: &str) -> String {
-        if name != "backends" {
-            return self.keys(name.trim_end_matches('/')).unwrap();
+        if name == "backends" {
+            return self.backends();
         }
-        let backends = elements(self.schema.pointer(BACKENDS).unwrap())
-            .iter()
-            .enumerate();
-        let sections = backends.filter_map(|(index, backend)| {
-            let keys = self.keys(&format!("{BACKENDS}/{index}/properties/config"))?;
-            let [backend, capability] =
-                ["backend", "capability"].map(|key| kind(&backend["properties"][key]));
-            Some(format!("#### {backend} for {capability}\n\n{keys}"))
-        });
-        sections.collect::<Vec<_>>().join("\n\n")
+        let rows = self.rows(name.trim_end_matches('/'));
+        assert!(!rows.is_empty(), "{name} has no keys");
+        key_table(rows)
     }
 
-    /// The table of the object at `pointer`, unless the object has no keys.
-    fn keys(&self, pointer: &str) -> Option<String> {
-        let mut rows = vec![["key", "value", "description"].map(str::to_owned).to_vec()];
+    /// The settings that backends share, and then a section for each backend that has settings.
+    fn backends(&self) -> String {
+        let backends = elements(self.schema.pointer(BACKENDS).unwrap());
+        let settings: Vec<_> = (0..backends.len())
+            .map(|index| self.rows(&format!("{BACKENDS}/{index}/properties/config")))
+            .collect();
+        let mut shared: BTreeSet<Vec<String>> = settings.iter().flatten().cloned().collect();
+        shared.retain(|row| settings.iter().filter(|rows| rows.contains(row)).count() >= SHARED_BY_MIN);
+
+        let mut parts = vec!["#### Shared settings".to_owned(), key_table(shared.clone())];
+        for (backend, rows) in backends.iter().zip(settings).filter(|(_, rows)| !rows.is_empty()) {
+            let [backend, capability] =
+                ["backend", "capability"].map(|key| kind(&backend["properties"][key]));
+            parts.push(format!("#### {backend} for {capability}"));
+            let (common, own): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| shared.contains(row));
+            if !common.is_empty() {
+                let keys: Vec<_> = common.iter().map(|row| row[0].as_str()).collect();
+                parts.push(format!(
+                    "[Shared settings](#shared-settings): {}.",
+                    keys.join(", ")
+                ));
+            }
+            if !own.is_empty() {
+                parts.push(key_table(own));
+            }
+        }
+        parts.join("\n\n")
+    }
+
+    /// The rows for the keys of the object at `pointer`.
+    fn rows(&self, pointer: &str) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
         self.add_rows(pointer, "", &mut rows);
-        (rows.len() > 1).then(|| table(&rows))
+        rows
     }
 
     fn add_rows(&self, pointer: &str, prefix: &str, rows: &mut Vec<Vec<String>>) {
