@@ -92,7 +92,7 @@ rows() { awk -v row="$1" '/^```hex/{b=1} b; /^```$/{b=0} !b && /^\|/ && $0 ~ row
 
 git show "$COMMIT:docs/openapi.json" >openapi.json
 git show "$COMMIT:compose/manifest.schema.json" >manifest.schema.json
-page docs/reference/wire.md docs/wire.md | rows '`[0-9a-f][0-9a-f][ `]' >wire.md
+page lattice/wire.md docs/reference/wire.md docs/wire.md | rows '`[0-9a-f][0-9a-f][ `]' >wire.md
 page docs/reference/metrics.md docs/metrics.md observability/README.md |
   rows '^\| `(weft|http)\.' | cut -d'|' -f1-6 | sed 's/$/|/' >metrics.md
 "$WEFT" completions bash | grep -E '^ +(weft.*\)|opts=)' >commands.bash

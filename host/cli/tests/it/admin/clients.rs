@@ -214,7 +214,7 @@ impl Drop for Follower {
     }
 }
 
-/// The request `sum(1, [2, 3], none)` to the callee, as in docs/reference/wire.md.
+/// The request `sum(1, [2, 3], none)` to the callee, as in lattice/wire.md.
 fn sum() -> Request {
     Request {
         id: InvocationId::random(),

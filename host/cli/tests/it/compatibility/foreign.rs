@@ -1,4 +1,4 @@
-//! Runs the components that `tests/foreign/build.sh` built with third-party SDKs, and writes their page of the docs.
+//! Runs the components that `tests/foreign/build.sh` built with third-party SDKs, and writes the table of results.
 
 use std::path::{Path, PathBuf};
 
@@ -8,15 +8,12 @@ use super::greeter;
 use crate::support::guests::ECHO;
 use crate::support::{AppFile, Weft, weft};
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/foreign-components.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/results.md");
 const HEAD: &str = "# Components of other SDKs
 
 `cargo xtask soak --only foreign` builds each with the SDK from its registry, runs it unmodified, and writes this page. Those
 of Spin get their manifests from `weft import`. An *example* is the SDK's own, and its source says what is right. The others
-were written for this table (`host/cli/tests/foreign`). [Compatibility](../build/compatibility.md) has the limits.
+were written for this table (`host/cli/tests/foreign`). [Compatibility](../../../../docs/build/compatibility.md) has the limits.
 ";
 /// The components that need something that Weft does not provide.
 const UNSERVED: [&str; 2] = ["mysql", "tcp_echo_server"];

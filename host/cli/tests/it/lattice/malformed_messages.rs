@@ -14,9 +14,9 @@ use crate::support::lattice::{Lattice, monitor, monitored, one};
 /// The maximum length of a message.
 const FULL: usize = 1 << 20;
 
-/// The example messages in docs/reference/wire.md.
+/// The example messages in lattice/wire.md.
 fn vectors() -> Vec<Vec<u8>> {
-    let text = include_str!("../../../../../docs/reference/wire.md");
+    let text = include_str!("../../../../../lattice/wire.md");
     let blocks = text.split("\n```hex ").skip(1);
     let bytes = |block: &str| {
         let (_, rest) = block.split_once('\n').unwrap();
@@ -40,7 +40,7 @@ fn garbage() -> Vec<Bytes> {
     let vectors = vectors();
     assert!(
         vectors.len() > 15,
-        "{} messages in docs/reference/wire.md",
+        "{} messages in lattice/wire.md",
         vectors.len()
     );
     for whole in vectors {

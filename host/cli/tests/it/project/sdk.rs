@@ -124,7 +124,7 @@ fn builds_list_their_obstacles_before_the_slow_part() {
     assert_has(&output, "leaves out envs/production:");
 }
 
-/// Runs the project in `actors/sdk/tests`, and writes its table of packages into the manual.
+/// Runs the project in `actors/sdk/tests`, and writes its table of packages.
 #[test]
 #[ignore = "takes about ten minutes: `cargo xtask soak --only sdk` runs it"]
 fn the_sdks_pass_their_checks_and_packages_answer_as_on_node_and_cpython() {
@@ -135,7 +135,7 @@ fn the_sdks_pass_their_checks_and_packages_answer_as_on_node_and_cpython() {
     ));
     let (table, page) = (
         std::fs::read_to_string(project.0.path().join("packages.md")).unwrap(),
-        format!("{ROOT}/docs/reference/packages.md"),
+        format!("{ROOT}/actors/sdk/tests/results.md"),
     );
     assert!(table.matches("| works |").count() >= 40, "{table}");
     assert_eq!(

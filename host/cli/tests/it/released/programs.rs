@@ -83,7 +83,7 @@ fn vectors(text: &str) -> BTreeSet<&str> {
 /// Other tests check that the document matches the bytes that are written and read.
 #[test]
 fn wire_messages_keep_the_bytes_of_released_builds() {
-    let new = vectors(include_str!("../../../../../docs/reference/wire.md"));
+    let new = vectors(include_str!("../../../../../lattice/wire.md"));
     for release in releases() {
         let text = read(&release, "wire.md");
         let old = vectors(&text);
