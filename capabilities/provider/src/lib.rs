@@ -21,7 +21,7 @@
 //! hosts), answers calls, and drains them at shutdown. If several processes serve one provider, they share the calls.
 //! The NATS user needs permissions only for the provider's own subjects.
 //!
-//! `docs/reference/providers.md` in Weft's repository lists those permissions and the guarantees that a provider must give. The
+//! `docs/build/providers.md` in Weft's repository lists those permissions and the guarantees that a provider must give. The
 //! crate `weft-remote` implements the wire format. This crate does not depend on the host.
 
 mod context;
