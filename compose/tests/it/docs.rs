@@ -82,7 +82,7 @@ fn every_manifest_in_the_documentation_is_valid() {
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         for (line, block) in blocks(&fs::read_to_string(&path).unwrap()) {
             // These are settings of a host, not a manifest.
-            if name == "lattice.md" && block.starts_with("nats: ") {
+            if name == "own-nats.md" && block.starts_with("nats: ") {
                 continue;
             }
             let text = completed(&block);
